@@ -17,7 +17,7 @@ F = TypeVar("F", bound=Callable[..., object])
 
 
 class Seconds(click.ParamType):  # type: ignore[type-arg]  # generic only in new versions of click
-    """A number of seconds, or a duration with units. numbers: the seconds that are allowed."""
+    """A parameter that is a number of seconds, or a duration with units. `numbers` is the allowed range in seconds."""
 
     name = "seconds"
 
@@ -38,7 +38,10 @@ class Seconds(click.ParamType):  # type: ignore[type-arg]  # generic only in new
 
 
 def suggested(by: str) -> Callable[[click.Context, click.Parameter, str], Any]:
-    """Let a function of `suggestions.py` complete a parameter: imported when a shell asks, not at each start."""
+    """Return a completion callback that calls the function named `by` in `suggestions.py`.
+
+    That module is imported only when a shell asks for completions, so that it does not slow down every start.
+    """
 
     def complete(ctx: click.Context, *question: object) -> Any:
         from rafka.cli.network import credentials
@@ -60,7 +63,7 @@ def with_json(command: F) -> F:
 
 
 def with_data_dir(what: str) -> Callable[[F], F]:
-    """Give a command the `--data-dir` of a node; what: its help."""
+    """Give a command the `--data-dir` of a node, with the help text `what`."""
     return click.option(
         "--data-dir",
         envvar="RAFKA_DATA_DIR",
@@ -83,7 +86,10 @@ def read_pairs(pairs: Iterable[str], option: str) -> Iterator[tuple[str, str]]:
 
 
 def with_settings(what: str, known: str = "broker_settings") -> Callable[[F], F]:
-    """Give a command `--set KEY=VALUE`, as `pairs`; what: its help; known: the function that completes names."""
+    """Give a command `--set KEY=VALUE`, as `pairs`, with the help text `what`.
+
+    `known` names the function in `suggestions.py` that completes the names of settings.
+    """
     return click.option(
         "--set", "pairs", multiple=True, metavar="KEY=VALUE", help=what, shell_complete=suggested(known)
     )
@@ -134,12 +140,12 @@ def _remember(ctx: click.Context, param: click.Parameter, text: str | None) -> N
 def _chosen_bootstrap(ctx: click.Context, param: click.Parameter, text: str | None) -> str:
     from rafka.cli.network.target import choose_target
 
-    given = None if text is None else read_bootstrap(ctx, param, text)
+    requested = None if text is None else read_bootstrap(ctx, param, text)
     try:
-        return read_bootstrap(ctx, param, choose_target(ctx, given) or DEFAULT_BOOTSTRAP)
+        return read_bootstrap(ctx, param, choose_target(ctx, requested) or DEFAULT_BOOTSTRAP)
     except RafkaError:
         if ctx.resilient_parsing:  # a shell completes a line
-            return given or DEFAULT_BOOTSTRAP
+            return requested or DEFAULT_BOOTSTRAP
         raise
 
 
@@ -206,14 +212,17 @@ with_metrics = click.option(
 
 
 def refuse_idle(ctx: click.Context, names: Container[str], wanted: str) -> None:
-    """Refuse given options that would have no effect. wanted: the option that they need."""
+    """Raise a usage error if one of the parameters `names` is on the command line, where it would have no effect.
+
+    The message says that it goes with `wanted`.
+    """
     for parameter in _given(ctx):
         if parameter.name in names:
             raise click.UsageError(f"{parameter.opts[0]} goes with {wanted}")
 
 
 def refuse_ahead(ctx: click.Context) -> None:
-    """Refuse a group's options before a subcommand, which would not see them."""
+    """Raise a usage error if a group's option stands before a subcommand, which would not see it."""
     for parameter in _given(ctx):
         name = ctx.invoked_subcommand
         raise click.UsageError(

@@ -63,18 +63,18 @@ quorum.add_command(rewrite)
 @with_broker
 def describe(*, bootstrap: str, as_json: bool) -> None:
     """Show the leader, the voters and the observers of the quorum, and the lag of each."""
-    with BrokerConnection(bootstrap) as wire:
-        found = _status(wire)
+    with BrokerConnection(bootstrap) as connection:
+        status = _status(connection)
     if as_json:
-        told = {
-            "leader": found.leader_id,
-            "epoch": found.leader_epoch,
-            "high_watermark": found.high_watermark,
+        summary = {
+            "leader": status.leader_id,
+            "epoch": status.leader_epoch,
+            "high_watermark": status.high_watermark,
         }
-        show_json(told | {"replicas": list(_rows(found))})
+        show_json(summary | {"replicas": list(_rows(status))})
         return
-    show_rows(list(_rows(found)), rare=("silent",))
-    click.echo(f"epoch {found.leader_epoch}; {tolerance_text(found)}")
+    show_rows(list(_rows(status)), rare=("silent",))
+    click.echo(f"epoch {status.leader_epoch}; {tolerance_text(status)}")
 
 
 @quorum.command(
@@ -95,12 +95,12 @@ def add(*, nodes: tuple[int, ...], address: str | None, bootstrap: str, as_json:
     """
     if address is not None and len(nodes) > 1:
         raise click.UsageError("--address needs exactly one node")
-    with BrokerConnection(bootstrap) as wire:
-        found = _status(wire)
-        left = [node for node in nodes if found.voter(node) is None or _running_observer(found, node)]
-        for node in left or nodes:
-            add_voter(wire, node, address)
-        _show_voters(wire, as_json=as_json)
+    with BrokerConnection(bootstrap) as connection:
+        status = _status(connection)
+        to_add = [node for node in nodes if status.voter(node) is None or _running_observer(status, node)]
+        for node in to_add or nodes:
+            add_voter(connection, node, address)
+        _show_voters(connection, as_json=as_json)
 
 
 @quorum.command(short_help="Remove voters.", examples=["rafka quorum remove 4"])
@@ -108,11 +108,11 @@ def add(*, nodes: tuple[int, ...], address: str | None, bootstrap: str, as_json:
 @with_broker
 def remove(*, nodes: tuple[int, ...], bootstrap: str, as_json: bool) -> None:
     """Remove voters from the quorum. They remain observers until they are stopped."""
-    with BrokerConnection(bootstrap) as wire:
+    with BrokerConnection(bootstrap) as connection:
         for node in nodes:
-            if not remove_voter(wire, node):
+            if not remove_voter(connection, node):
                 raise RafkaError(f"node {node} is not a voter")
-        _show_voters(wire, as_json=as_json)
+        _show_voters(connection, as_json=as_json)
 
 
 def _status(wire: BrokerConnection) -> QuorumStatus:
@@ -120,37 +120,37 @@ def _status(wire: BrokerConnection) -> QuorumStatus:
 
 
 def _rows(found: QuorumStatus) -> Iterator[dict[str, object]]:
-    for part, replicas in (("voter", found.voters), ("observer", found.observers)):
-        for one in replicas:
-            listener = found.listeners.get(one.node_id) if part == "voter" else None
+    for role, replicas in (("voter", found.voters), ("observer", found.observers)):
+        for replica in replicas:
+            listener = found.listeners.get(replica.node_id) if role == "voter" else None
             yield {
-                "node": one.node_id,
-                "part": "leader" if one.node_id == found.leader_id and part == "voter" else part,
-                "directory_id": uuid_text(one.directory_id),
+                "node": replica.node_id,
+                "part": "leader" if replica.node_id == found.leader_id and role == "voter" else role,
+                "directory_id": uuid_text(replica.directory_id),
                 "address": None if listener is None else join_address(*listener[1:]),
-                "behind": one.lag,
-                "caught_up": iso(one.caught_up_ms) if one.caught_up_ms > 0 else None,
-                "silent": one.is_silent,
+                "behind": replica.lag,
+                "caught_up": iso(replica.caught_up_ms) if replica.caught_up_ms > 0 else None,
+                "silent": replica.is_silent,
             }
 
 
 def add_voter(wire: BrokerConnection, node: int, address: str | None = None) -> None:
-    """Add a controller as a voter. address: overrides its registered address. Raises RafkaError."""
-    timer, asked = RetryTimer(at_most(TIMEOUT_S)), None
+    """Add a controller as a voter. If `address` is given, it replaces the registered address. Raises RafkaError."""
+    timer, requested_directory = RetryTimer(at_most(TIMEOUT_S)), None
     while True:  # the node may start meanwhile, with another directory and address than its predecessor
-        found = _status(wire)
-        voter = found.voter(node)
-        if voter is not None and voter.directory_id == asked:
+        status = _status(wire)
+        voter = status.voter(node)
+        if voter is not None and voter.directory_id == requested_directory:
             return  # only the response was lost
-        observer = _candidate(found, node)
+        observer = _candidate(status, node)
         if observer is None:
             why = (
                 f"node {node} does not follow the metadata: start it with process.roles=controller, in a directory "
                 "that `rafka format --no-initial-controllers` has prepared"
             )
         else:
-            asked = observer.directory_id
-            answer = wire.call(_addition(found, observer, address), AddRaftVoterResponse)
+            requested_directory = observer.directory_id
+            answer = wire.call(_addition(status, observer, address), AddRaftVoterResponse)
             if answer.error_code not in ELECTION_ERRORS:
                 if answer.error_code != ErrorCode.DUPLICATE_VOTER:  # a retry by the broker
                     check(answer.error_code, f"node {node}", answer.error_message)
@@ -174,12 +174,12 @@ def _addition(found: QuorumStatus, observer: QuorumReplica, address: str | None)
 
 def remove_voter(wire: BrokerConnection, node: int) -> bool:
     """Remove a voter; return False if the node is none. Raises RafkaError if the majority needs it."""
-    found = _status(wire)
-    voter = found.voter(node)
+    status = _status(wire)
+    voter = status.voter(node)
     if voter is None:
         return False
-    silent = [one for one in found.silent if one != node]
-    if 2 * len(silent) >= len(found.voters) - 1 > 0:
+    silent = [other for other in status.silent if other != node]
+    if 2 * len(silent) >= len(status.voters) - 1 > 0:
         raise RafkaError(
             f"node {node} is needed: of the other voters {are_silent(silent)}, and the rest are not a majority: "
             "first start or remove the silent voters"
@@ -217,13 +217,15 @@ def _registered(found: QuorumStatus, node: int) -> tuple[str, int]:
     _, host, port = found.listeners[found.leader_id]
     timer = RetryTimer(REGISTRATION_S)
     why = f"node {node} has not registered a controller listener"
-    with BrokerConnection(join_address(host, port)) as wire:
+    with BrokerConnection(join_address(host, port)) as connection:
         while True:
-            answer = wire.call(DescribeClusterRequest(endpoint_type=CONTROLLERS), DescribeClusterResponse)
+            answer = connection.call(
+                DescribeClusterRequest(endpoint_type=CONTROLLERS), DescribeClusterResponse
+            )
             check(answer.error_code, "the controllers", answer.error_message)
-            for one in answer.brokers:
-                if one.broker_id == node:
-                    return one.host, one.port
+            for controller in answer.brokers:
+                if controller.broker_id == node:
+                    return controller.host, controller.port
             if not timer.wait(why):
                 raise RafkaError(
                     f"node {node} is not a controller: add that role to process.roles, with a listener, and restart it"
@@ -231,7 +233,7 @@ def _registered(found: QuorumStatus, node: int) -> tuple[str, int]:
 
 
 def _show_voters(wire: BrokerConnection, *, as_json: bool) -> None:
-    voters = [one.node_id for one in _status(wire).voters]
+    voters = [voter.node_id for voter in _status(wire).voters]
     if as_json:
         show_json({"voters": voters})
     else:

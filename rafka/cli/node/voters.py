@@ -1,4 +1,8 @@
-"""`rafka quorum rewrite`: change the voters that a stopped node has stored, after a move or a lost majority."""
+"""`rafka quorum rewrite`: change the voters that a stopped node has stored.
+
+There are two plans. "move" gives all voters new addresses, and loses nothing. "force" makes this node the only
+voter after the majority is lost for good, and may lose metadata.
+"""
 
 import socket
 import sys
@@ -31,16 +35,16 @@ def _read_voters(_ctx: click.Context, _param: click.Parameter, text: str | None)
     if text is None:
         return None
     voters: Addresses = {}
-    for one in map(str.strip, text.split(",")):
-        node, _, address = one.partition("@")
+    for entry in map(str.strip, text.split(",")):
+        node, _, address = entry.partition("@")
         try:
             node_id, (host, port) = int(node), split_address(address)
         except ValueError:
-            raise click.BadParameter(f"{one!r} is not id@host:port") from None
+            raise click.BadParameter(f"{entry!r} is not id@host:port") from None
         if not port or host in ("0.0.0.0", "::"):  # noqa: S104
-            raise click.BadParameter(f"{one!r} has no address that others can dial")
+            raise click.BadParameter(f"{entry!r} has no address that others can dial")
         if node_id in voters or (host, port) in voters.values():
-            raise click.BadParameter(f"{one!r} repeats an id or an address")
+            raise click.BadParameter(f"{entry!r} repeats an id or an address")
         voters[node_id] = host, port
     return voters
 
@@ -88,7 +92,7 @@ def rewrite(*, data_dir: str, voters: Addresses | None, yes: bool, as_json: bool
         for line in _lines(quorum, stored, voters, plan):
             click.echo(line, err=as_json)
         is_done = plan != "none" and (yes or (sys.stdin.isatty() and click.confirm("Rewrite?", err=True)))
-        told = _as_json(quorum, stored) | {"plan": plan, "done": is_done}
+        result = _as_json(quorum, stored) | {"plan": plan, "done": is_done}
         if is_done and voters is not None:
             address, wall_ms = voters.get(directory.node_id, ("", 0)), int(time.time() * 1000)
             files.run(
@@ -96,7 +100,7 @@ def rewrite(*, data_dir: str, voters: Addresses | None, yes: bool, as_json: bool
             )
             click.echo(f"rewritten; voters: {_text(voters)}", err=as_json)
     if as_json:
-        show_json(told)
+        show_json(result)
     if plan != "none" and not is_done:
         raise RafkaError("nothing was changed: add --yes to confirm")
 
@@ -118,13 +122,15 @@ def _quorum_of(directory: "DataDir") -> "RaftManager":
 
 def _stored_voters(quorum: "RaftManager") -> Addresses:
     """Return where the node dials the voters. Raises RafkaError if it knows none."""
-    found = {one: address for one in quorum.voter_ids if (address := quorum.address_of(one)) is not None}
-    if not found:
+    addresses = {
+        voter: address for voter in quorum.voter_ids if (address := quorum.address_of(voter)) is not None
+    }
+    if not addresses:
         raise RafkaError(
             f"node {quorum.config.key.id} has stored no voters: it runs alone, or its disk is new. "
             "Run this on a node that has been part of the cluster"
         )
-    return found
+    return addresses
 
 
 def _plan(quorum: "RaftManager", stored: Addresses, voters: Addresses | None) -> str:
@@ -182,10 +188,10 @@ def _not_in_sync(quorum: "RaftManager") -> list[str]:
     """Return the partitions of which this node had no complete replica, as far as it knows."""
     node_id = quorum.config.key.id
     return [
-        f"{topic.name}-{one.index}"
+        f"{topic.name}-{partition.index}"
         for topic in quorum.image.topics.values()
-        for one in topic.partitions
-        if node_id not in (*one.isr, *one.elr)
+        for partition in topic.partitions
+        if node_id not in (*partition.isr, *partition.elr)
     ]
 
 
@@ -195,10 +201,10 @@ def _as_json(quorum: "RaftManager", stored: Addresses) -> dict[str, object]:
         "epoch": quorum.raft.log.last_epoch,
         "end_offset": quorum.raft.log.end_offset,
         "written": iso(quorum.dated_ms) if quorum.dated_ms else None,
-        "voters": [{"node": one, "address": join_address(*address)} for one, address in stored.items()],
+        "voters": [{"node": voter, "address": join_address(*address)} for voter, address in stored.items()],
         "not_in_sync": _not_in_sync(quorum),
     }
 
 
 def _text(voters: Addresses) -> str:
-    return ",".join(f"{one}@{join_address(*address)}" for one, address in sorted(voters.items()))
+    return ",".join(f"{voter}@{join_address(*address)}" for voter, address in sorted(voters.items()))

@@ -60,7 +60,7 @@ LAST_OUTPUT_S: Final = 5.0
 
 
 class Worker(SupervisedChild[Popen[bytes]]):
-    """A broker process. directory: its data. ready: the file that holds its address while it serves."""
+    """The process of one worker, which is a broker."""
 
     pauses_s: ClassVar[tuple[float, float]] = 1.0, 1.0
     _forwarder: threading.Thread
@@ -71,6 +71,7 @@ class Worker(SupervisedChild[Popen[bytes]]):
         super().__init__()
         self.directory, self.settings = directory, settings
         self.ready = directory.with_name(directory.name + ".ready")
+        """The file that holds the worker's address while it serves."""
         self.may_restart = False
         self._number, self._options, self._is_json = number, options, is_json
 
@@ -128,8 +129,8 @@ class Workers:
         root = Path(base.log_dirs or DEFAULT_DATA_DIR).absolute()
         options = ["--driver", driver, "--log-level", log_level, "--log-format", log_format]
         workers = [
-            Worker(number, root / f"worker-{number}", one, options, is_json=log_format == "json")
-            for number, one in enumerate(plan(base, self.count), 1)
+            Worker(number, root / f"worker-{number}", worker_settings, options, is_json=log_format == "json")
+            for number, worker_settings in enumerate(plan(base, self.count), 1)
         ]
         check_root(root, self.count)
         check_ready_file(ready_file)
@@ -148,17 +149,17 @@ class Workers:
 
 def _serve(supervisor: Supervisor, workers: list[Worker], reporter: StartupReporter) -> int:
     """Return the exit code at the first signal, or when a worker ends before all have served."""
-    has_told = False
+    is_announced = False
     while not supervisor.stop_requests:
         supervisor.tend()
         if any(worker.has_ended for worker in workers):
             return 1
-        if not has_told and all(worker.ready.exists() for worker in workers):
-            has_told = True
+        if not is_announced and all(worker.ready.exists() for worker in workers):
+            is_announced = True
             reporter.tell(",".join(worker.ready.read_text("utf-8").strip() for worker in workers))
             for worker in workers:
                 worker.may_restart = True
-        time.sleep(TURN_S if has_told else QUICK_TURN_S)
+        time.sleep(TURN_S if is_announced else QUICK_TURN_S)
     return 0
 
 
@@ -173,24 +174,24 @@ def begin() -> None:
 
 
 def plan(base: Settings, count: int) -> list[dict[str, str]]:
-    """Return the settings of each worker. base: those of the first. Raises: ConfigError."""
-    given = {name: text for name, text in base.revealed().items() if name != "log.dirs"}
-    given.setdefault("broker.rack", socket.gethostname())
+    """Return the settings of each worker, derived from `base`, those of the first. Raises ConfigError."""
+    shared = {name: text for name, text in base.revealed().items() if name != "log.dirs"}
+    shared.setdefault("broker.rack", socket.gethostname())
     if BROKER not in base.membership.roles:
         raise ConfigError(
-            ROLES, given[ROLES], "workers are brokers, and this node is none", "leave --workers out"
+            ROLES, shared[ROLES], "workers are brokers, and this node is none", "leave --workers out"
         )
     if not base.membership.is_clustered:
-        last = max(one.port for one in base.listeners)
-        controller = f"127.0.0.1:{last + count if last else steady_port()}"
-        given["listeners"] += f",CONTROLLER://{controller}"
-        given |= {ROLES: "broker,controller", CONTROLLER_NAMES: "CONTROLLER", BOOTSTRAP: controller}
-        given = _controller_security(base) | given | _protocol_map(base)
-        given.setdefault(OFFSETS_REPLICAS, "1")
-        given = with_advertised_hosts(given, socket.getfqdn)
-    plans = [_of_worker(given, base.node_id, place) for place in range(count)]
-    for one in plans:
-        Settings.from_pairs(one)
+        highest_port = max(listener.port for listener in base.listeners)
+        controller = f"127.0.0.1:{highest_port + count if highest_port else steady_port()}"
+        shared["listeners"] += f",CONTROLLER://{controller}"
+        shared |= {ROLES: "broker,controller", CONTROLLER_NAMES: "CONTROLLER", BOOTSTRAP: controller}
+        shared = _controller_security(base) | shared | _protocol_map(base)
+        shared.setdefault(OFFSETS_REPLICAS, "1")
+        shared = with_advertised_hosts(shared, socket.getfqdn)
+    plans = [_of_worker(shared, base.node_id, index) for index in range(count)]
+    for worker_settings in plans:
+        Settings.from_pairs(worker_settings)
     return plans
 
 
@@ -198,15 +199,15 @@ def _controller_security(base: Settings) -> dict[str, str]:
     """Return the settings that protect the added controller listener like the listener for replication."""
     model = base.membership.inter_broker
     prefix, protocol = override_name("", model), base.security_protocol(model)
-    own = {
+    listener_settings = {
         name.removeprefix(prefix): text for name, text in base.revealed().items() if name.startswith(prefix)
     }
     if protocol.endswith("SSL"):
-        own["ssl.endpoint.identification.algorithm"] = ""  # certificates rarely name 127.0.0.1
-    found = {override_name(name, "CONTROLLER"): text for name, text in own.items()}
+        listener_settings["ssl.endpoint.identification.algorithm"] = ""  # certificates rarely name 127.0.0.1
+    overrides = {override_name(name, "CONTROLLER"): text for name, text in listener_settings.items()}
     if mechanism := base.given.get("sasl.mechanism.inter.broker.protocol"):
-        found["sasl.mechanism.controller.protocol"] = mechanism
-    return found
+        overrides["sasl.mechanism.controller.protocol"] = mechanism
+    return overrides
 
 
 def _protocol_map(base: Settings) -> dict[str, str]:
@@ -214,29 +215,33 @@ def _protocol_map(base: Settings) -> dict[str, str]:
     name, protocol = "listener.security.protocol.map", base.security_protocol(base.membership.inter_broker)
     if name not in base.given and protocol == "PLAINTEXT":
         return {}
-    known = entries((base.of_listener("", name) or "").upper())
-    is_mapped = any(one.startswith("CONTROLLER:") for one in known)
-    return {} if is_mapped else {name: ",".join([*known, f"CONTROLLER:{protocol}"])}
+    mappings = entries((base.of_listener("", name) or "").upper())
+    is_mapped = any(mapping.startswith("CONTROLLER:") for mapping in mappings)
+    return {} if is_mapped else {name: ",".join([*mappings, f"CONTROLLER:{protocol}"])}
 
 
 def _of_worker(given: dict[str, str], node_id: int, place: int) -> dict[str, str]:
-    """Return the settings of the worker that comes `place` places after the first."""
-    own = given | {"node.id": str(node_id + place)}
+    """Return the settings of one worker. `index` is 0 for the first, which alone keeps the controller's listeners."""
+    settings = given | {"node.id": str(node_id + place)}
     if place == 0:
-        return own
-    own[ROLES] = BROKER
+        return settings
+    settings[ROLES] = BROKER
     names = entries(given.get(CONTROLLER_NAMES, "").upper())
     for key in ("listeners", "advertised.listeners"):
         if key in given:
-            mine = [one for one in entries(given[key]) if one.partition("://")[0].upper() not in names]
-            own[key] = ",".join(_moved(one, place) for one in mine)
+            listeners = [
+                listener
+                for listener in entries(given[key])
+                if listener.partition("://")[0].upper() not in names
+            ]
+            settings[key] = ",".join(_moved(listener, place) for listener in listeners)
     if "metrics.listen" in given:
-        own["metrics.listen"] = _moved(given["metrics.listen"], place)
-    return own
+        settings["metrics.listen"] = _moved(given["metrics.listen"], place)
+    return settings
 
 
 def _moved(address: str, place: int) -> str:
-    """Return an address with its port raised. Port 0 stays 0."""
+    """Return an address with its port raised by `step`. Port 0 stays 0."""
     host, _, port = address.rpartition(":")
     return f"{host}:{int(port) + place if int(port) else 0}"
 
@@ -247,16 +252,16 @@ def check_root(root: Path, count: int) -> None:
         raise RafkaError(
             f"{root} is the data directory of one broker: leave --workers out, or choose another"
         )
-    there = len(list(root.glob("worker-*/" + META)))
-    if there > count:
-        raise RafkaError(f"{root} has the data of {there} workers: give --workers {there}")
+    existing = len(list(root.glob("worker-*/" + META)))
+    if existing > count:
+        raise RafkaError(f"{root} has the data of {existing} workers: give --workers {existing}")
 
 
 def prepare(workers: list[Worker]) -> None:
     """Format the directories that are new, all for one cluster whose first voter is the first worker."""
     first = Settings.from_pairs(workers[0].settings)
-    found = identity_of(str(workers[0].directory), first.node_id)
-    cluster_id = found.cluster_id if found else first.given.get(CLUSTER_ID) or uuid_text(random_uuid())
+    identity = identity_of(str(workers[0].directory), first.node_id)
+    cluster_id = identity.cluster_id if identity else first.given.get(CLUSTER_ID) or uuid_text(random_uuid())
     for worker in workers:
         if not (worker.directory / META).exists():
             format_node(str(worker.directory), Settings.from_pairs(worker.settings), cluster_id)

@@ -1,4 +1,4 @@
-"""HTTPS to Kubernetes' API server, as a service account."""
+"""The operator's HTTPS client for the Kubernetes API server. It authenticates as a service account."""
 
 import json
 import re
@@ -18,7 +18,10 @@ _FAILURES = (OSError, HTTPException, ValueError)
 
 
 class ApiServer:
-    """account: a folder with `token`, `ca.crt` and `namespace`. Raises RafkaError."""
+    """A Kubernetes API server, and the credentials for it. The constructor raises RafkaError.
+
+    `account` is a service account's folder, with the files `token`, `ca.crt` and `namespace`.
+    """
 
     def __init__(self, url: str, account: Path) -> None:
         self.url = url
@@ -48,7 +51,7 @@ class ApiServer:
         return HTTPSConnection(*self._address, timeout=timeout_s, context=self._context)
 
     def exchange(self, wire: HTTPSConnection, request: ApiRequest) -> ApiResponse:
-        """Send a request once."""
+        """Send a request once. The status is 0 if there is no answer, or if a successful answer is not JSON."""
         try:
             response = self._send(wire, request)
             content = response.read()
@@ -66,8 +69,8 @@ class ApiServer:
 
     def events(self, watch: NextEvent) -> Generator[ApiObject, None, None]:
         """Yield the events of a watch until it ends, fails or is silent for too long."""
-        with closing(self.connection(watch.timeout_s)) as wire, suppress(*_FAILURES, RafkaError):
-            response = self._send(wire, ApiRequest("GET", watch.path))
+        with closing(self.connection(watch.timeout_s)) as connection, suppress(*_FAILURES, RafkaError):
+            response = self._send(connection, ApiRequest("GET", watch.path))
             if response.status == HTTPStatus.OK:
                 yield from map(json.loads, response)
 

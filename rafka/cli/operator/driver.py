@@ -1,4 +1,8 @@
-"""Performs the steps of the operator's tasks (`operator/steps.py`), with one thread for each task."""
+"""Runs the Kubernetes operator's tasks, with one thread for each task.
+
+A task is a generator without I/O. It yields steps (`operator/steps.py`) such as an API request, a cluster operation
+or a pause. This module performs each step and sends its result back.
+"""
 
 import threading
 import time
@@ -32,7 +36,7 @@ from rafka.operator.steps import (
 from rafka.operator.tasks import RESYNC_MS, ROOT, run_task
 
 IDLE_CONNECTION_MS = 1000
-"""A task that may rest for longer closes its connection, which a proxy could drop in silence meanwhile."""
+"""A task that pauses for longer closes its connection, which a proxy could silently drop meanwhile."""
 
 
 def _log(sentence: str) -> None:
@@ -49,6 +53,8 @@ def run_operator(server: ApiServer) -> None:
 
 
 class _Threads:
+    """The threads of the running tasks, each with an event that ends the task's pause."""
+
     def __init__(self, server: ApiServer) -> None:
         self.server = server
         self._lock = threading.Lock()
@@ -83,6 +89,8 @@ class _Threads:
 
 
 class _TaskDriver:
+    """Performs the steps of one task, and holds its connection and its watch."""
+
     def __init__(self, threads: _Threads, woken: threading.Event) -> None:
         self._threads = threads
         self._woken = woken
@@ -135,9 +143,9 @@ def _run_script(step: ClusterScript) -> object:
         return ClientError(str(error))
     try:
         with driver.lock:
-            done = machine.perform(step.attempt, SYSTEM.now(), step.about)
+            future = machine.perform(step.attempt, SYSTEM.now(), step.about)
             driver.schedule_turn()
-        driver.wait(done)
-        return done.error or done.result()
+        driver.wait(future)
+        return future.error or future.result()
     finally:
         driver.stop()

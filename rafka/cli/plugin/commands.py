@@ -38,9 +38,9 @@ def new(folder: Path, kind: str, as_json: bool) -> None:
     name = project_name(folder).replace("_", "-").removeprefix("rafka-")
     if name in own_names(kind):
         raise RafkaError(f"Rafka has a {kind} {name} of its own: name another folder")
-    words = {"PLUGIN_NAME": name, "PLUGIN_MODULE": f"rafka_{name.replace('-', '_')}"}
-    words |= {"PLUGIN_KIND": kind, "PLUGIN_GROUP": GROUPS[kind]}
-    write_project([TEMPLATES / "shared", TEMPLATES / kind], folder, words, as_json=as_json)
+    replacements = {"PLUGIN_NAME": name, "PLUGIN_MODULE": f"rafka_{name.replace('-', '_')}"}
+    replacements |= {"PLUGIN_KIND": kind, "PLUGIN_GROUP": GROUPS[kind]}
+    write_project([TEMPLATES / "shared", TEMPLATES / kind], folder, replacements, as_json=as_json)
 
 
 @plugin.command("list", short_help="List the installed plug-ins.", examples=["rafka plugin list"])
@@ -51,21 +51,23 @@ def list_(as_json: bool) -> None:
     from rafka.cli.terminal.output import show_json, show_rows
     from rafka.plugins import installed_plugins
 
-    found, problems = installed_plugins(*KINDS)
+    installed, problems = installed_plugins(*KINDS)
     rows = []
-    for one in found:
-        error = f"Rafka's own {one.kind} of this name hides it" if one.name in own_names(one.kind) else ""
+    for entry in installed:
+        error = (
+            f"Rafka's own {entry.kind} of this name hides it" if entry.name in own_names(entry.kind) else ""
+        )
         try:
             with redirect_stdout(sys.stderr):
-                load(one.kind, one.name)
+                load(entry.kind, entry.name)
         except RafkaError as failure:
             error = error or str(failure)
         rows.append(
             {
-                "kind": one.kind,
-                "name": one.name,
-                "package": one.package,
-                "version": one.version,
+                "kind": entry.kind,
+                "name": entry.name,
+                "package": entry.package,
+                "version": entry.version,
                 "error": error,
             }
         )
@@ -93,11 +95,11 @@ def test(file: Path, as_json: bool) -> None:
     from rafka.formats.units import counted
 
     rows = []
-    for one in verdicts(file):
-        rows.append(one._asdict())
+    for verdict in verdicts(file):
+        rows.append(verdict._asdict())
         if not as_json:
-            outcome = f"FAILED: {one.error}" if one.error else "ok"
-            click.echo(printable(f"{one.kind} {one.name} {one.check}: {outcome}"))
+            outcome = f"FAILED: {verdict.error}" if verdict.error else "ok"
+            click.echo(printable(f"{verdict.kind} {verdict.name} {verdict.check}: {outcome}"))
     if as_json:
         show_json(rows)
     if failed := sum(bool(row["error"]) for row in rows):

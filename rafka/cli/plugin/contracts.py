@@ -1,6 +1,8 @@
-"""What each kind of plug-in must do. A class's fields are an example's settings, and `checks` are the tests.
+"""The contracts that `rafka plugin test` checks, one class for each kind of plug-in.
 
-A check takes the plug-in's name, and reaches it as its users do. It raises AssertionError with what is wrong.
+A class's fields are read from the plug-in's table in the examples file, and `checks` returns its tests. A check
+takes the plug-in's name, uses the plug-in as its users do, and raises AssertionError with a description of the
+fault.
 """
 
 import copy
@@ -35,12 +37,14 @@ from rafka.objects.store import ObjectStore, check_store, open_store
 from rafka.plugins import load_plugin
 
 FOLDER = "{folder}"
-"""In a setting, it stands for a new, empty directory."""
+"""A placeholder in an example's settings, which is replaced by a new, empty directory."""
 ODD_VALUES: tuple[object, ...] = (b"", b"\xff\x00", "", "text", 0, 1.5, True, [], [1], {}, {"unknown": None})
 RACERS = 8
 
 
 class PluginContract(Protocol):
+    """The requirements on one kind of plug-in."""
+
     def checks(self) -> list[Callable[[str], None]]:
         """Return the checks, each named after what must hold."""
 
@@ -51,10 +55,11 @@ def _not_empty(_contract: object, field: "attrs.Attribute[Any]", content: list[A
 
 
 def _placed(content: Any, folder: Path) -> Any:
+    """Return settings in which the placeholder FOLDER is replaced by `folder`, at any depth."""
     if isinstance(content, dict):
-        return {name: _placed(one, folder) for name, one in content.items()}
+        return {name: _placed(child, folder) for name, child in content.items()}
     if isinstance(content, list):
-        return [_placed(one, folder) for one in content]
+        return [_placed(child, folder) for child in content]
     return content.replace(FOLDER, str(folder)) if isinstance(content, str) else content
 
 
@@ -64,7 +69,10 @@ def _function(setting: str, target: str) -> Any:
 
 @contextmanager
 def _fresh(settings: dict[str, Any], prepare: str | None = None) -> Iterator[Callable[[], dict[str, Any]]]:
-    """Yield a function that returns the settings for one more run. prepare: resets the other system for them."""
+    """Yield a function that returns fresh settings, with a new folder, for each run.
+
+    `prepare` names a function that is called with those settings to reset the external system.
+    """
     with TemporaryDirectory() as parent:
         numbers = count_from()
 
@@ -80,6 +88,8 @@ def _fresh(settings: dict[str, Any], prepare: str | None = None) -> Iterator[Cal
 
 @attrs.frozen(kw_only=True)
 class SourceContract:
+    """The contract of a source connector."""
+
     settings: dict[str, Any] = attrs.field(factory=dict)
     prepare: str | None = None
     count: int | None = None
@@ -89,14 +99,18 @@ class SourceContract:
         return [self._resumes_after_a_crash_at_each_step]
 
     def _resumes_after_a_crash_at_each_step(self, name: str) -> None:
-        kind: Any = find_connector(name, "source", Path())
+        connector_class: Any = find_connector(name, "source", Path())
         with _fresh(self.settings, self.prepare) as settings:
-            records = testing.check_source(kind, settings, self.count, at_least_once=self.at_least_once)
+            records = testing.check_source(
+                connector_class, settings, self.count, at_least_once=self.at_least_once
+            )
         assert records, "it has read no record"
 
 
 @attrs.frozen(kw_only=True)
 class SinkContract:
+    """The contract of a sink connector."""
+
     records: list[Any] = attrs.field(validator=_not_empty)
     contents: str
     settings: dict[str, Any] = attrs.field(factory=dict)
@@ -115,12 +129,14 @@ class SinkContract:
 
     def _run(self, name: str, check: Callable[..., Any]) -> Any:
         with _fresh(self.settings, self.prepare) as settings:
-            kind = find_connector(name, "sink", Path())
-            return check(kind, settings, self.records, _function("contents", self.contents))
+            connector_class = find_connector(name, "sink", Path())
+            return check(connector_class, settings, self.records, _function("contents", self.contents))
 
 
 @attrs.frozen(kw_only=True)
 class TransformContract:
+    """The contract of a transform. `results` are the values that it must produce from `records`."""
+
     records: list[Any] = attrs.field(validator=_not_empty)
     results: list[Any]
     settings: dict[str, Any] = attrs.field(factory=dict)
@@ -133,18 +149,18 @@ class TransformContract:
         ]
 
     def _gives_the_results(self, name: str) -> None:
-        given = copy.deepcopy(self.records)
-        found = [one.value for some in self._run(name, given) for one in some]
-        assert found == self.results, f"it gave {found}"
-        assert given == self.records, (
+        inputs = copy.deepcopy(self.records)
+        outputs = [record.value for produced in self._run(name, inputs) for record in produced]
+        assert outputs == self.results, f"it gave {outputs}"
+        assert inputs == self.records, (
             "it has changed a record in place, which spoils a dead letter: make a new one"
         )
 
     def _gives_the_same_after_a_crash_at_each_record(self, name: str) -> None:
         whole = self._run(name, copy.deepcopy(self.records))
         for start in range(len(self.records)):
-            found = self._run(name, copy.deepcopy(self.records[start:]))
-            assert found == whole[start:], f"started anew at record {start + 1}, it gave other results"
+            resumed = self._run(name, copy.deepcopy(self.records[start:]))
+            assert resumed == whole[start:], f"started anew at record {start + 1}, it gave other results"
 
     def _takes_or_rejects_odd_records(self, name: str) -> None:
         for value in (None, *ODD_VALUES):
@@ -160,17 +176,19 @@ class TransformContract:
     def _run(self, name: str, values: list[Any]) -> list[list[ConnectRecord]]:
         """Return what a new instance makes of each value."""
         transform = read_transform(name, dict(self.settings), SettingsReader(takes_plain_secrets=True))
-        found: list[list[ConnectRecord]] = [[] for _ in values]
-        for value, results in zip(values, found, strict=True):
+        outputs: list[list[ConnectRecord]] = [[] for _ in values]
+        for value, results in zip(values, outputs, strict=True):
             with suppress(RejectedRecord):
                 results.extend(list(transform(ConnectRecord(value, topic="records"))))
-            for one in results:
-                to_bytes(one.key), to_bytes(one.value)
-        return found
+            for record in results:
+                to_bytes(record.key), to_bytes(record.value)
+        return outputs
 
 
 @attrs.frozen(kw_only=True)
 class SerdeContract:
+    """The contract of a serializer and deserializer."""
+
     values: list[Any] = attrs.field(validator=_not_empty)
 
     def checks(self) -> list[Callable[[str], None]]:
@@ -196,8 +214,8 @@ class SerdeContract:
     def _takes_or_refuses_damaged_bytes(self, name: str) -> None:
         serde = self._serde(name)
         for data in map(serde.encode, self.values):
-            for at in range(min(len(data), 1000)):
-                head, rest = data[:at], data[at + 1 :]
+            for position in range(min(len(data), 1000)):
+                head, rest = data[:position], data[position + 1 :]
                 for damaged in (head, head + rest, head + b"\xff" + rest, head + b"\0" + rest):
                     _raises_only((ValueError,), serde.decode, damaged)
 
@@ -219,7 +237,7 @@ def _raises_only(
         with suppress(*allowed):
             function(argument)
     except Exception as error:
-        names = " or ".join(one.__name__ for one in allowed)
+        names = " or ".join(error_class.__name__ for error_class in allowed)
         raise AssertionError(f"for {argument!r:.100} it raised {error!r}, and not a {names}") from error
 
 
@@ -241,7 +259,7 @@ def _put(store: ObjectStore, name: str, data: bytes, *, is_exclusive: bool = Fal
 
 @attrs.frozen(kw_only=True)
 class StoreContract:
-    """It writes only below the folder `probe`, and removes its objects."""
+    """The contract of an object store. The checks write only below the folder `probe`, and remove their objects."""
 
     url: str
     settings: dict[str, str] = attrs.field(factory=dict)
@@ -255,28 +273,28 @@ class StoreContract:
         ]
 
     def _keeps_objects_for_every_client(self, name: str) -> None:
-        with self._clients(name) as (store, other, at):
+        with self._clients(name) as (store, other, folder):
             check_store(store)
-            _put(store, f"{at}/a", b"first")
-            _put(store, f"{at}/a", b"0123456789")
-            found = [other.get(f"{at}/a", *span) for span in ((0, 10), (3, 2), (8, 100))]
-            assert found == [b"0123456789", b"34", b"89"], f"ranges of 0123456789 were read as {found}"
-            assert not store.delete([f"{at}/a", f"{at}/never"]), (
+            _put(store, f"{folder}/a", b"first")
+            _put(store, f"{folder}/a", b"0123456789")
+            ranges = [other.get(f"{folder}/a", *span) for span in ((0, 10), (3, 2), (8, 100))]
+            assert ranges == [b"0123456789", b"34", b"89"], f"ranges of 0123456789 were read as {ranges}"
+            assert not store.delete([f"{folder}/a", f"{folder}/never"]), (
                 "it could not delete an object, or a missing one"
             )
-            assert _failure(lambda: other.get(f"{at}/a", 0, 1)) is StoreFailure.NOT_FOUND, (
+            assert _failure(lambda: other.get(f"{folder}/a", 0, 1)) is StoreFailure.NOT_FOUND, (
                 "a get lacks NOT_FOUND"
             )
 
     def _lists_in_pages_by_name(self, name: str) -> None:
-        with self._clients(name) as (store, other, at):
-            names = [f"{at}/d/{one}" for one in ("a-b", "a/c", "b", "c_")]
-            for one in (*reversed(names), f"{at}/d-", f"{at}/de"):
-                _put(store, one, b"123")
-            first, rest = other.entries(f"{at}/d", "", 2), other.entries(f"{at}/d", names[1], 10)
-            found = [[(one.name, one.size) for one in page] for page in (first, rest)]
-            assert found == [[(one, 3) for one in page] for page in (names[:2], names[2:])], (
-                f"it listed {found}"
+        with self._clients(name) as (store, other, folder):
+            names = [f"{folder}/d/{suffix}" for suffix in ("a-b", "a/c", "b", "c_")]
+            for object_name in (*reversed(names), f"{folder}/d-", f"{folder}/de"):
+                _put(store, object_name, b"123")
+            first, rest = other.entries(f"{folder}/d", "", 2), other.entries(f"{folder}/d", names[1], 10)
+            listed = [[(entry.name, entry.size) for entry in page] for page in (first, rest)]
+            assert listed == [[(expected, 3) for expected in page] for page in (names[:2], names[2:])], (
+                f"it listed {listed}"
             )
 
     def _stores_nothing_of_a_broken_upload(self, name: str) -> None:
@@ -284,19 +302,21 @@ class StoreContract:
             yield from [b"x"] * count
             raise _SourceBroke
 
-        with self._clients(name) as (store, other, at):
-            _put(store, f"{at}/old", b"old")
+        with self._clients(name) as (store, other, folder):
+            _put(store, f"{folder}/old", b"old")
             for count in range(3):
-                for target in (f"{at}/old", f"{at}/new"):
+                for target in (f"{folder}/old", f"{folder}/new"):
                     with suppress(Exception):  # a library may wrap the error
                         store.put(target, chunks(count), 3, is_exclusive=False)
-                found = [(one.name, other.get(one.name, 0, 3)) for one in other.entries(at, "", 10)]
-                assert found == [(f"{at}/old", b"old")], (
-                    f"uploads that broke after {count} chunks left {found}"
+                remaining = [
+                    (entry.name, other.get(entry.name, 0, 3)) for entry in other.entries(folder, "", 10)
+                ]
+                assert remaining == [(f"{folder}/old", b"old")], (
+                    f"uploads that broke after {count} chunks left {remaining}"
                 )
 
     def _lets_one_exclusive_put_win_a_race(self, name: str) -> None:
-        with self._clients(name) as (store, other, at), ThreadPoolExecutor(RACERS) as pool:
+        with self._clients(name) as (store, other, folder), ThreadPoolExecutor(RACERS) as pool:
             together = Barrier(RACERS)
 
             def chunks(number: int) -> Iterator[bytes]:
@@ -305,14 +325,14 @@ class StoreContract:
                 yield b"%d" % number
 
             def race(number: int) -> StoreFailure | None:
-                return _failure(lambda: store.put(f"{at}/a", chunks(number), 1, is_exclusive=True))
+                return _failure(lambda: store.put(f"{folder}/a", chunks(number), 1, is_exclusive=True))
 
             failures = list(pool.map(race, range(RACERS)))
             assert failures.count(None) == 1, f"{failures.count(None)} of {RACERS} uploads succeeded"
             assert set(failures) == {None, StoreFailure.EXISTS}, (
                 "an upload that lost the race did not fail with EXISTS"
             )
-            assert other.get(f"{at}/a", 0, 1) == b"%d" % failures.index(None), (
+            assert other.get(f"{folder}/a", 0, 1) == b"%d" % failures.index(None), (
                 "an upload that lost the race was stored"
             )
 
@@ -321,18 +341,24 @@ class StoreContract:
         """Yield two clients, and a new folder."""
         assert self.url.startswith(f"{name}://"), f"its url must begin with {name}://"
         with _fresh(self.settings | {STORE_URL: self.url}) as make:
-            given, at = make(), f"probe/{os.urandom(12).hex()}"
-            store = open_store(given)
+            settings, folder = make(), f"probe/{os.urandom(12).hex()}"
+            store = open_store(settings)
             try:
-                yield store, open_store(given), at
+                yield store, open_store(settings), folder
             finally:
                 store.delete(
-                    [one.name for one in store.entries(at, "", 100) if one.name.startswith(f"{at}/")]
+                    [
+                        entry.name
+                        for entry in store.entries(folder, "", 100)
+                        if entry.name.startswith(f"{folder}/")
+                    ]
                 )
 
 
 @attrs.frozen
 class KeysContract:
+    """The contract of a provider of encryption keys."""
+
     def checks(self) -> list[Callable[[str], None]]:
         return [self._gives_the_same_keys_at_each_start]
 
@@ -346,6 +372,8 @@ class KeysContract:
 
 @attrs.frozen
 class TemplateContract:
+    """The contract of a template for `rafka init`."""
+
     def checks(self) -> list[Callable[[str], None]]:
         return [self._has_files_that_can_be_read]
 
@@ -359,6 +387,8 @@ class TemplateContract:
 
 @attrs.frozen(kw_only=True)
 class CommandContract:
+    """The contract of a subcommand of `rafka`."""
+
     arguments: list[str] = attrs.field(factory=list)
 
     def checks(self) -> list[Callable[[str], None]]:

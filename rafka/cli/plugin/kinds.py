@@ -1,4 +1,4 @@
-"""The kinds of plug-ins: how Rafka loads each, which names it has taken, and the contract."""
+"""The table of the kinds of plug-ins, and the runner of their contract tests."""
 
 import sys
 import traceback
@@ -25,7 +25,10 @@ from rafka.serdes.serde import Serde
 
 
 class _Kind(NamedTuple):
+    """One kind of plug-in, such as a source or a serde."""
+
     own_names: Callable[[], Collection[str]]
+    """Returns the names of Rafka's built-in implementations, which no plug-in can have."""
     load: Callable[[str], object]
     contract: type[contracts.PluginContract]
 
@@ -69,8 +72,8 @@ def own_names(kind: str) -> Collection[str]:
 
 def load(kind: str, name: str) -> object:
     """Load a plug-in as its users would. Raises RafkaError."""
-    if name not in (known := [*own_names(kind), *plugin_names(kind)]):
-        raise PluginError(f"no {kind} {name} is installed beside Rafka; {suggestion(name, known)}")
+    if name not in (available := [*own_names(kind), *plugin_names(kind)]):
+        raise PluginError(f"no {kind} {name} is installed beside Rafka; {suggestion(name, available)}")
     try:
         return _KINDS[kind].load(name)
     except SettingError as error:
@@ -78,12 +81,13 @@ def load(kind: str, name: str) -> object:
 
 
 class PluginVerdict(NamedTuple):
-    """error: empty if the check has passed."""
+    """The result of one check of one plug-in."""
 
     kind: str
     name: str
     check: str
     error: str
+    """Empty if the check has passed."""
 
 
 def verdicts(file: Path) -> Iterator[PluginVerdict]:
@@ -104,8 +108,8 @@ def _outcome(check: Callable[..., object], *arguments: str) -> str:
     except (AssertionError, RafkaError) as error:
         return str(error) or type(error).__name__
     except (Exception, SystemExit) as error:
-        place = traceback.extract_tb(error.__traceback__)[-1]
-        return f"{type(error).__name__}: {error} ({place.filename}:{place.lineno})"
+        frame = traceback.extract_tb(error.__traceback__)[-1]
+        return f"{type(error).__name__}: {error} ({frame.filename}:{frame.lineno})"
     return ""
 
 
@@ -113,7 +117,9 @@ def _contracts(tables: dict[str, Any], folder: Path) -> Iterator[tuple[str, str,
     for kind, examples in tables.items():
         if kind not in _KINDS:
             raise SettingError(kind, f"there is no such kind; {suggestion(kind, _KINDS)}")
-        if not (isinstance(examples, dict) and all(isinstance(one, dict) for one in examples.values())):
+        if not (
+            isinstance(examples, dict) and all(isinstance(example, dict) for example in examples.values())
+        ):
             raise SettingError(kind, f"expected a table [{kind}.NAME]")
         for name, table in examples.items():
             try:
@@ -126,13 +132,13 @@ def _examples(file: Path) -> list[tuple[str, str, contracts.PluginContract]]:
     text = ""
     try:
         text = decode(file.read_bytes())
-        found = list(_contracts(read_toml(text), file.parent))
+        examples = list(_contracts(read_toml(text), file.parent))
     except MalformedFile as error:
         raise RafkaError(error.in_file(file)) from None
     except EncodingError as error:
         raise RafkaError(f"{file}: {error}") from None
     except SettingError as error:
         raise RafkaError(f"{file}:{line_of(text, error.path)}: {error}") from None
-    if not found:
+    if not examples:
         raise RafkaError(f"{file} has no table [KIND.NAME]")
-    return found
+    return examples

@@ -84,7 +84,10 @@ def list_profiles(*, as_json: bool) -> None:
     if as_json:
         show_json(rows)
     else:
-        cells = [[r["name"], "yes" if r["in_use"] else None, r["bootstrap"] or r["problem"]] for r in rows]
+        cells = [
+            [row["name"], "yes" if row["in_use"] else None, row["bootstrap"] or row["problem"]]
+            for row in rows
+        ]
         show_table(["profile", "in_use", "bootstrap"], cells)
 
 

@@ -95,13 +95,13 @@ def read(name: str) -> ClientFile:
     path = file_of(name)
     if not path.exists():
         raise _missing(name)
-    found = client_file(str(path), _read(path))
-    if found.unused:
-        known = f"a profile has {SERVERS}, {CLIENT_ID} and the settings of TLS and SASL"
-        raise RafkaError(f"{path}: there is no setting {found.unused[0]}: {known}")
-    if not found.servers:
+    settings = client_file(str(path), _read(path))
+    if settings.unused:
+        allowed = f"a profile has {SERVERS}, {CLIENT_ID} and the settings of TLS and SASL"
+        raise RafkaError(f"{path}: there is no setting {settings.unused[0]}: {allowed}")
+    if not settings.servers:
         raise RafkaError(f'{path} names no broker: it needs a line {SERVERS} = "host:port"')
-    return found
+    return settings
 
 
 def servers_of(name: str) -> str:

@@ -33,15 +33,15 @@ F = TypeVar("F", bound=Callable[..., None])
 
 
 def _with_entity(command: F) -> F:
-    for kind, metavar, noun in (
+    for entity_type, metavar, noun in (
         (IP, "ADDRESS", "address"),
         (CLIENT_ID, "ID", "client id"),
         (USER, "NAME", "user"),
     ):
         default = click.option(
-            f"--default-{kind}", is_flag=True, help=f"Each {noun} without a quota of its own."
+            f"--default-{entity_type}", is_flag=True, help=f"Each {noun} without a quota of its own."
         )
-        command = click.option(f"--{kind}", metavar=metavar, help=f"One {noun}.")(default(command))
+        command = click.option(f"--{entity_type}", metavar=metavar, help=f"One {noun}.")(default(command))
     return command
 
 
@@ -114,8 +114,8 @@ def remove(*, keys: tuple[str, ...], bootstrap: str, as_json: bool, **options: s
     for key in keys:
         _check_key(key, keys_of(entity_of(entity.items())))
     with ConnectionPool(bootstrap, []) as cluster:
-        found = perform(cluster, lambda _: list_quotas(entity))
-        values = next((one.values for one in found if one.entity == entity), {})
+        quotas = perform(cluster, lambda _: list_quotas(entity))
+        values = next((entry.values for entry in quotas if entry.entity == entity), {})
         removed = {key: number for key, number in values.items() if key in keys or not keys}
         if not removed:
             raise RafkaError(f"{_text(entity)} has no {' or '.join(keys) or 'quota'}: see `rafka quota list`")
@@ -143,29 +143,31 @@ def explain(*, user: str, client_id: str, tenant: str | None, bootstrap: str, as
     entities = candidates(names[USER], client_id)
     rows: list[Sequence[object]] = []
     for key in CLIENT_KEYS:
-        own: list[Sequence[object]] = []
+        key_rows: list[Sequence[object]] = []
         for prefix in [""] if inside is None else ["", inside.prefix]:
-            if found := deciding(quotas, [stored_entity(one, prefix) for one in entities], key):
-                sharing = {kind: names[kind] for kind in found.entity}
-                own.append((key, _number(found.values[key]), _text(found.entity), _text(sharing)))
+            if applied := deciding(quotas, [stored_entity(candidate, prefix) for candidate in entities], key):
+                sharing = {entity_type: names[entity_type] for entity_type in applied.entity}
+                key_rows.append((key, _number(applied.values[key]), _text(applied.entity), _text(sharing)))
         if inside is not None and key in inside.quotas:
-            own.append((key, _number(inside.quotas[key]), *[f"tenant={inside.name}"] * 2))
-        rows += own or [(key, None, None, None)]
+            key_rows.append((key, _number(inside.quotas[key]), *[f"tenant={inside.name}"] * 2))
+        rows += key_rows or [(key, None, None, None)]
     show_listing(("quota", "value", "set_on", "shared_by"), rows, as_json=as_json)
 
 
 def _entity(options: Mapping[str, str | bool | None], *, is_required: bool = True) -> dict[str, str | None]:
     entity: dict[str, str | None] = {}
-    for kind in (USER, CLIENT_ID, IP):
-        name, is_default = (options[f"{prefix}{kind}".replace("-", "_")] for prefix in ("", "default-"))
+    for entity_type in (USER, CLIENT_ID, IP):
+        name, is_default = (
+            options[f"{prefix}{entity_type}".replace("-", "_")] for prefix in ("", "default-")
+        )
         if is_default and name is not None:
-            raise click.UsageError(f"give --{kind} or --default-{kind}, not both")
+            raise click.UsageError(f"give --{entity_type} or --default-{entity_type}, not both")
         if is_default or name == "<default>":
-            entity[kind] = None
+            entity[entity_type] = None
         elif isinstance(name, str):
-            if kind == USER and (why := why_no_user(name)):
+            if entity_type == USER and (why := why_no_user(name)):
                 click.echo(f"warning: {why}", err=True)
-            entity[kind] = name.removeprefix("User:") if kind == USER else name
+            entity[entity_type] = name.removeprefix("User:") if entity_type == USER else name
     if IP in entity and len(entity) > 1:
         raise click.UsageError("an address cannot be combined with a user or a client id")
     if is_required and not entity:
@@ -190,13 +192,13 @@ def _parsed(pair: str, keys: Sequence[str]) -> tuple[str, float]:
         raise click.UsageError(
             f"{pair!r} is not KEY=NUMBER; a byte rate may end in kB, MB, GB, KiB, MiB or GiB"
         ) from None
-    if (wrong := wrong_quota(key, number, keys)) is not None:
-        raise click.UsageError(wrong)
+    if (problem := wrong_quota(key, number, keys)) is not None:
+        raise click.UsageError(problem)
     return key, number
 
 
 def _show(quotas: Sequence[ClientQuota], *, as_json: bool) -> None:
-    rows = [(one.entity, key, _number(number)) for one in quotas for key, number in one.values.items()]
+    rows = [(entry.entity, key, _number(number)) for entry in quotas for key, number in entry.values.items()]
     if as_json:
         show_json([{"entity": entity, "quota": key, "value": number} for entity, key, number in rows])
     else:

@@ -1,4 +1,8 @@
-"""`rafka receipt`: print a record's receipt, a head, a consistency proof, or the brokers' keys."""
+"""`rafka receipt`: print a record's receipt, a head, a consistency proof, or the brokers' public keys.
+
+A partition with `receipts=on` has a hash tree over its records. A head is a root of that tree, signed by a broker.
+A receipt proves that a record is under a head, and a consistency proof that a later head extends an earlier one.
+"""
 
 import click
 
@@ -66,10 +70,10 @@ def receipt(  # noqa: PLR0913 – the command's options
         raise click.UsageError("give TOPIC and PARTITION, as in `rafka receipt orders 0 --head`")
     earlier = None if extends is None else head_in(read_document(extends), extends)
     kinds = {ProofKind.KEYS: wants_keys, ProofKind.HEAD: wants_head, ProofKind.CONSISTENCY: earlier}
-    place = None if topic is None or partition is None else (topic, partition)
+    topic_partition = None if topic is None or partition is None else (topic, partition)
     request = proof_request(
         next((kind for kind, is_wanted in kinds.items() if is_wanted), ProofKind.RECEIPT),
-        place,
+        topic_partition,
         offset=-1 if offset is None else offset,
         size=-1 if size is None else size,
         from_size=-1 if earlier is None else earlier["size"],
@@ -77,7 +81,7 @@ def receipt(  # noqa: PLR0913 – the command's options
     )
     with ConnectionPool(bootstrap, [] if topic is None else [topic]) as cluster:
         if earlier is not None:
-            head = perform(cluster, fetch_document, proof_request(ProofKind.HEAD, place))
+            head = perform(cluster, fetch_document, proof_request(ProofKind.HEAD, topic_partition))
             _check_same_tree(earlier, head)
         document = perform(cluster, fetch_document, request)
     if wants_keys and not document["keys"]:

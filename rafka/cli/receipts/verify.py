@@ -1,4 +1,8 @@
-"""`rafka verify`: check a receipt, a head or a consistency proof without a broker."""
+"""`rafka verify`: check a receipt, a head or a consistency proof without a broker.
+
+A head is the signed root of the hash tree over a partition's records. A receipt proves that a record is under a
+head, and a consistency proof that a later head extends an earlier one.
+"""
 
 import re
 from typing import Final
@@ -24,9 +28,9 @@ UNTRUSTED: Final = 3
 
 
 def _read_keys(_ctx: click.Context, _param: click.Parameter, keys: tuple[str, ...]) -> set[str]:
-    if not all(re.fullmatch("[0-9a-fA-F]{64}", one) for one in keys):
+    if not all(re.fullmatch("[0-9a-fA-F]{64}", key) for key in keys):
         raise click.BadParameter("a key is 64 hexadecimal digits; a file of keys goes with --keys")
-    return {one.lower() for one in keys}
+    return {key.lower() for key in keys}
 
 
 @click.command(cls=Command, short_help="Check a receipt without a broker.", examples=["rafka verify -"])
@@ -79,12 +83,12 @@ def verify(
         heads.append(head_in(read_document(earlier), earlier))
     if key_file is not None:
         listed = read_document(key_file)
-        found = trusted_keys(listed)
+        listed_keys = trusted_keys(listed)
         if listed["cluster"] == heads[0]["cluster"]:
-            keys = keys | found
+            keys = keys | listed_keys
             if topic_id is None and tenant_id is None:
                 _check_tenant(file, heads[0], listed)
-    signers = [one["key"] for one in heads]
+    signers = [head["key"] for head in heads]
     try:
         statement = _checked(document, heads, signers)
         verify_topic(heads[0], topic_id=topic_id, tenant_id=tenant_id)
@@ -106,7 +110,7 @@ def verify(
 
 
 def _check_tenant(file: str, head: ProofDocument, keys: ProofDocument) -> None:
-    """Refuse another tenant's topic than that of whoever has fetched the keys. Older lists name none."""
+    """Refuse a topic of any tenant other than the one that fetched the list of keys. Older lists name no tenant."""
     try:
         verify_topic(head, tenant_id=keys.get("tenant_id"))
     except InvalidProof as error:
@@ -117,9 +121,9 @@ def _check_tenant(file: str, head: ProofDocument, keys: ProofDocument) -> None:
 def _checked(document: ProofDocument, heads: list[ProofDocument], keys: list[str]) -> str:
     """Verify a document, and return what it states."""
     head = heads[0]
-    place = f"{head['topic']}-{head['partition']}"
+    partition = f"{head['topic']}-{head['partition']}"
     if tenant := tenant_of(head):
-        place = f"tenant {tenant}'s {place}"
+        partition = f"tenant {tenant}'s {partition}"
     if document["type"] == "receipt":
         verify_receipt(document, keys)
         what = (
@@ -127,9 +131,9 @@ def _checked(document: ProofDocument, heads: list[ProofDocument], keys: list[str
             if document.get("record")
             else f"the record with the hash {document['hash']}"
         )
-        return f"{place} has {what} at offset {document['offset']}"
+        return f"{partition} has {what} at offset {document['offset']}"
     if document["type"] == "consistency":
         verify_consistency(document, heads[1], keys)
-        return f"{place} before offset {head['end']} extends what it was before offset {heads[1]['end']}"
+        return f"{partition} before offset {head['end']} extends what it was before offset {heads[1]['end']}"
     verify_head(head, keys)
-    return f"{place} has the root {head['root']} from offset {head['start']} to before {head['end']}"
+    return f"{partition} has the root {head['root']} from offset {head['start']} to before {head['end']}"

@@ -12,11 +12,14 @@ from rafka.core.errors import ErrorCode
 
 
 class Start(NamedTuple):
-    """timestamp: in ms, or EARLIEST or LATEST; last: this many offsets before the end; offset: exactly there."""
+    """Where reading starts in each partition. `offset` takes precedence over `last`, and `last` over `timestamp`."""
 
     timestamp: int = LATEST
+    """A time in ms since the epoch, or EARLIEST or LATEST."""
     last: int | None = None
+    """Start this many offsets before the end."""
     offset: int | None = None
+    """Start exactly at this offset."""
 
     def offsets(self, cluster: ConnectionPool, places: Collection[PartitionKey]) -> dict[PartitionKey, int]:
         """Return the first offset to read. Raises RafkaError."""
@@ -24,18 +27,27 @@ class Start(NamedTuple):
             return offsets_at(cluster, places, self.timestamp)
         earliest, latest = offsets_at(cluster, places, EARLIEST), offsets_at(cluster, places, LATEST)
         if self.offset is None:
-            return {place: max(earliest[place], latest[place] - (self.last or 0)) for place in places}
-        for place in places:
-            if not earliest[place] <= self.offset <= latest[place]:
-                check(ErrorCode.OFFSET_OUT_OF_RANGE, f"{place[0]}-{place[1]} at offset {self.offset}", None)
+            return {
+                partition: max(earliest[partition], latest[partition] - (self.last or 0))
+                for partition in places
+            }
+        for partition in places:
+            if not earliest[partition] <= self.offset <= latest[partition]:
+                check(
+                    ErrorCode.OFFSET_OUT_OF_RANGE,
+                    f"{partition[0]}-{partition[1]} at offset {self.offset}",
+                    None,
+                )
         return dict.fromkeys(places, self.offset)
 
 
 class StopCondition(NamedTuple):
-    """to_end: at the current end; until: before the first record of this time, in ms, or a later one."""
+    """Where reading stops in each partition. By default it never does."""
 
     to_end: bool = False
+    """Stop at the current end."""
     until: int | None = None
+    """Stop before the first record whose timestamp, in ms, is at least this."""
 
     def offsets(
         self, cluster: ConnectionPool, places: Collection[PartitionKey]
@@ -52,5 +64,8 @@ def offsets_at(
     """Return the offset of each partition at a time, or its end if all records are older. Raises RafkaError."""
     # The end is asked first: a record that arrives between the two requests must not fall before it.
     latest = list_offsets(cluster, dict.fromkeys(places, LATEST)) if timestamp >= 0 else {}
-    found = list_offsets(cluster, dict.fromkeys(places, timestamp))
-    return {place: found[place] if found[place] >= 0 else latest.get(place, 0) for place in places}
+    offsets = list_offsets(cluster, dict.fromkeys(places, timestamp))
+    return {
+        partition: offsets[partition] if offsets[partition] >= 0 else latest.get(partition, 0)
+        for partition in places
+    }

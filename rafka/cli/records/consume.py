@@ -44,8 +44,8 @@ def read_partitions(_ctx: click.Context, _param: click.Parameter, texts: tuple[s
     """Read lists of numbers and ranges, such as 0,2-4."""
     ranges = []
     for part in (part for text in texts for part in text.split(",")):
-        found = PARTITIONS.fullmatch(part.strip())
-        numbers = range(int(found[1]), int(found[2] or found[1]) + 1) if found else None
+        match = PARTITIONS.fullmatch(part.strip())
+        numbers = range(int(match[1]), int(match[2] or match[1]) + 1) if match else None
         if not numbers:
             raise click.BadParameter(f"{part!r} is neither a partition such as 0 nor a range such as 2-4")
         ranges.append(numbers)
@@ -108,7 +108,9 @@ class Window(NamedTuple):
 
     @property
     def start(self) -> Start:
-        """Without a start option: the beginning if there is a stop, else the end."""
+        """Where reading starts. Without a start option, that is the beginning if there is a stop, and otherwise the
+        end.
+        """
         default = EARLIEST if self.from_beginning or self.to_end or self.until is not None else LATEST
         return Start(default if self.since is None else self.since, self.last, self.offset)
 
@@ -279,17 +281,17 @@ def read_log(
     output: RecordPrinter,
 ) -> None:
     """Print records alone or in a consumer group. Raises RafkaError."""
-    places = subscription.places(cluster)
+    partitions = subscription.places(cluster)
     ends = None
     if window.tail is not None:
-        ends = print_tail(cluster, places, window.tail, window.until, output)
+        ends = print_tail(cluster, partitions, window.tail, window.until, output)
         if not (window.follow and output.room):
             return
     stop = StopCondition(window.to_end, window.until)
     consumer = ConsoleConsumer(cluster, output.take, stop, subscription.names)
     session = PollLoop(consumer, subscription, window.start, timeout_s, window.hint(group))
     if group is None:
-        session.read_alone(ends or session.starts(places))
+        session.read_alone(ends or session.starts(partitions))
     else:
         from rafka.cli.records.member import read_in_group
 
@@ -319,6 +321,6 @@ def print_tail(
     """Print the last records and return the positions after them. Raises RafkaError."""
     ends = offsets_at(cluster, places, LATEST if until is None else until)
     records = last_records(cluster, ends, min(count, sys.maxsize), output.select)
-    for place, row in islice(records, min(output.room, len(records))):
-        output.show(place, [row])
-    return {place: Position(end) for place, end in ends.items()}
+    for partition, row in islice(records, min(output.room, len(records))):
+        output.show(partition, [row])
+    return {partition: Position(end) for partition, end in ends.items()}

@@ -1,6 +1,7 @@
-"""The consumer of the command line: it fills a `BatchReader` for each partition, with one fetch per leader in a poll.
+"""The consumer behind `rafka consume`: a simple blocking one that fetches once from each leader in a poll.
 
-It waits for each response, and empties the readers into a sink at once. So between polls nothing is buffered.
+Each partition has a `BatchReader`, which decodes fetched batches and tracks the position. The records go at once to
+a sink, a callback that prints or collects them, so nothing is buffered between polls.
 """
 
 import time
@@ -34,9 +35,7 @@ Sink = Callable[[ConsumerBatch], int | None]
 class ConsoleConsumer:
     """Reads assigned partitions into a sink. All methods raise RafkaError.
 
-    required: the topics whose deletion is an error; any other is dropped.
-    readers: one that had records moves to the back, so that a busy partition cannot starve the others.
-    ends: where reading stops; None while it has no end.
+    The deletion of a topic in `required` is an error. Any other deleted topic is dropped from the assignment.
     """
 
     def __init__(
@@ -44,27 +43,36 @@ class ConsoleConsumer:
     ) -> None:
         self.cluster = cluster
         self.readers: dict[PartitionKey, BatchReader] = {}
+        """In fetch order. A reader that had records moves to the back, so that a busy partition cannot starve the
+        others.
+        """
         self.ends: dict[PartitionKey, int] | None = None
+        """The offset at which reading stops in each partition. None while there is no end."""
         self.last_read_s = time.monotonic()
         self._sink = sink
         self._stop = stop
         self._required = required
         self._codecs = Compression()
         self._topology = cluster.topology
-        """What the readers are checked against. Any look-up in a poll may give the cluster a newer one."""
+        """The metadata that the readers were last checked against. Any look-up in a poll may give the pool newer
+        metadata.
+        """
         self._is_busy = True
 
     @property
     def positions(self) -> dict[PartitionKey, Position]:
         """The positions after what the sink has taken."""
-        return {place: reader.at(reader.position) for place, reader in self.readers.items()}
+        return {partition_key: reader.at(reader.position) for partition_key, reader in self.readers.items()}
 
     def assign(
         self, positions: Mapping[PartitionKey, Position], ends: dict[PartitionKey, int] | None = None
     ) -> None:
-        """Read these partitions from now on. ends: instead of those that the stop gives."""
+        """Read these partitions from now on. If `ends` is given, it replaces the stop condition's offsets."""
         self._update_metadata()
-        self.readers = {place: self._reader(place, at) for place, at in positions.items()}
+        self.readers = {
+            partition_key: self._reader(partition_key, position)
+            for partition_key, position in positions.items()
+        }
         self.ends = ends or self._stop.offsets(self.cluster, positions)
 
     def refresh(self) -> None:
@@ -86,7 +94,9 @@ class ConsoleConsumer:
         for reader in self.readers.values():
             self._validate(reader)
         unread = {
-            place: one.position for place, one in self.readers.items() if one.position < self._end(place)
+            partition_key: unfinished.position
+            for partition_key, unfinished in self.readers.items()
+            if unfinished.position < self._end(partition_key)
         }
         if not unread:
             if self.ends is not None:
@@ -100,7 +110,7 @@ class ConsoleConsumer:
         for node, places in leaders.items():
             fetched = self._fetch(node, places, wait_s / len(leaders))
             self._find_ends()
-            if not all(self._deliver(at, data) for at, data in fetched):
+            if not all(self._deliver(fetched_from, data) for fetched_from, data in fetched):
                 return False
         return True
 
@@ -112,36 +122,41 @@ class ConsoleConsumer:
             self.ends = self._stop.offsets(self.cluster, self.readers)
 
     def _update_metadata(self) -> None:
-        known = self.cluster.topology
-        if known is self._topology:
+        topology = self.cluster.topology
+        if topology is self._topology:
             return
         for name, partition in list(self.readers):
-            if name not in known.topics or known.topic_id(name) != self._topology.topic_id(name):
+            if name not in topology.topics or topology.topic_id(name) != self._topology.topic_id(name):
                 if name in self._required:
                     check(ErrorCode.UNKNOWN_TOPIC_ID, name, None)
                 del self.readers[name, partition]
-        self._topology = known
+        self._topology = topology
 
     def _validate(self, reader: BatchReader) -> None:
         """Ask a new leader where its log diverges from the records read."""
-        place, epoch = reader.place, self._topology.epoch(*reader.place)
+        partition_key, epoch = reader.place, self._topology.epoch(*reader.place)
         if not reader.needs_validation(epoch) or (query := reader.query(epoch)).fetched.leader_epoch > epoch:
             return
-        wire = self.cluster.node(self.cluster.leader(*place))
-        (found,) = wire.call(epoch_request([query]), OffsetForLeaderEpochResponse).topics[0].partitions
-        self._check(found.error_code, reader)
+        connection = self.cluster.node(self.cluster.leader(*partition_key))
+        (epoch_end,) = (
+            connection.call(epoch_request([query]), OffsetForLeaderEpochResponse).topics[0].partitions
+        )
+        self._check(epoch_end.error_code, reader)
         if self.ends is not None:  # the log may now end before the offset that is waited for
-            self.ends[place] = min(self.ends[place], offsets_at(self.cluster, [place], LATEST)[place])
-        reader.validate(query, found)
+            self.ends[partition_key] = min(
+                self.ends[partition_key], offsets_at(self.cluster, [partition_key], LATEST)[partition_key]
+            )
+        reader.validate(query, epoch_end)
         if reader.position < (offset := query.fetched.offset):
             click.echo(
-                f"warning: {place} was truncated: back from offset {offset} to {reader.position}", err=True
+                f"warning: {partition_key} was truncated: back from offset {offset} to {reader.position}",
+                err=True,
             )
 
     def _fetch(
         self, node: int, places: list[PartitionKey], wait_s: float
     ) -> list[tuple[FetchPosition, PartitionData]]:
-        wanted = [self.readers[place].wanted(self._topology) for place in places]
+        wanted = [self.readers[partition_key].wanted(self._topology) for partition_key in places]
         limits = FetchLimits(PARTITION_BYTES, RESPONSE_BYTES, self.cluster.isolation, round(wait_s * 1000))
         answer = self.cluster.node(node).call(fetch_request(wanted, limits), FetchResponse)
         check(answer.error_code, ", ".join(dict.fromkeys(name for name, _ in places)), None)
@@ -154,18 +169,18 @@ class ConsoleConsumer:
         if not data.records:
             return True
         self.readers[at.place] = self.readers.pop(at.place)
-        taken, last = reader.position, None
+        taken, stop_offset = reader.position, None
         try:
             reader.add(data, at.leader_epoch)
-            while last is None and (taken := reader.position) < end and reader.has_records:
+            while stop_offset is None and (taken := reader.position) < end and reader.has_records:
                 batch = reader.take_batch().between(taken, end)
-                if batch.start < batch.end and (last := self._sink(batch)) is not None:
-                    taken = last
+                if batch.start < batch.end and (stop_offset := self._sink(batch)) is not None:
+                    taken = stop_offset
         finally:  # also when the sink fails or is interrupted, because the position is then committed
             if (taken := min(taken, end)) < reader.next_fetch:
                 reader.truncate(reader.at(taken))
         self._is_busy, self.last_read_s = True, time.monotonic()
-        return last is None
+        return stop_offset is None
 
     def _check(self, code: int, reader: BatchReader) -> None:
         if code in DELETED and reader.place.topic not in self._required:

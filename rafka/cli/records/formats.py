@@ -40,8 +40,8 @@ NUMBER: Modifiers = {
 }
 TIME: Modifiers = {**NUMBER, "iso": lambda timestamp: iso(timestamp).encode()}
 FIELDS: Mapping[str, tuple[Callable[[PartitionKey, RecordRow], object], Modifiers]] = {
-    "t": (lambda place, _: place[0].encode(), BYTES),
-    "p": (lambda place, _: place[1], NUMBER),
+    "t": (lambda partition, _: partition[0].encode(), BYTES),
+    "p": (lambda partition, _: partition[1], NUMBER),
     "o": (lambda _, row: row[4], NUMBER),
     "T": (lambda _, row: row[3], TIME),
     "k": (lambda _, row: row[0], BYTES),
@@ -50,24 +50,28 @@ FIELDS: Mapping[str, tuple[Callable[[PartitionKey, RecordRow], object], Modifier
     "S": (lambda _, row: -1 if row[1] is None else len(row[1]), NUMBER),
     "H": (lambda _, row: len(row[2]), NUMBER),
 }
+"""For each token letter, how to get its value and which modifiers it takes.
+
+A record row is the tuple (key, value, headers, timestamp, offset).
+"""
 ALIASES = {"v": "s", "V": "S", "d": "T", "R": "S"}
 
 
 class Template:
-    """A compiled format. is_base64: keys and values without a modifier are printed as base64."""
+    """A compiled format. With `is_base64`, keys and values without a modifier are printed as base64."""
 
     def __init__(self, text: str, *, is_base64: bool = False) -> None:
         """Raise ValueError for an unknown token or modifier."""
         self._is_base64 = is_base64
         self._fields: list[TemplateField] = []
-        literals, at = [b""], 0
+        literals, position = [b""], 0
         for token in TOKEN.finditer(text):
-            literals[-1] += unescape(text[at : token.start()] + (token[1] or ""))
+            literals[-1] += unescape(text[position : token.start()] + (token[1] or ""))
             if not token[1]:
                 self._fields.append(self._field(token[2], token[3] or ""))
                 literals.append(b"")
-            at = token.end()
-        literals[-1] += unescape(text[at:])
+            position = token.end()
+        literals[-1] += unescape(text[position:])
         self._pattern = b"%b".join(literal.replace(b"%", b"%%") for literal in literals)
 
     def __call__(self, place: PartitionKey, rows: list[RecordRow]) -> bytes:
@@ -80,8 +84,8 @@ class Template:
     def _field(self, letter: str, modifier: str) -> TemplateField:
         if letter == "h" and "%" in modifier:
             each = Template(modifier)
-            return lambda place, row: each(
-                place, [(name.encode(), data, (), row[3], row[4]) for name, data in row[2]]
+            return lambda partition, row: each(
+                partition, [(name.encode(), data, (), row[3], row[4]) for name, data in row[2]]
             )
         if self._is_base64 and letter in {"k", "s", "v", "h"}:
             modifier = modifier or "base64"
@@ -89,15 +93,15 @@ class Template:
             write = _modifier(BYTES, letter, modifier)
             return lambda _, row: b",".join([name.encode() + b"=" + write(data) for name, data in row[2]])
         if letter not in FIELDS and letter not in ALIASES:
-            known = " ".join(f"%{one}" for one in (*FIELDS, "h", *ALIASES))
-            raise ValueError(f"%{letter} is not a token: use {known}, or %% for a percent sign")
+            tokens = " ".join(f"%{token}" for token in (*FIELDS, "h", *ALIASES))
+            raise ValueError(f"%{letter} is not a token: use {tokens}, or %% for a percent sign")
         get, modifiers = FIELDS[ALIASES.get(letter, letter)]
         write = _modifier(modifiers, letter, modifier or ("big32" if letter == "R" else ""))
-        return lambda place, row: write(get(place, row))
+        return lambda partition, row: write(get(partition, row))
 
 
 def _modifier(modifiers: Modifiers, letter: str, name: str) -> Callable[[Any], bytes]:
     if name not in modifiers:
-        known = ", ".join(filter(None, modifiers))
-        raise ValueError(f"%{letter} has no modifier {name!r}: use {known}, or %{{ for a brace")
+        names = ", ".join(filter(None, modifiers))
+        raise ValueError(f"%{letter} has no modifier {name!r}: use {names}, or %{{ for a brace")
     return modifiers[name]

@@ -83,13 +83,15 @@ def read_generation(session: PollLoop, output: RecordPrinter, member: "ConsoleMe
     topics = session.subscription.topics(cluster)
     assigned = member.join(topics)
     consumer.refresh()  # the leader may know of newer partitions
-    assigned = [place for place in assigned if place[0] in cluster.topics]
+    assigned = [partition for partition in assigned if partition[0] in cluster.topics]
     positions = member.resume(assigned)
     if positions is None:
         return True
-    for place, earliest in offsets_at(cluster, positions, EARLIEST).items():
-        positions[place] = max(positions[place], Position(earliest))
-    member.positions = positions | session.starts([place for place in assigned if place not in positions])
+    for partition, earliest in offsets_at(cluster, positions, EARLIEST).items():
+        positions[partition] = max(positions[partition], Position(earliest))
+    member.positions = positions | session.starts(
+        [partition for partition in assigned if partition not in positions]
+    )
     member.commit()  # or the next reader of a partition would start at a later end
     consumer.assign(dict(sorted(member.positions.items())))
 
@@ -112,9 +114,9 @@ def read_generation(session: PollLoop, output: RecordPrinter, member: "ConsoleMe
 
 
 class ConsoleMember:
-    """One membership. Its connections are its own, and belong to the thread of `heartbeats` while that runs.
+    """The command's membership in a classic consumer group.
 
-    positions: after the printed records of its partitions.
+    It has its own connections, which belong to the thread of `heartbeats` while that runs.
     """
 
     def __init__(self, coordinator: CoordinatorConnection) -> None:
@@ -123,6 +125,7 @@ class ConsoleMember:
         self.member_id = ""
         self.generation = NO_GENERATION
         self.positions: dict[PartitionKey, Position] = {}
+        """For each assigned partition, the position after the records that were printed."""
         self._committed: dict[PartitionKey, int] = {}
         self._counts: dict[str, int] = {}
         """The partition counts by which this member, as the leader, made the assignment."""
@@ -146,13 +149,15 @@ class ConsoleMember:
                 synced = self._sync(joined)
                 if not self._is_lost(synced.error_code):
                     self._must_join = False
-                    share = read_assignment(synced.assignment)
-                    return [(name, partition) for name in share for partition in share[name]]
+                    assignment = read_assignment(synced.assignment)
+                    return [(name, partition) for name in assignment for partition in assignment[name]]
 
     def resume(self, places: Sequence[PartitionKey]) -> dict[PartitionKey, Position] | None:
-        """Return the positions of the partitions that have one; None if a rebalance begins first.
+        """Return the positions at which to resume those partitions that have one, or None if a rebalance begins
+        first.
 
-        They are the group's, or this member's own where its commit was lost and nobody has committed since.
+        These are the group's committed positions. Where this member's commit was lost and nobody has committed
+        since, its own position is used.
         """
         self.coordinator.cluster.persist(self.coordinator.cluster.learn)  # commits name topics by their ids
         stable = self._stable_positions(places)
@@ -161,9 +166,9 @@ class ConsoleMember:
         before, unsaved = self._committed, self.uncommitted()
         self.positions, self._committed = {}, {place: at.offset for place, at in stable.items()}
         return stable | {
-            place: unsaved[place]
-            for place in places
-            if place in unsaved and before.get(place) == self._committed.get(place)
+            partition: unsaved[partition]
+            for partition in places
+            if partition in unsaved and before.get(partition) == self._committed.get(partition)
         }
 
     def _stable_positions(self, places: Sequence[PartitionKey]) -> dict[PartitionKey, Position] | None:
@@ -201,7 +206,11 @@ class ConsoleMember:
     def uncommitted(self) -> dict[PartitionKey, Position]:
         """Return the positions that the group does not have."""
         positions = self.positions.copy()  # the other thread changes them
-        return {place: at for place, at in positions.items() if self._committed.get(place) != at.offset}
+        return {
+            partition: position
+            for partition, position in positions.items()
+            if self._committed.get(partition) != position.offset
+        }
 
     def commit(self) -> None:
         """Commit the positions that have moved. If the group has gone on, they stay `uncommitted`."""
@@ -209,7 +218,7 @@ class ConsoleMember:
         if self.member_id and (moved := self.uncommitted()):
             code = self.coordinator.commit(moved, self.member_id, self.generation)
             if code in DELETED or not self._is_lost(code):
-                self._committed |= {place: at.offset for place, at in moved.items()}
+                self._committed |= {partition: position.offset for partition, position in moved.items()}
 
     def abort(self) -> None:
         """Commit and leave after an exception, without waiting long. Warn if the commit is lost."""
@@ -266,8 +275,8 @@ class ConsoleMember:
         names = sorted({topic for topics in subscriptions.values() for topic in topics})
         self._counts = self.coordinator.cluster.partitions(names)
         return [
-            SyncGroupRequestAssignment(member_id=member, assignment=assignment_of(share))
-            for member, share in assign_by_range(subscriptions, self._counts).items()
+            SyncGroupRequestAssignment(member_id=member, assignment=assignment_of(assignment))
+            for member, assignment in assign_by_range(subscriptions, self._counts).items()
         ]
 
     def _is_lost(self, code: int) -> bool:

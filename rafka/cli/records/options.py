@@ -13,7 +13,7 @@ ESCAPED = {b"t": b"\t", b"n": b"\n", b"r": b"\r", b"0": b"\0", b"\\": b"\\"}
 def unescape(text: str) -> bytes:
     r"""Return the bytes of an argument with \t, \n, \r, \0, \\ and \xNN replaced. Other backslashes stay."""
     return ESCAPE.sub(
-        lambda found: ESCAPED.get(found[1]) or bytes([int(found[1][1:], 16)]), os.fsencode(text)
+        lambda match: ESCAPED.get(match[1]) or bytes([int(match[1][1:], 16)]), os.fsencode(text)
     )
 
 

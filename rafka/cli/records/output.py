@@ -17,11 +17,13 @@ from rafka.client.batches.reader import ConsumerBatch
 from rafka.core.record.reader import RecordRow
 
 WRITE_RECORDS = 100
-"""The most records of one write. A slow reader of the output delays a commit or a rebalance by so many."""
+"""The most records in one write. A slow reader of the output delays a commit or a rebalance by at most one write."""
 
 
 class OutputFormat(NamedTuple):
-    """The options of the same names."""
+    """The output options of `rafka consume`. Each field is named after its option, except `template`, which is
+    --format.
+    """
 
     template: str | None = None
     as_json: bool = False
@@ -34,13 +36,15 @@ class OutputFormat(NamedTuple):
 
     @property
     def is_json(self) -> bool:
-        """Whether records are printed as envelopes."""
+        """Whether records are printed as JSON objects with their metadata."""
         return self.as_json or self.template == "json"
 
     def renderer(
         self, delivery_count: int = 0, *, names_topic: bool
     ) -> Callable[[PartitionKey, list[RecordRow]], bytes]:
-        """Return the function that formats records. names_topic: in places. Raises a usage error."""
+        """Return the function that formats records. With `names_topic`, --places includes the topic. Raises a usage
+        error.
+        """
         at_most_one({"--format": self.template, "--json": self.as_json})
         columns = {
             "places": "%t:%p:%o" if names_topic else "%p:%o",
@@ -64,11 +68,7 @@ class OutputFormat(NamedTuple):
 
 
 class RecordPrinter:
-    """Prints records. They are flushed when a method returns, so their offsets may be committed.
-
-    on_printed: gets the offset after each write of `take`, and returns whether to go on.
-    is_paused: whether it has ended the last `take`.
-    """
+    """Prints records. They are flushed when a method returns, so their offsets may be committed."""
 
     def __init__(
         self,
@@ -87,7 +87,9 @@ class RecordPrinter:
         self._grep = grep
         self._limit = limit
         self.on_printed: Callable[[PartitionKey, int], bool] = lambda _place, _offset: True
+        """Called with the next offset after each write of `take`. It returns whether to go on."""
         self.is_paused = False
+        """Whether `on_printed` ended the last `take`."""
 
     @property
     def room(self) -> int:
@@ -106,14 +108,14 @@ class RecordPrinter:
         """Print a batch in parts, and yield the offset after each."""
         if self._is_plain and len(batch) == batch.end - batch.start <= self.room:
             values = [value or b"" for value in batch.values()]
-            for at in range(0, len(values), WRITE_RECORDS):
-                some = values[at : at + WRITE_RECORDS]
-                self._write(b"\n".join(some) + b"\n", len(some))
-                yield batch.start + at + len(some)
+            for start in range(0, len(values), WRITE_RECORDS):
+                chunk = values[start : start + WRITE_RECORDS]
+                self._write(b"\n".join(chunk) + b"\n", len(chunk))
+                yield batch.start + start + len(chunk)
             return
         rows = self.select(batch, self.room)
-        for at in range(0, len(rows), WRITE_RECORDS):
-            part = rows[at : at + WRITE_RECORDS]
+        for start in range(0, len(rows), WRITE_RECORDS):
+            part = rows[start : start + WRITE_RECORDS]
             self.show(batch.place, part)
             yield part[-1][4] + 1
 
@@ -134,7 +136,7 @@ class RecordPrinter:
         return rows if self._decoder is None else [self._decoder(place, row) for row in rows]
 
     def show(self, place: PartitionKey, rows: list[RecordRow], delivery_count: int = 0) -> None:
-        """Print records of one partition. delivery_count: in a share group."""
+        """Print records of one partition. `delivery_count` applies to a share group."""
         if rows:
             self._write(self._renderer(delivery_count)(place, rows), len(rows))
 

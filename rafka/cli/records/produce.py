@@ -82,7 +82,7 @@ def read_casts(_ctx: click.Context, _param: click.Parameter, pairs: tuple[str, .
         return None
     from rafka.formats.cells import CASTS
 
-    casts = {name: kind for name, _, kind in (pair.rpartition("=") for pair in pairs)}
+    casts = {name: type_name for name, _, type_name in (pair.rpartition("=") for pair in pairs)}
     if "" in casts or not CASTS.keys() >= set(casts.values()):
         raise click.BadParameter(f"write COLUMN=TYPE, with one of the types {', '.join(CASTS)}")
     return casts
@@ -302,7 +302,7 @@ def exists(bootstrap: str, topic: str, *, is_required: bool) -> bool:
 
 @contextmanager
 def located(unit: str, flush: Callable[[], None]) -> Iterator[None]:
-    """At bad input, send the records before it and then fail with its place."""
+    """On bad input, send the records before it, and then fail with the line or value number. `unit` says which."""
     try:
         yield
     except InputError as error:
@@ -352,11 +352,15 @@ class Overrides(NamedTuple):
 
 
 class ProduceSummary:
-    """Progress, notices and the final count. file: the one being read; is_atomic: all records count, or none."""
+    """Reports the progress, the notices and the final count of `rafka produce`.
+
+    `is_atomic` means that the records are sent in a transaction, so that none counts as stored after a failure.
+    """
 
     def __init__(self, topic: str, as_json: bool, *, is_atomic: bool) -> None:
         self._is_atomic = is_atomic
         self.file: BinaryIO | None = None
+        """The file being read, from whose position the progress is estimated."""
         self._topic = topic
         self._as_json = as_json
         self._notices: list[str] = []

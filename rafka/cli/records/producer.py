@@ -41,9 +41,9 @@ BatchContent = Sequence[Record] | Sequence[bytes]
 
 
 class ConsoleProducer:
-    """Sends to one topic. All methods raise RafkaError. acknowledged: called with the size of each stored batch.
+    """A blocking producer for one topic. All methods raise RafkaError.
 
-    in_doubt: the number of records that may be stored without an acknowledgement.
+    `acknowledged` is called with the number of records of each stored batch.
     """
 
     def __init__(
@@ -57,6 +57,7 @@ class ConsoleProducer:
     ) -> None:
         self.topic = topic
         self.in_doubt = 0
+        """The number of records that were not acknowledged, but may be stored."""
         self.partitions = len(cluster.topics[topic].leaders)
         self._cluster = cluster
         self._topic_id = cluster.topics[topic].topic_id
@@ -119,39 +120,49 @@ class ConsoleProducer:
         if self._transaction is not None:
             self._transaction.add(contents)
         cluster, writer, now = self._cluster, self._writer, time.time_ns() // 1_000_000
-        unsent = {place: writer.build(place, records, now) for place, records in contents.items()}
+        unsent = {
+            topic_partition: writer.build(topic_partition, records, now)
+            for topic_partition, records in contents.items()
+        }
         oversized: list[TopicPartition] = []
-        doubts: set[TopicPartition] = set()
+        maybe_stored: set[TopicPartition] = set()
 
         def attempt() -> None:
             if cluster.topics[self.topic].topic_id != self._topic_id:  # deleted, and created again
                 check(ErrorCode.UNKNOWN_TOPIC_ID, self.topic, None)
-            self.in_doubt = sum(len(contents[place]) for place in unsent)
+            self.in_doubt = sum(len(contents[topic_partition]) for topic_partition in unsent)
             outcomes = run(
                 cluster, lambda topology: writer.send(topology, unsent, answer_ms(), acks=self._acks)
             )
             errors = []
-            for place, outcome in outcomes.items():
+            for topic_partition, outcome in outcomes.items():
                 code = outcome.code if isinstance(outcome, BrokerError) else None
                 if isinstance(outcome, int) or code in STORED:
-                    self._acknowledged(len(contents[place]))
-                elif code in TOO_LARGE and len(contents[place]) > 1:
-                    oversized.append(place)
+                    self._acknowledged(len(contents[topic_partition]))
+                elif code in TOO_LARGE and len(contents[topic_partition]) > 1:
+                    oversized.append(topic_partition)
                 else:
                     errors.append(_explained(outcome))
-                    if code in MAYBE_WRITTEN or (code is None and cluster.topology.leader(*place) >= 0):
-                        doubts.add(place)
+                    if code in MAYBE_WRITTEN or (
+                        code is None and cluster.topology.leader(*topic_partition) >= 0
+                    ):
+                        maybe_stored.add(topic_partition)
                     continue
-                del unsent[place]
-            self.in_doubt = sum(len(contents[place]) for place in unsent if place in doubts)
+                del unsent[topic_partition]
+            self.in_doubt = sum(
+                len(contents[topic_partition])
+                for topic_partition in unsent
+                if topic_partition in maybe_stored
+            )
             if errors:
+                # Prefer an error that a retry cannot cure, so that the command fails without waiting.
                 raise min(errors, key=lambda error: isinstance(error, Unavailable))
 
         cluster.persist(attempt)
-        for place in oversized:
-            records = contents[place]
-            self._send({place.partition: records[: len(records) // 2]})
-            self._send({place.partition: records[len(records) // 2 :]})
+        for topic_partition in oversized:
+            records = contents[topic_partition]
+            self._send({topic_partition.partition: records[: len(records) // 2]})
+            self._send({topic_partition.partition: records[len(records) // 2 :]})
 
 
 def _identify() -> Steps[ProducerIdentity]:

@@ -1,6 +1,6 @@
 """The options of `produce` and `consume` for a schema registry. Its libraries are imported only when it is used.
 
-RAFKA_REGISTRY alone changes nothing: it may be set for other commands, and scripts count on the bytes.
+RAFKA_REGISTRY alone changes nothing, since it may be set for other commands, and scripts rely on the raw bytes.
 """
 
 from collections.abc import Callable
@@ -50,7 +50,7 @@ def with_decoding(command: CommandFunction) -> CommandFunction:
 
 
 class SchemaChoice(NamedTuple):
-    """The options of the same names."""
+    """The schema options of `rafka produce`, each in the field of the same name."""
 
     registry_url: str | None
     registry_ca: str | None
@@ -65,7 +65,10 @@ class SchemaChoice(NamedTuple):
         return self.schema is not None or self.key_schema is not None
 
     def checked(self) -> "SchemaChoice":
-        """Return the choice, in which a typed --registry alone means the latest schema. Raises a usage error."""
+        """Check the options and return them. Raises a usage error.
+
+        --registry on the command line without a schema option means `--schema latest`.
+        """
         ctx = click.get_current_context()
         chosen = self._replace(schema=LATEST) if not self.is_used and _is_registry_typed() else self
         if chosen.schema is None:
@@ -84,7 +87,7 @@ class SchemaChoice(NamedTuple):
 
 
 class DecodingChoice(NamedTuple):
-    """The options of the same names."""
+    """The decoding options of `rafka consume`, each in the field of the same name."""
 
     registry_url: str | None
     registry_ca: str | None
@@ -92,7 +95,9 @@ class DecodingChoice(NamedTuple):
     decode_keys: bool
 
     def decoder(self) -> RecordDecoder | None:
-        """Return the decoder; a typed --registry alone means --decode. Raises a usage error, RafkaError."""
+        """Return the decoder, if any. --registry alone on the command line means --decode. Raises a usage error or
+        RafkaError.
+        """
         values = self.decode or (_is_registry_typed() and not self.decode_keys)
         is_used = values or self.decode_keys
         _check_registry(self.registry_url, "--decode or --decode-keys", is_used=is_used)

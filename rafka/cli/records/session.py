@@ -17,7 +17,10 @@ METADATA_AGE_S = 10.0
 
 
 class PollLoop:
-    """Polls a consumer. All methods raise RafkaError. hint: shown on a terminal if no record comes at first."""
+    """The loop that polls a consumer. All methods raise RafkaError.
+
+    `hint` is shown on a terminal if no record arrives at the start.
+    """
 
     def __init__(
         self,
@@ -39,9 +42,11 @@ class PollLoop:
         """Return the first positions. A partition created during the run has only new records, so all are read."""
         cluster = self.consumer.cluster
         later = Start(self._start.timestamp if self._start.timestamp >= 0 else EARLIEST)
-        offsets = self._start.offsets(cluster, [place for place in places if self._existed(place)])
-        offsets |= later.offsets(cluster, [place for place in places if place not in offsets])
-        return {place: Position(offset) for place, offset in offsets.items()}
+        offsets = self._start.offsets(
+            cluster, [partition for partition in places if self._existed(partition)]
+        )
+        offsets |= later.offsets(cluster, [partition for partition in places if partition not in offsets])
+        return {partition: Position(offset) for partition, offset in offsets.items()}
 
     def _existed(self, place: PartitionKey) -> bool:
         first, now = self._first_topics.get(place[0]), self.consumer.cluster.topics[place[0]]
@@ -53,8 +58,8 @@ class PollLoop:
         consumer.assign(positions)
         while self.poll():
             if self.refresh_when_due():
-                places = self.subscription.places(consumer.cluster)
-                if new := [place for place in places if place not in consumer.readers]:
+                partitions = self.subscription.places(consumer.cluster)
+                if new := [partition for partition in partitions if partition not in consumer.readers]:
                     consumer.assign(consumer.positions | self.starts(new))
 
     def poll(self) -> bool:

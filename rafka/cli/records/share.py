@@ -85,9 +85,9 @@ def deliver(consumer: ShareConsumer, records: list[ShareRecord], output: RecordP
 
     with PeriodicThread(renew, RENEW_S):
         for (topic, partition, count), run in groupby(
-            records, lambda r: (r.topic, r.partition, r.delivery_count)
+            records, lambda entry: (entry.topic, entry.partition, entry.delivery_count)
         ):
-            rows = [(r.key, r.value, r.headers, r.timestamp, r.offset) for r in run]
+            rows = [(entry.key, entry.value, entry.headers, entry.timestamp, entry.offset) for entry in run]
             output.show((topic, partition), output.decoded((topic, partition), rows), count)
     for record in records:
         acknowledge(record)

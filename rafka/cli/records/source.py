@@ -37,7 +37,7 @@ APPLIES_TO = {
 
 
 class InputFormat(NamedTuple):
-    """The options of the same names."""
+    """The input options of `rafka produce`, each in the field of the same name."""
 
     lines: bool
     csv: bool
@@ -57,7 +57,7 @@ class InputFormat(NamedTuple):
     cast: Mapping[str, str] | None
     no_quotes: bool = False
     is_numbered: bool = False
-    """Not an option: whether each record needs its line."""
+    """Not an option: whether each record must carry its line number, for error messages."""
 
     def check(self) -> None:
         """Raise a usage error for options that contradict each other or would have no effect."""
@@ -144,7 +144,7 @@ class InputFormat(NamedTuple):
 
         if self.json_lines:
             return read_envelopes(documents(text), notify, is_base64=self.base64)
-        return (element(one, self.key_column) for one in documents(text))
+        return (element(document, self.key_column) for document in documents(text))
 
     def _line_format(self) -> LineFormat:
         null = None if self.null is None else os.fsencode(self.null)

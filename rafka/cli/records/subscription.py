@@ -10,7 +10,7 @@ from rafka.core.errors import RafkaError
 
 
 class Subscription(TopicPatterns):
-    """A choice of partitions. partitions: the numbers to read in each topic; none means all."""
+    """The partitions to read. `partitions` are the ranges of numbers to read in each topic; empty means all."""
 
     def __init__(
         self, topics: Sequence[str], partitions: Sequence[range] = (), *, is_regex: bool = False
@@ -37,7 +37,9 @@ class Subscription(TopicPatterns):
         for name in self.names:
             if name not in cluster.topics:
                 raise no_such_topic(name, cluster.topics)
-        return self.choose(one.name for one in cluster.described.topics if one.name and not one.is_internal)
+        return self.choose(
+            topic.name for topic in cluster.described.topics if topic.name and not topic.is_internal
+        )
 
     def places(self, cluster: ConnectionPool) -> list[PartitionKey]:
         """Return the partitions. Raises like `topics`."""

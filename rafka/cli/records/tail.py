@@ -31,17 +31,18 @@ def last_records(
         cluster, lambda batch: window.extend(select(batch)), StopCondition(), cluster.topics
     )
     newest: deque[tuple[PartitionKey, RecordRow]] = deque()
-    for place, earliest in offsets_at(cluster, ends, EARLIEST).items():
-        found: list[tuple[PartitionKey, RecordRow]] = []
-        end, step = ends[place], count
-        while end > earliest and len(found) < count:
+    for partition, earliest in offsets_at(cluster, ends, EARLIEST).items():
+        rows: list[tuple[PartitionKey, RecordRow]] = []
+        end, step = ends[partition], count
+        while end > earliest and len(rows) < count:
             start = max(earliest, end - step)
-            consumer.assign({place: Position(start)}, {place: end})
+            consumer.assign({partition: Position(start)}, {partition: end})
             while consumer.poll():
                 pass
-            found[:0] = [(place, row) for row in window]
+            rows[:0] = [(partition, row) for row in window]
             window.clear()
             end, step = start, step * GROWTH
-        if found:
-            newest = deque(merge(newest, found[-count:], key=lambda one: one[1][3]), maxlen=count)
+        if rows:
+            # Merge by timestamp, which is the fourth field of a row.
+            newest = deque(merge(newest, rows[-count:], key=lambda entry: entry[1][3]), maxlen=count)
     return newest

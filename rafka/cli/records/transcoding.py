@@ -1,4 +1,4 @@
-"""The records of `produce` and `consume` between JSON and the formats of a schema registry."""
+"""Converts the records of `produce` and `consume` between JSON and the formats of a schema registry."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -44,7 +44,9 @@ class Transcoder:
     def encoder(
         self, topic: str, key: SchemaOptions, value: SchemaOptions
     ) -> Callable[[Record, int], Record]:
-        """Return what serializes the record of a line, and raises InputError. Null stays null."""
+        """Return a function that serializes a record, given its input line. That raises InputError, and keeps null
+        as null.
+        """
         write_key = self._writer(topic, "key", *key)
         write_value = self._writer(topic, "value", *value)
         # Readers prefer an id in a header, as in a copied record, to the one that is written here.
@@ -57,10 +59,10 @@ class Transcoder:
         )
 
     def decoder(self, *, keys: bool, values: bool) -> Callable[[PartitionKey, RecordRow], RecordRow]:
-        """Return what turns a record into JSON. What it cannot read stays as it is, with a warning."""
-        return lambda place, row: (
-            self._decoded(row[0], "key", place, row) if keys else row[0],
-            self._decoded(row[1], "value", place, row) if values else row[1],
+        """Return a function that turns a record into JSON. Data that it cannot read stays as it is, with a warning."""
+        return lambda partition, row: (
+            self._decoded(row[0], "key", partition, row) if keys else row[0],
+            self._decoded(row[1], "value", partition, row) if values else row[1],
             *row[2:],
         )
 

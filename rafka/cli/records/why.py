@@ -59,8 +59,8 @@ def _show(report: RecordReport) -> None:
     click.echo(f"{report.place} at offset {report.offset}")
     for heading, lines in sections(report).items():
         click.echo(f"\n{styled(heading)}")
-        width = min(max(width_of(printable(one.label)) for one in lines), LABEL_WIDTH_MAX)
-        for one in lines:
-            click.echo(f"  {padded(printable(one.label), width)}  {printable(one.text)}")
+        width = min(max(width_of(printable(line.label)) for line in lines), LABEL_WIDTH_MAX)
+        for line in lines:
+            click.echo(f"  {padded(printable(line.label), width)}  {printable(line.text)}")
     if report.unknown:
         click.echo("\n  ".join([f"\n{styled('Not known')}", *map(printable, report.unknown)]))

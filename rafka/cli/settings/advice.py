@@ -11,7 +11,10 @@ from rafka.io.storage.datadir import uuid_text
 
 
 def format_advice(settings: Settings, options: Sequence[str]) -> str:
-    """Return the commands, each on a line of its own. options: those of `rafka run` that made the settings."""
+    """Return the `rafka format` commands that fit a node, each on a line of its own.
+
+    `options` are the arguments of `rafka run` from which the settings came.
+    """
     command = "  " + shlex.join(["rafka", "format", *options])
     if is_only_controller(settings):
         return f"{command} --standalone"
@@ -25,7 +28,9 @@ def format_advice(settings: Settings, options: Sequence[str]) -> str:
     if CONTROLLER not in settings.membership.roles:
         return "\n".join([command, *lines])
     if voters := static_voters(settings.given):
-        named = ",".join(_with_directory(f"{node_id}@{at}") for node_id, at in sorted(voters.items()))
+        named = ",".join(
+            _with_directory(f"{node_id}@{address}") for node_id, address in sorted(voters.items())
+        )
         new = ["For a new cluster:", f"{command} --initial-controllers {shlex.quote(named)}"]
     else:
         new = ["For the first controller of a new cluster:", f"{command} --standalone"]

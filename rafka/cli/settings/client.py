@@ -18,20 +18,25 @@ PLAIN_NAMES = ("acks", "retries", "debug", "partitioner", "log_level")
 
 
 class ClientFile(NamedTuple):
-    """A file of client settings. security: its properties for TLS and SASL; unused: the names of all others."""
+    """The contents of a file of client settings."""
 
     path: str = ""
     servers: str = ""
     client_id: str = ""
     security: Mapping[str, str] = {}
+    """Its properties for TLS and SASL."""
     unused: tuple[str, ...] = ()
+    """The names of its properties that commands do not use."""
 
     def __repr__(self) -> str:
         return f"ClientFile({self.path!r})"
 
 
 def client_file(path: str, settings: Mapping[str, str]) -> ClientFile:
-    """Sort the settings of a file. Those of TLS and SASL keep their references, so that a profile holds no secret."""
+    """Split the settings of a file into addresses, client id, security and the rest.
+
+    References such as `${file:...}` in the security settings stay unresolved, so that a profile holds no secret.
+    """
     rest = dict(settings)
     if providers := {name: text for name, text in rest.items() if name.startswith("config.providers")}:
         from rafka.tls.providers import resolved
@@ -56,24 +61,27 @@ def read_command_config(path: str, warn: Callable[[str], None]) -> ClientFile:
     """Read the properties of a Java or librdkafka client. Raises RafkaError."""
     from rafka.cli.settings.files import read_config, warn_of_references
 
-    found = client_file(
+    file = client_file(
         path, {name: text.strip() for name, text in read_config(path, "--command-config").items()}
     )
-    for name in found.unused:
+    for name in file.unused:
         # Such a line is not shown, because it may be a part of a key or a password.
         if name not in PLAIN_NAMES and not re.fullmatch(r"[a-z]+(\.[a-z0-9_-]+)+", name):
             raise RafkaError(
                 f"{path} has a line that is no client setting: write name=value, "
                 "and end a line with \\ if its value continues on the next"
             )
-    warn_of_references(found.security, lambda sentence: warn(f"{path}: {sentence}"))
-    if found.unused:
-        warn(f"{path}: commands do not use {', '.join(found.unused)}")
-    return found
+    warn_of_references(file.security, lambda sentence: warn(f"{path}: {sentence}"))
+    if file.unused:
+        warn(f"{path}: commands do not use {', '.join(file.unused)}")
+    return file
 
 
 def security_of(file: ClientFile, *, is_typed: bool) -> "ClientSecurity | None":
-    """Combine a file with the environment, which wins unless the file was typed. Raises RafkaError."""
+    """Combine a file's security settings with those of the environment. Raises RafkaError.
+
+    The environment takes precedence, unless the file was named on the command line (`is_typed`).
+    """
     variables = [name for name, text in os.environ.items() if name.startswith(VARIABLES) and text]
     if not variables and not file.security:
         return None

@@ -24,24 +24,24 @@ UNRELATED = re.compile(r"_(OPTS|VERSION|HOME|SERVICE_HOST|PORT)$|_(JMX|LOG4J|SER
 
 
 def read_environment(variables: Mapping[str, str], warn: Callable[[str], None]) -> dict[str, str]:
-    """Return the settings among the variables. warn: takes a sentence about each variable that is skipped."""
-    found: dict[str, str] = {}
-    for variable in sorted(variables, key=lambda one: (one.startswith(BITNAMI), one)):
+    """Return the broker settings among the variables. `warn` gets a sentence about each variable that is skipped."""
+    settings: dict[str, str] = {}
+    for variable in sorted(variables, key=lambda candidate: (candidate.startswith(BITNAMI), candidate)):
         text = variables[variable]
         if not text.strip():
             continue
         if variable in CLUSTER_IDS:
-            found[CLUSTER_ID] = text
+            settings[CLUSTER_ID] = text
         elif variable.startswith(BITNAMI):
-            found[_name_of(variable.removeprefix(BITNAMI))] = text
+            settings[_name_of(variable.removeprefix(BITNAMI))] = text
         elif variable.startswith(APACHE):
             name = _name_of(variable.removeprefix(APACHE))
             if setting_of(name) is not None or unserved(name) is not None:
-                found[name] = text
+                settings[name] = text
             elif not UNRELATED.search(variable):
                 hint = nearest(name, BROKER_SETTINGS)
                 warn(f"{variable} is ignored: {name} is no broker setting" + (f" ({hint})" if hint else ""))
-    return found
+    return settings
 
 
 def _name_of(variable: str) -> str:

@@ -70,18 +70,20 @@ def _parse(text: str, suffix: str) -> dict[str, str]:
                 raise ValueError(
                     f"is not TOML: {error}; a file in Kafka's syntax is named *.properties"
                 ) from None
-    found = read_properties(text)
-    for name, value in found.items():
+    properties = read_properties(text)
+    for name, value in properties.items():
         if value.startswith(('"', "'")):
             raise ValueError(
                 f"the value of {name} is quoted: remove the quotes, or write all of the file as TOML; "
                 "a line ends with \\ if its value continues on the next"
             )
-    return found
+    return properties
 
 
 def flatten(tree: Mapping[str, object], prefix: str) -> Iterator[tuple[str, str]]:
-    """Yield the leaves of nested tables as dotted names and text: lists joined by commas, booleans small."""
+    """Yield the leaves of nested tables as dotted names and text. Lists are joined by commas, and booleans are
+    lowercase.
+    """
     for name, leaf in tree.items():
         if isinstance(leaf, dict):
             yield from flatten(leaf, f"{prefix}{name}.")

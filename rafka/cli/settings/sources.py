@@ -17,6 +17,7 @@ MISTAKES = {
     r"[\t\n\r\f]|^[A-Za-z]:[^/\\]": r"write a backslash as \\, or / in a path",
     "^[\"'\u2018-\u201e]": "the quotes are part of the value",
 }
+"""For the settings of FREE_TEXT, the patterns that suggest a mistake, each with its advice."""
 
 with_config = click.option(
     "--config",
@@ -32,7 +33,10 @@ with_config = click.option(
 def read_settings(
     sources: Iterable[str], pairs: Iterable[tuple[str, str]], warn: Callable[[str], None]
 ) -> dict[str, str]:
-    """Merge all sources, whichever of its names a setting has in each, and resolve references. Raises ConfigError."""
+    """Merge all sources and resolve references. Raises ConfigError.
+
+    A later source replaces a setting even if it uses another alias of the setting's name.
+    """
     from rafka.core.config.settings import ALIASES, REFERENCE_OF
     from rafka.tls.references import exposed_secrets, with_references_resolved
 
@@ -40,18 +44,22 @@ def read_settings(
     for layer in [*(_read(source, warn) for source in sources), dict(pairs)]:
         named = {ALIASES.get(name, name) for name in layer}
         merged = {name: text for name, text in merged.items() if ALIASES.get(name, name) not in named} | layer
-    found = with_references_resolved(merged)
+    resolved = with_references_resolved(merged)
     # A worker's settings were resolved by its parent.
     warn_of_references(
         {name: text for name, text in merged.items() if not name.startswith(REFERENCE_OF)}, warn
     )
-    for sentence in exposed_secrets(merged, found):
+    for sentence in exposed_secrets(merged, resolved):
         warn(sentence)
-    for name in (one for one in FREE_TEXT if found.get(one) and found[one] == merged[one]):
+    for name in (
+        candidate
+        for candidate in FREE_TEXT
+        if resolved.get(candidate) and resolved[candidate] == merged[candidate]
+    ):
         text = merged[name].strip()
         if advice := next((why for sign, why in MISTAKES.items() if re.search(sign, text)), None):
             warn(f"{name} is read as {text!r}: {advice}")
-    return found
+    return resolved
 
 
 def _read(source: str, warn: Callable[[str], None]) -> dict[str, str]:

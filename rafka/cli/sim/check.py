@@ -74,14 +74,14 @@ def check(
             refuse_idle(ctx, ("isolation",), f"--model txn, and this is judged as {name}")
         if name not in MODELS:
             refuse_idle(ctx, ("budget",), f"operations on objects, and this is judged as {name}")
-        found = judge(columns, name, isolation=isolation, allow=allow, budget=budget)
+        verdict = judge(columns, name, isolation=isolation, allow=allow, budget=budget)
     except HistoryError as error:
         raise UnreadableHistory(f"{history}: {error}") from error
     if as_json:
-        show_json(as_data(columns, name, found))
+        show_json(as_data(columns, name, verdict))
     else:
-        click.echo("\n".join(as_lines(columns, name, found)))
-    ctx.exit({True: 0, False: VIOLATED, None: UNDECIDED}[found.valid])
+        click.echo("\n".join(as_lines(columns, name, verdict)))
+    ctx.exit({True: 0, False: VIOLATED, None: UNDECIDED}[verdict.valid])
 
 
 def read_file(name: str) -> History:

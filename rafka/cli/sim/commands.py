@@ -1,6 +1,9 @@
 """`rafka sim`: simulate a broker with its clients, disk and network from a seed, and check its guarantees.
 
-Exit codes: 0 no violation, 1 a violation or a fallen share, 2 usage error.
+A profile chooses the workload and the faults. A case is a saved run with its exact faults, and a sweep runs a range
+of seeds. A guarantee's share is the fraction of a sweep's runs in which it was checked to the end.
+
+Exit codes: 0 no violation, 1 a violation or a share below the recorded one, 2 usage error.
 """
 
 import json
@@ -207,12 +210,14 @@ def sim(  # noqa: PLR0913 – one parameter for each option
     from rafka.sim.runs.campaign import Job
 
     job = Job(profile, time_ms, clients, nodes)
-    found = _profile(job.of_seed(seed or 0))
+    chosen_profile = _profile(job.of_seed(seed or 0))
     if seed is not None:
-        known = _known(ctx, only, seed)
+        saved = _known(ctx, only, seed)
         need_writable(history_file)
         need_writable(timeline)
-        outcome, case = _one(seed, found, time_ms, clients, known, history_file, timeline, quiet=as_json)
+        outcome, case = _one(
+            seed, chosen_profile, time_ms, clients, saved, history_file, timeline, quiet=as_json
+        )
         folder = Path(out) / f"rafka-sim-{seed}"
         _end(outcome, case, folder, shrinks=shrink, draws_curve=curve, as_json=as_json)
         ctx.exit(0 if outcome.is_ok else VIOLATED)
@@ -244,14 +249,14 @@ def _profile(job: "Job") -> "Profile":
 
 
 def _known(ctx: click.Context, only: str | None, seed: int) -> "Case | list[str] | None":
-    """Read the allowed faults, or a whole case."""
+    """Read the file of --only, which holds either a list of the allowed faults or a whole case."""
     from rafka.cli.sim.failure_report import case_in
     from rafka.sim.shrink import Case
 
-    known = None if only is None else case_in(only, seed)
-    if isinstance(known, Case):
+    saved = None if only is None else case_in(only, seed)
+    if isinstance(saved, Case):
         refuse_idle(ctx, OF_DRAWN, f"a mere list of faults: {only} says all of the run")
-    return known
+    return saved
 
 
 def _one(
@@ -375,7 +380,7 @@ def _show(outcome: "Outcome") -> None:
 
 def _show_idle(only: "Sequence[str] | None", outcome: "Outcome") -> None:
     """List the requested faults that did not fire."""
-    struck = {one.key for one in outcome.decisions}
+    struck = {decision.key for decision in outcome.decisions}
     idle = [key for key in only or () if key not in struck]
     if idle:
         more = f" and {len(idle) - SHOWN} more" if len(idle) > SHOWN else ""
@@ -509,13 +514,16 @@ def _table(verdicts: list["Verdict"], job: "Job", coverage: "SweepCoverage") -> 
         runs.update(dict.fromkeys(verdict.fired, 1))
         checked.update(verdict.checked)
         excused.update(verdict.excused)
-    met = {_site(entity) for verdict in verdicts for entity in verdict.sites}
+    sites = {_site(entity) for verdict in verdicts for entity in verdict.sites}
     killed_at = {_site(entity) for verdict in verdicts for entity in verdict.killed_at}
     real_s = sum(verdict.real_s for verdict in verdicts)
     virtual_s = sum(verdict.virtual_ns for verdict in verdicts) / 1e9
     events = sum(verdict.events for verdict in verdicts)
     failed = [verdict for verdict in verdicts if verdict.violation]
-    rows = [["fault", "struck", "in runs"], *([k, str(n), str(runs[k])] for k, n in sorted(fired.items()))]
+    rows = [
+        ["fault", "struck", "in runs"],
+        *([name, str(count), str(runs[name])] for name, count in sorted(fired.items())),
+    ]
     show_plain(rows)
     click.echo()
     show_plain([["checked", "times"], *([name, f"{n:,}"] for name, n in sorted(checked.items()))])
@@ -528,7 +536,7 @@ def _table(verdicts: list["Verdict"], job: "Job", coverage: "SweepCoverage") -> 
         f"\n{counted(len(verdicts), 'seed')}, {len(failed)} failed; "
         f"{virtual_s:,.0f} virtual s in {real_s:,.0f} s of one core "
         f"({virtual_s / max(real_s, 1e-9):.0f} : 1), {events:,} events ({events / max(real_s, 1e-9):,.0f}/s), "
-        f"{counted(len(fired), 'kind')} of faults, killed at {len(killed_at)} of {counted(len(met), 'site')}"
+        f"{counted(len(fired), 'kind')} of faults, killed at {len(killed_at)} of {counted(len(sites), 'site')}"
     )
     for verdict in failed:
         click.echo(f"seed {verdict.seed}: {verdict.violation}\n  replay: {_replay(verdict, job)}")

@@ -20,15 +20,16 @@ FAULTS_SHOWN = 12
 
 
 def case_in(path: str, seed: int) -> "Case | list[str]":
-    """Read a file of faults: a case as `rafka sim` leaves it, or just a list of keys, or an object of `only`.
+    """Read the file of --only. Raises a usage error.
 
-    Raises: click.UsageError.
+    It holds a whole case as `rafka sim` writes it, a list of fault keys, or an object with such a list under
+    `only`.
     """
     from rafka.sim.shrink import CaseError
 
     try:
-        found = json.loads(Path(path).read_bytes())  # detects a byte-order mark and UTF-16
-        return _case_from(found, seed)
+        content = json.loads(Path(path).read_bytes())  # detects a byte-order mark and UTF-16
+        return _case_from(content, seed)
     except OSError as error:
         raise click.UsageError(f"{path}: {error.strerror}") from error
     except (ValueError, CaseError) as error:
@@ -62,9 +63,10 @@ def leave(
     quiet: bool = False,
     planted: "PlantedBug | None" = None,
 ) -> dict[str, object]:
-    """Confirm a failure, shrink it, write its folder and print a summary; return the summary for --json.
+    """Confirm a failure, shrink it, write its folder and print a summary. Return the summary for --json.
 
-    events_max: the budget for shrinking; planted: the zoo's bug that caused the failure.
+    To shrink is to remove the faults that the failure does not need, and `events_max` is the budget of events for
+    that. `planted` is the deliberate bug of `rafka sim zoo` that caused the failure, if any.
     """
     from rafka.sim.report.failure import confirm, replay_command, title_in, write_failure
     from rafka.sim.runs.failure_curve import probabilities

@@ -32,12 +32,16 @@ def faults(*, as_json: bool) -> None:
         show_json({"faults": [*map(attrs.asdict, kinds)], "knobs": [*map(attrs.asdict, knobs)]})  # type: ignore[arg-type]
         return
     show_table(
-        ["fault", "light", "heavy", "what it does"], [[k.name, k.light, k.heavy, k.text] for k in kinds]
+        ["fault", "light", "heavy", "what it does"],
+        [[fault.name, fault.light, fault.heavy, fault.text] for fault in kinds],
     )
     click.echo("\npart.*, node.* and late.* need several --nodes; crash.image goes with no other.\n")
     show_table(
         ["knob", "may be", "seeds have", "what it is"],
-        [[k.name, _range(k), _written(*(k.drawn or [k.default])), k.text.rstrip(".")] for k in knobs],
+        [
+            [knob.name, _range(knob), _written(*(knob.drawn or [knob.default])), knob.text.rstrip(".")]
+            for knob in knobs
+        ],
     )
 
 
@@ -49,4 +53,4 @@ def _range(knob: "KnobEntry") -> str:
 
 def _written(*values: object) -> str:
     """Write values as TOML has them."""
-    return ", ".join(str(one).lower() for one in values)
+    return ", ".join(str(value).lower() for value in values)
