@@ -115,17 +115,17 @@ def remove(*, nodes: tuple[int, ...], bootstrap: str, as_json: bool) -> None:
         _show_voters(connection, as_json=as_json)
 
 
-def _status(wire: BrokerConnection) -> QuorumStatus:
-    return run(wire, lambda _: describe_quorum(int(START_S * 1000)))
+def _status(connection: BrokerConnection) -> QuorumStatus:
+    return run(connection, lambda _: describe_quorum(int(START_S * 1000)))
 
 
-def _rows(found: QuorumStatus) -> Iterator[dict[str, object]]:
-    for role, replicas in (("voter", found.voters), ("observer", found.observers)):
+def _rows(status: QuorumStatus) -> Iterator[dict[str, object]]:
+    for role, replicas in (("voter", status.voters), ("observer", status.observers)):
         for replica in replicas:
-            listener = found.listeners.get(replica.node_id) if role == "voter" else None
+            listener = status.listeners.get(replica.node_id) if role == "voter" else None
             yield {
                 "node": replica.node_id,
-                "part": "leader" if replica.node_id == found.leader_id and role == "voter" else role,
+                "part": "leader" if replica.node_id == status.leader_id and role == "voter" else role,
                 "directory_id": uuid_text(replica.directory_id),
                 "address": None if listener is None else join_address(*listener[1:]),
                 "behind": replica.lag,
@@ -136,7 +136,8 @@ def _rows(found: QuorumStatus) -> Iterator[dict[str, object]]:
 
 def add_voter(wire: BrokerConnection, node: int, address: str | None = None) -> None:
     """Add a controller as a voter. If `address` is given, it replaces the registered address. Raises RafkaError."""
-    timer, requested_directory = RetryTimer(at_most(TIMEOUT_S)), None
+    timer = RetryTimer(at_most(TIMEOUT_S))
+    requested_directory = None
     while True:  # the node may start meanwhile, with another directory and address than its predecessor
         status = _status(wire)
         voter = status.voter(node)
@@ -160,9 +161,9 @@ def add_voter(wire: BrokerConnection, node: int, address: str | None = None) -> 
             raise RafkaError(why)
 
 
-def _addition(found: QuorumStatus, observer: QuorumReplica, address: str | None) -> AddRaftVoterRequest:
-    listener, _, _ = found.listeners[found.leader_id]
-    host, port = _registered(found, observer.node_id) if address is None else split_address(address)
+def _addition(status: QuorumStatus, observer: QuorumReplica, address: str | None) -> AddRaftVoterRequest:
+    listener, _, _ = status.listeners[status.leader_id]
+    host, port = _registered(status, observer.node_id) if address is None else split_address(address)
     return AddRaftVoterRequest(
         cluster_id=None,
         timeout_ms=answer_ms(),
@@ -194,14 +195,15 @@ def remove_voter(wire: BrokerConnection, node: int) -> bool:
     return True
 
 
-def _running_observer(found: QuorumStatus, node: int) -> QuorumReplica | None:
-    observer = found.observer(node)
+def _running_observer(status: QuorumStatus, node: int) -> QuorumReplica | None:
+    observer = status.observer(node)
     return None if observer is None or observer.is_silent else observer
 
 
-def _candidate(found: QuorumStatus, node: int) -> QuorumReplica | None:
+def _candidate(status: QuorumStatus, node: int) -> QuorumReplica | None:
     """Return the running observer with this id. Raises RafkaError if the id votes."""
-    voter, observer = found.voter(node), _running_observer(found, node)
+    voter = status.voter(node)
+    observer = _running_observer(status, node)
     if voter is not None and observer is not None:
         raise RafkaError(
             f"node {node} votes with the directory {uuid_text(voter.directory_id)}, and has another now: "
@@ -212,9 +214,9 @@ def _candidate(found: QuorumStatus, node: int) -> QuorumReplica | None:
     return observer
 
 
-def _registered(found: QuorumStatus, node: int) -> tuple[str, int]:
+def _registered(status: QuorumStatus, node: int) -> tuple[str, int]:
     """Return the address that a controller registers after its start. Raises RafkaError for any other node."""
-    _, host, port = found.listeners[found.leader_id]
+    _, host, port = status.listeners[status.leader_id]
     timer = RetryTimer(REGISTRATION_S)
     why = f"node {node} has not registered a controller listener"
     with BrokerConnection(join_address(host, port)) as connection:
@@ -232,8 +234,8 @@ def _registered(found: QuorumStatus, node: int) -> tuple[str, int]:
                 )
 
 
-def _show_voters(wire: BrokerConnection, *, as_json: bool) -> None:
-    voters = [voter.node_id for voter in _status(wire).voters]
+def _show_voters(connection: BrokerConnection, *, as_json: bool) -> None:
+    voters = [voter.node_id for voter in _status(connection).voters]
     if as_json:
         show_json({"voters": voters})
     else:

@@ -85,7 +85,8 @@ def rewrite(*, data_dir: str, voters: Addresses | None, yes: bool, as_json: bool
     if not Path(data_dir, META).exists():
         raise RafkaError(f"{data_dir} is not a data directory: give the node's own with --data-dir")
     with closing(open_data_dir(data_dir, None)) as directory:
-        files, quorum = ReadWriteRunner(directory.path), _quorum_of(directory)
+        files = ReadWriteRunner(directory.path)
+        quorum = _quorum_of(directory)
         files.run(offline.read(quorum))
         stored = _stored_voters(quorum)
         plan = _plan(quorum, stored, voters)
@@ -94,7 +95,8 @@ def rewrite(*, data_dir: str, voters: Addresses | None, yes: bool, as_json: bool
         is_done = plan != "none" and (yes or (sys.stdin.isatty() and click.confirm("Rewrite?", err=True)))
         result = _as_json(quorum, stored) | {"plan": plan, "done": is_done}
         if is_done and voters is not None:
-            address, wall_ms = voters.get(directory.node_id, ("", 0)), int(time.time() * 1000)
+            address = voters.get(directory.node_id, ("", 0))
+            wall_ms = int(time.time() * 1000)
             files.run(
                 offline.move(quorum, voters) if plan == "move" else offline.force(quorum, address, wall_ms)
             )
@@ -167,7 +169,8 @@ def _listens(address: tuple[str, int]) -> bool:
 
 def _lines(quorum: "RaftManager", stored: Addresses, voters: Addresses | None, plan: str) -> Iterator[str]:
     """Describe what is stored, and what the plan may lose."""
-    node_id, log = quorum.config.key.id, quorum.raft.log
+    node_id = quorum.config.key.id
+    log = quorum.raft.log
     written = f", written at {iso(quorum.dated_ms)}" if quorum.dated_ms else ""
     yield f"node {node_id} has the metadata up to epoch {log.last_epoch}, offset {log.end_offset}{written}"
     yield f"its voters: {_text(stored)}"

@@ -69,11 +69,14 @@ class Worker(SupervisedChild[Popen[bytes]]):
         self, number: int, directory: Path, settings: dict[str, str], options: list[str], *, is_json: bool
     ) -> None:
         super().__init__()
-        self.directory, self.settings = directory, settings
+        self.directory = directory
+        self.settings = settings
         self.ready = directory.with_name(directory.name + ".ready")
         """The file that holds the worker's address while it serves."""
         self.may_restart = False
-        self._number, self._options, self._is_json = number, options, is_json
+        self._number = number
+        self._options = options
+        self._is_json = is_json
 
     def launch(self) -> Popen[bytes]:
         self.ready.unlink(missing_ok=True)
@@ -198,7 +201,8 @@ def plan(base: Settings, count: int) -> list[dict[str, str]]:
 def _controller_security(base: Settings) -> dict[str, str]:
     """Return the settings that protect the added controller listener like the listener for replication."""
     model = base.membership.inter_broker
-    prefix, protocol = override_name("", model), base.security_protocol(model)
+    prefix = override_name("", model)
+    protocol = base.security_protocol(model)
     listener_settings = {
         name.removeprefix(prefix): text for name, text in base.revealed().items() if name.startswith(prefix)
     }
@@ -212,7 +216,8 @@ def _controller_security(base: Settings) -> dict[str, str]:
 
 def _protocol_map(base: Settings) -> dict[str, str]:
     """Return the protocol map with the added controller listener, unless the default one fits."""
-    name, protocol = "listener.security.protocol.map", base.security_protocol(base.membership.inter_broker)
+    name = "listener.security.protocol.map"
+    protocol = base.security_protocol(base.membership.inter_broker)
     if name not in base.given and protocol == "PLAINTEXT":
         return {}
     mappings = entries((base.of_listener("", name) or "").upper())
@@ -220,30 +225,30 @@ def _protocol_map(base: Settings) -> dict[str, str]:
     return {} if is_mapped else {name: ",".join([*mappings, f"CONTROLLER:{protocol}"])}
 
 
-def _of_worker(given: dict[str, str], node_id: int, place: int) -> dict[str, str]:
+def _of_worker(shared: dict[str, str], node_id: int, index: int) -> dict[str, str]:
     """Return the settings of one worker. `index` is 0 for the first, which alone keeps the controller's listeners."""
-    settings = given | {"node.id": str(node_id + place)}
-    if place == 0:
+    settings = shared | {"node.id": str(node_id + index)}
+    if index == 0:
         return settings
     settings[ROLES] = BROKER
-    names = entries(given.get(CONTROLLER_NAMES, "").upper())
+    names = entries(shared.get(CONTROLLER_NAMES, "").upper())
     for key in ("listeners", "advertised.listeners"):
-        if key in given:
+        if key in shared:
             listeners = [
                 listener
-                for listener in entries(given[key])
+                for listener in entries(shared[key])
                 if listener.partition("://")[0].upper() not in names
             ]
-            settings[key] = ",".join(_moved(listener, place) for listener in listeners)
-    if "metrics.listen" in given:
-        settings["metrics.listen"] = _moved(given["metrics.listen"], place)
+            settings[key] = ",".join(_moved(listener, index) for listener in listeners)
+    if "metrics.listen" in shared:
+        settings["metrics.listen"] = _moved(shared["metrics.listen"], index)
     return settings
 
 
-def _moved(address: str, place: int) -> str:
+def _moved(address: str, step: int) -> str:
     """Return an address with its port raised by `step`. Port 0 stays 0."""
     host, _, port = address.rpartition(":")
-    return f"{host}:{int(port) + place if int(port) else 0}"
+    return f"{host}:{int(port) + step if int(port) else 0}"
 
 
 def check_root(root: Path, count: int) -> None:

@@ -74,7 +74,7 @@ class ApiServer:
             if response.status == HTTPStatus.OK:
                 yield from map(json.loads, response)
 
-    def _send(self, wire: HTTPSConnection, request: ApiRequest) -> HTTPResponse:
+    def _send(self, connection: HTTPSConnection, request: ApiRequest) -> HTTPResponse:
         headers = {
             "Authorization": f"Bearer {_text_of(self._token)}",  # the kubelet replaces it before it expires
             "Accept": "application/json",
@@ -82,8 +82,8 @@ class ApiServer:
             "User-Agent": "rafka-operator",
         }
         body = None if request.body is None else json.dumps(request.body)
-        wire.request(request.method, request.path, body, headers)
-        return wire.getresponse()
+        connection.request(request.method, request.path, body, headers)
+        return connection.getresponse()
 
 
 def _text_of(file: Path) -> str:

@@ -74,7 +74,8 @@ class _Threads:
             woken.clear()
             try:
                 with closing(_TaskDriver(self, woken)) as driver:
-                    steps, reply = run_task(task, NamespaceApi(self.server.namespace), ClientEntropy()), None
+                    steps = run_task(task, NamespaceApi(self.server.namespace), ClientEntropy())
+                    reply = None
                     while True:
                         reply = driver.perform(steps.send(reply))
             except StopIteration:

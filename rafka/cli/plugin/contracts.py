@@ -341,7 +341,8 @@ class StoreContract:
         """Yield two clients, and a new folder."""
         assert self.url.startswith(f"{name}://"), f"its url must begin with {name}://"
         with _fresh(self.settings | {STORE_URL: self.url}) as make:
-            settings, folder = make(), f"probe/{os.urandom(12).hex()}"
+            settings = make()
+            folder = f"probe/{os.urandom(12).hex()}"
             store = open_store(settings)
             try:
                 yield store, open_store(settings), folder

@@ -25,7 +25,8 @@ class Start(NamedTuple):
         """Return the first offset to read. Raises RafkaError."""
         if self.last is None and self.offset is None:
             return offsets_at(cluster, places, self.timestamp)
-        earliest, latest = offsets_at(cluster, places, EARLIEST), offsets_at(cluster, places, LATEST)
+        earliest = offsets_at(cluster, places, EARLIEST)
+        latest = offsets_at(cluster, places, LATEST)
         if self.offset is None:
             return {
                 partition: max(earliest[partition], latest[partition] - (self.last or 0))

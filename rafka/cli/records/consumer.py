@@ -84,10 +84,10 @@ class ConsoleConsumer:
         """Fetch once from every leader, waiting for a new one if need be; return whether there is more to read."""
         return self.cluster.persist(lambda: self._poll(wait_s))
 
-    def _reader(self, place: PartitionKey, start: Position) -> BatchReader:
+    def _reader(self, partition_key: PartitionKey, start: Position) -> BatchReader:
         if start.leader_epoch == NO_EPOCH:
-            start = Position(start.offset, self._topology.epoch(*place))
-        return BatchReader(TopicPartition(*place), self._codecs, start)
+            start = Position(start.offset, self._topology.epoch(*partition_key))
+        return BatchReader(TopicPartition(*partition_key), self._codecs, start)
 
     def _poll(self, wait_s: float) -> bool:
         self._update_metadata()
@@ -114,8 +114,8 @@ class ConsoleConsumer:
                 return False
         return True
 
-    def _end(self, place: PartitionKey) -> int:
-        return NO_END if self.ends is None else self.ends[place]
+    def _end(self, partition_key: PartitionKey) -> int:
+        return NO_END if self.ends is None else self.ends[partition_key]
 
     def _find_ends(self) -> None:
         if self.ends is None:
@@ -134,7 +134,8 @@ class ConsoleConsumer:
 
     def _validate(self, reader: BatchReader) -> None:
         """Ask a new leader where its log diverges from the records read."""
-        partition_key, epoch = reader.place, self._topology.epoch(*reader.place)
+        partition_key = reader.place
+        epoch = self._topology.epoch(*reader.place)
         if not reader.needs_validation(epoch) or (query := reader.query(epoch)).fetched.leader_epoch > epoch:
             return
         connection = self.cluster.node(self.cluster.leader(*partition_key))
@@ -162,16 +163,18 @@ class ConsoleConsumer:
         check(answer.error_code, ", ".join(dict.fromkeys(name for name, _ in places)), None)
         return fetch_results(wanted, answer)
 
-    def _deliver(self, at: FetchPosition, data: PartitionData) -> bool:
+    def _deliver(self, fetched_from: FetchPosition, data: PartitionData) -> bool:
         """Hand a partition's batches to the sink; return whether it wants more."""
-        reader, end = self.readers[at.place], self._end(at.place)
+        reader = self.readers[fetched_from.place]
+        end = self._end(fetched_from.place)
         self._check(data.error_code, reader)
         if not data.records:
             return True
-        self.readers[at.place] = self.readers.pop(at.place)
-        taken, stop_offset = reader.position, None
+        self.readers[fetched_from.place] = self.readers.pop(fetched_from.place)
+        taken = reader.position
+        stop_offset = None
         try:
-            reader.add(data, at.leader_epoch)
+            reader.add(data, fetched_from.leader_epoch)
             while stop_offset is None and (taken := reader.position) < end and reader.has_records:
                 batch = reader.take_batch().between(taken, end)
                 if batch.start < batch.end and (stop_offset := self._sink(batch)) is not None:
@@ -179,7 +182,8 @@ class ConsoleConsumer:
         finally:  # also when the sink fails or is interrupted, because the position is then committed
             if (taken := min(taken, end)) < reader.next_fetch:
                 reader.truncate(reader.at(taken))
-        self._is_busy, self.last_read_s = True, time.monotonic()
+        self._is_busy = True
+        self.last_read_s = time.monotonic()
         return stop_offset is None
 
     def _check(self, code: int, reader: BatchReader) -> None:

@@ -64,7 +64,8 @@ class Template:
         """Raise ValueError for an unknown token or modifier."""
         self._is_base64 = is_base64
         self._fields: list[TemplateField] = []
-        literals, position = [b""], 0
+        literals = [b""]
+        position = 0
         for token in TOKEN.finditer(text):
             literals[-1] += unescape(text[position : token.start()] + (token[1] or ""))
             if not token[1]:

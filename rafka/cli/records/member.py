@@ -78,7 +78,8 @@ def read_in_group(session: PollLoop, output: RecordPrinter, group: str) -> None:
 
 def read_generation(session: PollLoop, output: RecordPrinter, member: "ConsoleMember") -> bool:
     """Join, read and commit; return whether to join again. Raises RafkaError."""
-    consumer, cluster = session.consumer, session.consumer.cluster
+    consumer = session.consumer
+    cluster = session.consumer.cluster
     consumer.assign({})
     topics = session.subscription.topics(cluster)
     assigned = member.join(topics)
@@ -92,14 +93,16 @@ def read_generation(session: PollLoop, output: RecordPrinter, member: "ConsoleMe
     member.positions = positions | session.starts(
         [partition for partition in assigned if partition not in positions]
     )
-    member.commit()  # or the next reader of a partition would start at a later end
+    # Without this commit, the next reader of a partition would start at a later end and skip records.
+    member.commit()
     consumer.assign(dict(sorted(member.positions.items())))
 
     def printed(place: PartitionKey, offset: int) -> bool:
         member.positions[place] = consumer.readers[place].at(offset)
         return member.may_read
 
-    output.on_printed, output.is_paused = printed, False
+    output.on_printed = printed
+    output.is_paused = False
     is_more = True
     with member.heartbeats():
         while is_more and member.may_read:
@@ -163,8 +166,10 @@ class ConsoleMember:
         stable = self._stable_positions(places)
         if stable is None:
             return None
-        before, unsaved = self._committed, self.uncommitted()
-        self.positions, self._committed = {}, {place: at.offset for place, at in stable.items()}
+        before = self._committed
+        unsaved = self.uncommitted()
+        self.positions = {}
+        self._committed = {partition: position.offset for partition, position in stable.items()}
         return stable | {
             partition: unsaved[partition]
             for partition in places

@@ -119,7 +119,9 @@ class ConsoleProducer:
         contents = {TopicPartition(self.topic, partition): records for partition, records in batches.items()}
         if self._transaction is not None:
             self._transaction.add(contents)
-        cluster, writer, now = self._cluster, self._writer, time.time_ns() // 1_000_000
+        cluster = self._cluster
+        writer = self._writer
+        now = time.time_ns() // 1_000_000
         unsent = {
             topic_partition: writer.build(topic_partition, records, now)
             for topic_partition, records in contents.items()

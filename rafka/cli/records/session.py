@@ -48,9 +48,10 @@ class PollLoop:
         offsets |= later.offsets(cluster, [partition for partition in places if partition not in offsets])
         return {partition: Position(offset) for partition, offset in offsets.items()}
 
-    def _existed(self, place: PartitionKey) -> bool:
-        first, now = self._first_topics.get(place[0]), self.consumer.cluster.topics[place[0]]
-        return first is not None and first.topic_id == now.topic_id and place[1] in first.leaders
+    def _existed(self, partition: PartitionKey) -> bool:
+        first = self._first_topics.get(partition[0])
+        now = self.consumer.cluster.topics[partition[0]]
+        return first is not None and first.topic_id == now.topic_id and partition[1] in first.leaders
 
     def read_alone(self, positions: Mapping[PartitionKey, Position]) -> None:
         """Read to the end without a group."""

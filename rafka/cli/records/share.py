@@ -58,7 +58,8 @@ def read_shared(
             was_assigned = bool(consumer.assignment())
             if records := consumer.poll(WAIT_S, output.room):
                 is_acknowledged = deliver(consumer, records, output, ack)
-            now_s, failure = time.monotonic(), consumer.machine.cluster.failure
+            now_s = time.monotonic()
+            failure = consumer.machine.cluster.failure
             if records or (was_assigned and not failure):
                 served_s = now_s
             elif now_s - served_s > max(retry.OUTAGE_S, JOIN_MIN_S):

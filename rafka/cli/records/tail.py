@@ -33,7 +33,8 @@ def last_records(
     newest: deque[tuple[PartitionKey, RecordRow]] = deque()
     for partition, earliest in offsets_at(cluster, ends, EARLIEST).items():
         rows: list[tuple[PartitionKey, RecordRow]] = []
-        end, step = ends[partition], count
+        end = ends[partition]
+        step = count
         while end > earliest and len(rows) < count:
             start = max(earliest, end - step)
             consumer.assign({partition: Position(start)}, {partition: end})
@@ -41,7 +42,8 @@ def last_records(
                 pass
             rows[:0] = [(partition, row) for row in window]
             window.clear()
-            end, step = start, step * GROWTH
+            end = start
+            step *= GROWTH
         if rows:
             # Merge by timestamp, which is the fourth field of a row.
             newest = deque(merge(newest, rows[-count:], key=lambda entry: entry[1][3]), maxlen=count)

@@ -66,20 +66,22 @@ class Transcoder:
             *row[2:],
         )
 
-    def _decoded(self, data: bytes | None, part: str, place: PartitionKey, row: RecordRow) -> bytes | None:
+    def _decoded(
+        self, data: bytes | None, part: str, partition: PartitionKey, row: RecordRow
+    ) -> bytes | None:
         try:
             return (
                 None
                 if data is None
-                else json_text_of(self._lookup, schema_data(data, row[2], place[0], part))
+                else json_text_of(self._lookup, schema_data(data, row[2], partition[0], part))
             )
         except RegistryUnavailable as error:
             raise RafkaError(str(error)) from error
         except Unreadable as error:
-            cause = place[0], part, str(error)
+            cause = partition[0], part, str(error)
             if cause not in self._warned and len(self._warned) < WARNINGS_MAX:
                 self._warned.add(cause)
-                where = f"the {part} at {place[0]}-{place[1]} offset {row[4]}"
+                where = f"the {part} at {partition[0]}-{partition[1]} offset {row[4]}"
                 click.echo(f"warning: {where}, and any like it, is printed as it is: {error}", err=True)
             return data
 

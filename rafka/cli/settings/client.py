@@ -45,10 +45,8 @@ def client_file(path: str, settings: Mapping[str, str]) -> ClientFile:
             rest |= resolved(providers | {name: rest[name] for name in (SERVERS, CLIENT_ID) if name in rest})
         except ConfigError as error:
             raise RafkaError(f"{path}: {error}") from error
-    servers, client_id = (
-        rest.pop(SERVERS, None) or rest.pop("metadata.broker.list", ""),
-        rest.pop(CLIENT_ID, ""),
-    )
+    servers = rest.pop(SERVERS, None) or rest.pop("metadata.broker.list", "")
+    client_id = rest.pop(CLIENT_ID, "")
     security = {}
     if rest:
         from rafka.client.security.properties import is_security

@@ -404,8 +404,10 @@ class _Bar:
 
     def advance(self, verdict: "Verdict", *, is_new: bool) -> None:
         self.done += 1
-        self._new += is_new
-        self.failed += bool(verdict.violation)
+        if is_new:
+            self._new += 1
+        if verdict.violation:
+            self.failed += 1
         now = time.monotonic()
         if self._quiet or (now < self._next and self.done < self.total):
             return

@@ -36,15 +36,15 @@ def case_in(path: str, seed: int) -> "Case | list[str]":
         raise click.UsageError(f"{path}: {error}") from error
 
 
-def _case_from(found: object, seed: int) -> "Case | list[str]":
+def _case_from(content: object, seed: int) -> "Case | list[str]":
     from rafka.sim.shrink import CaseError, case_from, need_key
 
-    if isinstance(found, dict) and "time_ms" in found:
-        case = case_from(found)
+    if isinstance(content, dict) and "time_ms" in content:
+        case = case_from(content)
         if case.seed != seed:
             raise CaseError(f"it is of seed {case.seed}")
         return case
-    keys = found.get("only") if isinstance(found, dict) else found
+    keys = content.get("only") if isinstance(content, dict) else content
     if not isinstance(keys, list) or not all(isinstance(key, str) for key in keys):
         raise CaseError("it holds no list of faults")
     for key in keys:

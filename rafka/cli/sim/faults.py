@@ -27,7 +27,8 @@ def faults(*, as_json: bool) -> None:
 
     from rafka.sim import catalogue
 
-    kinds, knobs = list(catalogue.faults()), list(catalogue.settable())
+    kinds = list(catalogue.faults())
+    knobs = list(catalogue.settable())
     if as_json:
         show_json({"faults": [*map(attrs.asdict, kinds)], "knobs": [*map(attrs.asdict, knobs)]})  # type: ignore[arg-type]
         return
