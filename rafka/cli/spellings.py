@@ -79,11 +79,14 @@ COMMANDS = {
     "start": "run",
     "serve": "run",
 }
-"""Rafka's command by the first word of another tool's, and words that follow it somewhere."""
+"""Rafka's equivalent of each command of another tool.
+
+A key is the other command's first word, followed by words that must appear anywhere after it.
+"""
 PROGRAMS = ("kcat", "kafkacat", "rpk")
 TOOLS = {"topic": "topics", "group": "consumer-groups", "groups": "consumer-groups", "feature": "features"}
 TOOLS |= {"quorum": "metadata-quorum"}
-"""The tool of Kafka's whose words are often typed after a command of Rafka's."""
+"""For some of Rafka's commands, the Kafka tool whose options users often type after it."""
 
 OPTIONS = {
     "consume": {
@@ -145,7 +148,7 @@ OPTIONS = {
     "unregister": {"--id": "the id is an argument"},
     "log dump": {"--files": "the files are arguments", "--print-data-log": "use --records"},
 }
-"""Hints by the end of a command's name, and by options of other tools."""
+"""Hints for options of other tools, by the last words of Rafka's command and then by the space-separated options."""
 ACTIONS = (
     "--create",
     "--list",
@@ -186,7 +189,7 @@ OFFSETS = {
 
 
 def command_hint(name: str, known: Sequence[str], words: Sequence[str]) -> str:
-    """Return what follows the error for an unknown command. words: the whole command line."""
+    """Return the text to append to the error for an unknown command. `words` is the whole command line."""
     if ours := _equivalent(words):
         return f" Use `rafka {ours}`."
     if name in PROGRAMS:
@@ -209,13 +212,13 @@ def option_hint(ctx: click.Context, option: str, words: Sequence[str]) -> str | 
                 return hint
     if option in ACTIONS and ctx.parent is not None:
         return f"the command says what to do, and `{ctx.parent.command_path} --help` lists the commands"
-    names = {one.name for one in ctx.command.params}
+    names = {parameter.name for parameter in ctx.command.params}
     if option in BOOTSTRAP_NAMES and "bootstrap" in names:
         return "use --bootstrap or -b"
     if option in CONFIG_NAMES and "command_config" in names:
         return "client properties go in a file, with --command-config"
     noun = ARGUMENT_NAMES.get(option)
-    has_argument = any(isinstance(one, click.Argument) for one in ctx.command.params)
+    has_argument = any(isinstance(parameter, click.Argument) for parameter in ctx.command.params)
     if noun and has_argument and noun == TAKES.get(ctx.find_root().invoked_subcommand or ""):
         return f"the {noun} is an argument, as in `{ctx.command_path} my-{noun}`"
     return None
@@ -224,8 +227,8 @@ def option_hint(ctx: click.Context, option: str, words: Sequence[str]) -> str | 
 def offset_hint(text: str) -> str | None:
     """Return the advice for a value of `consume -o` that is a start in another tool."""
     for pattern, hint in OFFSETS.items():
-        if found := re.fullmatch(pattern, text):
-            return found.expand(hint)
+        if match := re.fullmatch(pattern, text):
+            return match.expand(hint)
     return None
 
 

@@ -43,7 +43,7 @@ def tenant_settings(ctx: click.Context, param: click.Parameter, incomplete: str)
     from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
 
     del ctx
-    settable = [one for one in TENANT_SETTINGS.values() if one.name != "id"]
+    settable = [setting for setting in TENANT_SETTINGS.values() if setting.name != "id"]
     return _settings(settable, incomplete, "" if param.name == "keys" else "=")
 
 
@@ -59,10 +59,12 @@ def topics(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[
     """Suggest topics; internal ones only after a prefix was typed."""
     del param
     try:
-        found = _described(_bootstrap(ctx)).topics
+        described = _described(_bootstrap(ctx)).topics
     except (RafkaError, click.ClickException):
         return []
-    return _beginning(incomplete, [t.name or "" for t in found if not t.is_internal or incomplete])
+    return _beginning(
+        incomplete, [topic.name or "" for topic in described if not topic.is_internal or incomplete]
+    )
 
 
 def groups(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
@@ -78,9 +80,10 @@ def groups(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[
     try:
         for node in _described(_bootstrap(ctx)).brokers:
             if time.monotonic() < until:
-                with BrokerConnection(join_address(node.host, node.port), TIMEOUT_S) as wire:
+                with BrokerConnection(join_address(node.host, node.port), TIMEOUT_S) as connection:
                     names += [
-                        one.group_id for one in wire.call(ListGroupsRequest(), ListGroupsResponse).groups
+                        group.group_id
+                        for group in connection.call(ListGroupsRequest(), ListGroupsResponse).groups
                     ]
     except (RafkaError, click.ClickException):
         pass  # keep the groups of the brokers that answered
@@ -100,8 +103,10 @@ def _described(bootstrap: str) -> "MetadataResponse":
     from rafka.core.api.metadata_request import MetadataRequest
     from rafka.core.api.metadata_response import MetadataResponse
 
-    with BrokerConnection(bootstrap, TIMEOUT_S) as wire:
-        return wire.call(MetadataRequest(topics=None, allow_auto_topic_creation=False), MetadataResponse)
+    with BrokerConnection(bootstrap, TIMEOUT_S) as connection:
+        return connection.call(
+            MetadataRequest(topics=None, allow_auto_topic_creation=False), MetadataResponse
+        )
 
 
 def _bootstrap(ctx: click.Context) -> str:
@@ -113,12 +118,16 @@ def _settings(settings: "Iterable[Setting]", incomplete: str, end: str) -> list[
     if equals:
         return [
             CompletionItem(f"{name}={value}")
-            for one in settings
-            if one.name == name
-            for value in _values(one, text)
+            for setting in settings
+            if setting.name == name
+            for value in _values(setting, text)
             if value.startswith(text)
         ]
-    return [CompletionItem(one.name + end, help=one.text) for one in settings if one.name.startswith(name)]
+    return [
+        CompletionItem(setting.name + end, help=setting.text)
+        for setting in settings
+        if setting.name.startswith(name)
+    ]
 
 
 def _values(setting: "Setting", text: str) -> list[str]:

@@ -36,10 +36,10 @@ FENCING_S = 10.0
 @with_broker
 def unregister(*, nodes: tuple[int, ...], bootstrap: str, as_json: bool) -> None:
     """Unregister stopped brokers and controllers that will not return. They must hold no replicas and not be voters."""
-    with BrokerConnection(bootstrap) as wire:
+    with BrokerConnection(bootstrap) as connection:
         for node in nodes:
-            check_empty(wire, node)
-            if not unregister_node(wire, node):
+            check_empty(connection, node)
+            if not unregister_node(connection, node):
                 raise RafkaError(f"there is no broker {node}, and no such controller")
     if as_json:
         show_json({"unregistered": list(nodes)})
@@ -48,10 +48,10 @@ def unregister(*, nodes: tuple[int, ...], bootstrap: str, as_json: bool) -> None
 def check_empty(wire: BrokerConnection, node: int) -> None:
     """Raise RafkaError if a broker still holds replicas."""
     held = [
-        f"{topic.name}-{one.partition_index}"
+        f"{topic.name}-{partition.partition_index}"
         for topic in _described(wire).topics
-        for one in topic.partitions
-        if node in one.replica_nodes
+        for partition in topic.partitions
+        if node in partition.replica_nodes
     ]
     if held:
         raise RafkaError(
@@ -71,6 +71,7 @@ def unregister_node(wire: BrokerConnection, node: int) -> bool:
 
 
 def _controller_refusal(wire: BrokerConnection, node: int, *, may_run: bool) -> str | None:
+    """Return why a node cannot be unregistered as a controller, or None if it can."""
     timer = RetryTimer(at_most(FENCING_S))
     while (quorum := run(wire, lambda _: describe_quorum())).voter(node) is None:
         if not may_run or (observer := quorum.observer(node)) is None or observer.is_silent:
@@ -94,7 +95,7 @@ def _unregister_broker(wire: BrokerConnection, node: int) -> bool:
     Raises RafkaError if it runs, or was assigned replicas before it stopped.
     """
     timer = RetryTimer(at_most(FENCING_S))
-    while node in {one.node_id for one in _described(wire).brokers}:
+    while node in {broker.node_id for broker in _described(wire).brokers}:
         if not timer.wait(f"broker {node} is running, or has just been stopped"):
             raise RafkaError(f"broker {node} is running, and would register again: stop it first")
     check_empty(wire, node)

@@ -1,5 +1,9 @@
 """`rafka replay`: re-execute a flight recording and compare the effects.
 
+A broker's core is a state machine. In each turn it takes events and returns effects, such as sends and writes. A
+flight recording holds the turns of one or more lives, where a life is one start of the broker. A fork continues the
+replayed node in the simulator.
+
 Exit codes: 0 all effects match and all invariants hold; 1 a divergence or violation; 2 the recording is unreadable,
 damaged, too old or made by other code.
 """
@@ -41,7 +45,7 @@ OF_FORKS = ("profile", "time_ms", "clients", "data_dir", "out")
 
 
 def _until(ctx: click.Context, param: click.Parameter, text: str | None) -> tuple[int | None, int | None]:
-    """Return a turn, or ms since 1970."""
+    """Read --until as the pair (turn, ms since 1970), of which at most one is not None."""
     if text is not None and text.isdecimal() and int(text) > 0:
         return int(text), None
     try:
@@ -55,10 +59,10 @@ def _until(ctx: click.Context, param: click.Parameter, text: str | None) -> tupl
 def _range(_ctx: click.Context, _param: click.Parameter, text: str | None) -> range:
     if text is None:
         return range(0)
-    found = re.fullmatch(r"(\d+)(?:\.\.(\d+))?", text, re.ASCII)
-    if found is None or int(found[2] or found[1]) < int(found[1]):
+    match = re.fullmatch(r"(\d+)(?:\.\.(\d+))?", text, re.ASCII)
+    if match is None or int(match[2] or match[1]) < int(match[1]):
         raise click.BadParameter(f"{text!r} is neither a turn nor a range such as 10..20")
-    return range(int(found[1]), int(found[2] or found[1]) + 1)
+    return range(int(match[1]), int(match[2] or match[1]) + 1)
 
 
 @click.command(
@@ -134,26 +138,26 @@ def replay(  # noqa: PLR0913 – one parameter for each option
     if not fork:
         refuse_idle(ctx, OF_FORKS, "--fork")
     try:
-        chances = _profile(profile)
+        fault_profile = _profile(profile)
         chain = life_in(directory, life, key)
         _compare(chain.header, any_code=any_code)
         run = Replay(chain, check)
         turns = _shown(run.turns(until_turn=until[0], until_ms=until[1]), show, as_json=as_json)
-        found, real_s, forked = _execute(run, turns, data_dir, fork=fork)
+        failure, real_s, forked = _execute(run, turns, data_dir, fork=fork)
     except (RecordingError, ProfileError) as error:
         raise click.UsageError(str(error)) from error
     outcome = None
     if forked is not None and seed is not None:
-        outcome = _go_on(forked, seed, chances, time_ms, clients, out)
+        outcome = _go_on(forked, seed, fault_profile, time_ms, clients, out)
     if show and (show[0] > run.turn or show[-1] < run.first):
         asked = f"{show[0]}..{show[-1]}"
         click.echo(f"--show {asked} shows nothing: turns {run.first} to {run.turn} were replayed", err=True)
     if as_json:
-        show_json(_table(run, found, real_s) | _fork_table(outcome))
+        show_json(_table(run, failure, real_s) | _fork_table(outcome))
     else:
-        _say(run, found, real_s)
+        _say(run, failure, real_s)
         _say_fork(run, outcome, out)
-    ctx.exit(0 if found is None and (outcome is None or outcome.is_ok) else FOUND)
+    ctx.exit(0 if failure is None and (outcome is None or outcome.is_ok) else FOUND)
 
 
 def _profile(name: str) -> "Profile":
@@ -176,8 +180,14 @@ def _go_on(
     from rafka.sim.report.run_log import RunLogger
 
     recorder = RunLogger()
-    how = {"time_ms": time_ms, "clients": clients, "keep_trace": True, "history": True, "wrap": recorder.wrap}
-    run = ForkedRun(seed, profile, fork, **how)
+    run_options = {
+        "time_ms": time_ms,
+        "clients": clients,
+        "keep_trace": True,
+        "history": True,
+        "wrap": recorder.wrap,
+    }
+    run = ForkedRun(seed, profile, fork, **run_options)
     recorder.prepare(run)
     outcome = judged(run.outcome())
     if outcome.violation:
@@ -210,13 +220,13 @@ def _compare(header: "RecordingHeader", *, any_code: bool) -> None:
 def _execute(
     run: "Replay", turns: "Iterator[Taken]", data_dir: str | None, *, fork: bool
 ) -> "tuple[ReplayFailure | None, float, Fork | None]":
-    """Replay; return the finding, the duration, and the state from which a fork can continue."""
+    """Run the replay. Return its failure if any, its CPU time, and the state from which a fork can continue."""
     import gc
 
     from rafka.sim.replay.replayer import ReplayFailure
 
     began = time.process_time()
-    found, forked = None, None
+    failure, forked = None, None
     gc.disable()
     try:
         if fork:
@@ -225,11 +235,11 @@ def _execute(
             forked = fork_at(turns, run, data_dir)
         else:
             deque(turns, maxlen=0)
-    except ReplayFailure as what:
-        found = what
+    except ReplayFailure as error:
+        failure = error
     finally:
         gc.enable()
-    return found, time.process_time() - began, forked
+    return failure, time.process_time() - began, forked
 
 
 def _shown(turns: "Iterator[Taken]", show: range, *, as_json: bool) -> "Iterator[Taken]":
@@ -243,18 +253,18 @@ def _show(turn: "RecordedTurn", effects: "list[Effect]", *, as_json: bool) -> No
     from rafka.core.recording.digest import effect_text
     from rafka.sim.replay.replayer import clipped, told
 
-    events, asked = (
+    events, effect_texts = (
         [told(event) for event in turn.events],
         [clipped(effect_text(effect)) for effect in effects],
     )
     if as_json:
         line: dict[str, Any] = {"turn": turn.number, "wall_ms": turn.now.wall, "mono_ns": turn.now.mono}
-        show_json({**line, "events": events, "effects": asked})
+        show_json({**line, "events": events, "effects": effect_texts})
         return
     click.echo(f"turn {turn.number} at {_moment(turn.now.wall)}")
     for text in events:
         click.echo(f"  < {text}")
-    for text in asked:
+    for text in effect_texts:
         click.echo(f"  > {text}")
 
 

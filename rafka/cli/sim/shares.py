@@ -1,4 +1,9 @@
-"""The part of a sweep's report that says what was checked: the promises' shares and the allowances' uses."""
+"""The part of a report of `rafka sim --seeds` that says how much the runs have checked.
+
+A promise is a guarantee that the simulator checks. Its share is the fraction of the runs it applies to in which it
+was checked to the end. An allowance is a named exception by which a check accepts what would otherwise be a
+violation.
+"""
 
 import shlex
 from collections import Counter

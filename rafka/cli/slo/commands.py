@@ -1,4 +1,4 @@
-"""`rafka slo`: the probe, and the report on its measurements."""
+"""`rafka slo`: run the probe, which writes and reads through every broker, and report on its measurements."""
 
 from pathlib import Path
 
@@ -136,9 +136,11 @@ def report(
     if ledger.unreadable:
         click.echo(f"warning: left out {counted(ledger.unreadable, 'record')} that no probe wrote", err=True)
     levels = ledger.levels(wanted, tenants)
-    for one in levels:
-        if one.subject and not (one.whole.available_ms or one.whole.down_ms):
-            click.echo(f"warning: there is no measurement of a tenant {one.subject} in this period", err=True)
+    for level in levels:
+        if level.subject and not (level.whole.available_ms or level.whole.down_ms):
+            click.echo(
+                f"warning: there is no measurement of a tenant {level.subject} in this period", err=True
+            )
     if html is not None:
         html.write_text(report_page(ledger, levels), "utf-8")
     show_levels(ledger, levels, as_json=as_json)

@@ -1,4 +1,4 @@
-"""The file of objectives, as docs/service-levels.md describes it."""
+"""Reads the file of service-level objectives, in the format that docs/service-levels.md describes."""
 
 from datetime import timedelta
 from pathlib import Path
@@ -25,6 +25,7 @@ class _GivenObjective:
             raise SettingError("latency", "it must be longer than 0")
 
     def over(self, default: ServiceObjective) -> ServiceObjective:
+        """Return this objective, with the values that it leaves out taken from `default`."""
         return ServiceObjective(
             self.availability or default.availability,
             self.latency / timedelta(milliseconds=1) if self.latency else default.latency_ms,
@@ -47,6 +48,8 @@ def read_objectives(file: Path | None) -> ServiceObjectives:
     """Return a file's objectives, or the defaults. Raises RafkaError, which names the line, and OSError."""
     if file is None:
         return ServiceObjectives()
-    given = read_toml_file(file, _GivenObjectives)
-    cluster = given.over(ServiceObjective())
-    return ServiceObjectives(cluster, {name: one.over(cluster) for name, one in given.tenants.items()})
+    declared = read_toml_file(file, _GivenObjectives)
+    cluster = declared.over(ServiceObjective())
+    return ServiceObjectives(
+        cluster, {name: objective.over(cluster) for name, objective in declared.tenants.items()}
+    )

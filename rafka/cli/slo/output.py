@@ -1,4 +1,4 @@
-"""A report as a table and as JSON."""
+"""Prints the report of `rafka slo report` as a table or as JSON."""
 
 from collections.abc import Sequence
 
@@ -38,7 +38,7 @@ def ms_text(ms: float | None) -> str:
 
 
 def name_of(level: ServiceLevel) -> str:
-    """Return the subject's name. No tenant's has brackets."""
+    """Return the tenant's name, or "(cluster)". No tenant's name has parentheses."""
     return level.subject or "(cluster)"
 
 
@@ -91,8 +91,8 @@ def _fields(level: ServiceLevel) -> dict[str, object]:
         "budget_left_ms": level.budget_left_ms,
         "slow_checks": level.slow_checks,
         "slow_checks_allowed": level.slow_checks_allowed,
-        "outages": [one._asdict() for one in level.outages],
-        "steps": [_figures(one, objective.percentile) for one in level.steps if one.total_ms],
+        "outages": [outage._asdict() for outage in level.outages],
+        "steps": [_figures(step, objective.percentile) for step in level.steps if step.total_ms],
     }
 
 

@@ -1,4 +1,7 @@
-"""A report as one page with charts. It has no script and loads nothing, so it can be mailed or printed."""
+"""Renders a service-level report as one HTML page with charts.
+
+The page has no script and loads nothing, so it can be mailed or printed.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from html import escape
@@ -27,20 +30,20 @@ text { font-size: 12px; fill: currentColor } .axis { stroke: #8886 }
 def report_page(ledger: LevelLedger, levels: Sequence[ServiceLevel]) -> str:
     """Return the HTML."""
     rows = (
-        [f'<a href="#s{at}">{escape(name)}</a>', f'<b class="{verdict}">{verdict}</b>', *rest]
-        for at, (name, verdict, *rest) in enumerate(map(row_of, levels))
+        [f'<a href="#s{index}">{escape(name)}</a>', f'<b class="{verdict}">{verdict}</b>', *rest]
+        for index, (name, verdict, *rest) in enumerate(map(row_of, levels))
     )
     parts = [
         '<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">',
         f"<title>Service levels</title><style>{STYLE}</style>",
         f"<main><h1>Service levels</h1><p>{period_text(ledger)}</p>",
-        _table((one.replace("_", " ") for one in COLUMNS), rows),
+        _table((column.replace("_", " ") for column in COLUMNS), rows),
         "<p>A time without measurements is unknown, and never counts as available.",
         "An objective is met only if it would be so with all unknown time as downtime.</p>",
     ]
-    for at, level in enumerate(levels):
+    for index, level in enumerate(levels):
         parts += [
-            f'<section id="s{at}"><h2>{escape(name_of(level))}</h2>',
+            f'<section id="s{index}"><h2>{escape(name_of(level))}</h2>',
             *_section(ledger, level),
             "</section>",
         ]
@@ -48,17 +51,17 @@ def report_page(ledger: LevelLedger, levels: Sequence[ServiceLevel]) -> str:
 
 
 def _table(columns: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
-    head = "".join(f"<th>{one}</th>" for one in columns)
+    head = "".join(f"<th>{column}</th>" for column in columns)
     body = "".join(f"<tr>{''.join(f'<td>{cell}</td>' for cell in row)}</tr>" for row in rows)
     return f'<div class="wide" tabindex="0"><table><tr>{head}</tr>{body}</table></div>'
 
 
 class _BarChart:
-    """One bar for each step, on a scale from `low` to `high`."""
+    """An SVG chart with one bar for each time step of the report, on a scale from `low` to `high`."""
 
     def __init__(self, ledger: LevelLedger, level: ServiceLevel, low: float, high: float) -> None:
         cut = slice(0, 10) if ledger.step_ms >= DAY_MS else slice(0, 16)
-        self._names = [second_text(one.start_ms)[cut].replace("T", " ") for one in level.steps]
+        self._names = [second_text(step.start_ms)[cut].replace("T", " ") for step in level.steps]
         self._low, self._high, self._marks = low, high, list[str]()
 
     def _y(self, height: float) -> float:
@@ -92,7 +95,7 @@ def _section(ledger: LevelLedger, level: ServiceLevel) -> Iterator[str]:
     yield _states(ledger, level)
     yield _budget(ledger, level)
     yield _latency(ledger, level)
-    longest = sorted(level.outages, key=lambda one: one.start_ms - one.end_ms)[:OUTAGES_MAX]
+    longest = sorted(level.outages, key=lambda outage: outage.start_ms - outage.end_ms)[:OUTAGES_MAX]
     rows = [[second_text(start), span_text(end - start), escape(why)] for start, end, why in sorted(longest)]
     yield _table(["down since", "for", "reason"], rows) if rows else "<p>No outage was measured.</p>"
     if len(level.outages) > OUTAGES_MAX:
@@ -103,15 +106,23 @@ def _states(ledger: LevelLedger, level: ServiceLevel) -> str:
     chart = _BarChart(ledger, level, 0, 1)
     chart.line("axis", 0, "0%")
     chart.line("axis", 1, "100%")
-    for step, one in enumerate(level.steps):
+    for step, figures in enumerate(level.steps):
         below = 0
-        for kind, ms in (("available", one.available_ms), ("unknown", one.unknown_ms), ("down", one.down_ms)):
+        for state, ms in (
+            ("available", figures.available_ms),
+            ("unknown", figures.unknown_ms),
+            ("down", figures.down_ms),
+        ):
             if ms:
                 chart.bar(
-                    step, kind, below / one.total_ms, (below + ms) / one.total_ms, f"{span_text(ms)} {kind}"
+                    step,
+                    state,
+                    below / figures.total_ms,
+                    (below + ms) / figures.total_ms,
+                    f"{span_text(ms)} {state}",
                 )
             below += ms
-    key = " ".join(f'<span class="{kind}">■</span> {kind}' for kind in ("available", "unknown", "down"))
+    key = " ".join(f'<span class="{state}">■</span> {state}' for state in ("available", "unknown", "down"))
     return chart.drawn("Time", key)
 
 
@@ -120,7 +131,7 @@ def _budget(ledger: LevelLedger, level: ServiceLevel) -> str:
     for ms in {0, level.budget_ms, min(0, level.budget_left_ms)}:
         is_apart = ms in (level.budget_ms, min(0, level.budget_left_ms))
         chart.line("axis", ms, span_text(ms) if is_apart else "")
-    for step, spent in enumerate(accumulate(one.down_ms for one in level.steps)):
+    for step, spent in enumerate(accumulate(figures.down_ms for figures in level.steps)):
         if level.steps[step].total_ms:
             left = level.budget_ms - spent
             is_known = level.steps[step].unknown_ms < level.steps[step].total_ms
@@ -133,7 +144,9 @@ def _budget(ledger: LevelLedger, level: ServiceLevel) -> str:
 def _latency(ledger: LevelLedger, level: ServiceLevel) -> str:
     percentile, limit = level.objective.percentile, level.objective.latency_ms
     times = {
-        step: ms for step, one in enumerate(level.steps) if (ms := one.latency_ms(percentile)) is not None
+        step: ms
+        for step, figures in enumerate(level.steps)
+        if (ms := figures.latency_ms(percentile)) is not None
     }
     highest = max(times.values(), default=limit)
     high = max(highest, limit) if limit <= 4 * highest else highest

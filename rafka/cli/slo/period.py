@@ -1,4 +1,4 @@
-"""The period of a report or a bill: its options, and the records of a topic that concern it."""
+"""The time period of `rafka slo report` and `rafka tenant usage`: its options, and a reader for its records."""
 
 import re
 import time
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class ReportPeriod(NamedTuple):
-    """From `start_ms` up to `end_ms`, which may lie ahead."""
+    """The period from `start_ms` up to `end_ms`. The end may lie in the future."""
 
     start_ms: int
     end_ms: int
@@ -59,16 +59,19 @@ def period_of(month: str | None, since: int | None, until: int | None) -> Report
 
 
 def _bounds(month: str, now_ms: int) -> tuple[int, int]:
+    """Return the start and the end of a month in UTC, in ms."""
     today = datetime.fromtimestamp(now_ms // 1000, UTC)
-    if found := re.fullmatch(r"(2[0-9]{3})-(0[1-9]|1[0-2])", month):
-        number = int(found[1]) * 12 + int(found[2]) - 1
+    if match := re.fullmatch(r"(2[0-9]{3})-(0[1-9]|1[0-2])", month):
+        month_index = int(match[1]) * 12 + int(match[2]) - 1
     elif month in ("this", "last"):
-        number = today.year * 12 + today.month - 1 - (month == "last")
+        month_index = today.year * 12 + today.month - 1 - (month == "last")
     else:
         raise click.BadParameter(
             f"{month!r} is none of this, last and a month such as 2026-11", param_hint="--month"
         )
-    start, end = (datetime(one // 12, one % 12 + 1, 1, tzinfo=UTC) for one in (number, number + 1))
+    start, end = (
+        datetime(index // 12, index % 12 + 1, 1, tzinfo=UTC) for index in (month_index, month_index + 1)
+    )
     return int(start.timestamp()) * 1000, int(end.timestamp()) * 1000
 
 
@@ -78,9 +81,9 @@ def second_text(ms: int) -> str:
 
 
 class TopicHistory:
-    """A topic's first partition, up to its present end. if_missing: why it may not exist. Raises RafkaError.
+    """Reads the first partition of a topic, up to its present end. All methods raise RafkaError.
 
-    first_offset: 0 if retention has deleted nothing. has_gaps: whether `values` has met offsets without a record.
+    `if_missing` explains, in the error message, why the topic may not exist.
     """
 
     def __init__(self, admin: "Admin", topic: str, if_missing: str) -> None:
@@ -89,36 +92,39 @@ class TopicHistory:
         from rafka.core.errors import ErrorCode
 
         self._admin, self._place = admin, TopicPartition(topic, 0)
-        (found,) = admin.perform(lambda _: fetch_metadata([topic]), "reading the metadata").topics
-        if found.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+        (metadata,) = admin.perform(lambda _: fetch_metadata([topic]), "reading the metadata").topics
+        if metadata.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             raise RafkaError(f"there is no topic {topic}: {if_missing}")
         self.first_offset, self._end = self._offset(EARLIEST), self._offset(LATEST)
         self.has_gaps = False
+        """Whether `values` has met offsets without a record."""
 
     def _offset(self, timestamp: int) -> int:
         from rafka.client.mirrors.procedure import offsets_of
 
         topics, about = [self._place.topic], f"reading {self._place.topic}"
-        return self._admin.perform(lambda at: offsets_of(at.topology, topics, timestamp), about)[self._place]
+        return self._admin.perform(lambda client: offsets_of(client.topology, topics, timestamp), about)[
+            self._place
+        ]
 
     def offset_at(self, time_ms: int) -> int:
         """Return the offset of the first record since a time, or the end."""
-        found = self._offset(max(0, time_ms))
-        return self._end if found < 0 else found
+        offset = self._offset(max(0, time_ms))
+        return self._end if offset < 0 else offset
 
     def values(self, offset: int, until_ms: int) -> Iterator[bytes]:
-        """Yield the values from an offset on, but for batches that begin after a time."""
+        """Yield the values from an offset on. Batches whose first timestamp is after `until_ms` are skipped."""
         from rafka.client.mirrors.reading import read_from
         from rafka.net.compression import Compression
 
-        codecs, place = Compression(), self._place
+        codecs, partition = Compression(), self._place
         while offset < self._end:
             batches = self._admin.perform(
-                lambda at: read_from(at.topology, place, offset, 0),  # noqa: B023 – it is called at once
-                f"reading {place.topic}",
+                lambda client: read_from(client.topology, partition, offset, 0),  # noqa: B023 – it is called at once
+                f"reading {partition.topic}",
             )
             if not batches:
-                raise RafkaError(f"records of {place.topic} were deleted while they were read: try again")
+                raise RafkaError(f"records of {partition.topic} were deleted while they were read: try again")
             for batch in batches:
                 end = min(batch.header.last_offset + 1, self._end)
                 if batch.header.base_timestamp <= until_ms:

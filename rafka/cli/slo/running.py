@@ -1,4 +1,4 @@
-"""The probe as a process: real sockets, a log and /metrics."""
+"""Runs the probe of `rafka slo probe`, a state machine without I/O, on real sockets, with a log and /metrics."""
 
 from contextlib import ExitStack, suppress
 

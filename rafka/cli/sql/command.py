@@ -1,4 +1,4 @@
-"""`rafka sql`: a query over topics."""
+"""`rafka sql`: run a query over topics in DuckDB, or manage and run continuous queries."""
 
 import os
 import sys
@@ -200,7 +200,7 @@ def _choices(
     from rafka.sql.records import KEY_TYPES
     from rafka.sql.session import TableChoices
 
-    formats = {topic: form.lower() for topic, _, form in (one.rpartition("=") for one in keys)}
+    formats = {topic: form.lower() for topic, _, form in (option.rpartition("=") for option in keys)}
     if unknown := sorted(set(formats.values()) - KEY_TYPES.keys()):
         raise click.BadParameter(
             f"{unknown[0]!r} is none of {', '.join(KEY_TYPES)}", param_hint="--key-format"

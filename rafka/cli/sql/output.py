@@ -18,7 +18,7 @@ PADDING_MAX = 60
 
 
 class ResultPrinter:
-    """Writes a heading once, and again when the columns change. rows: how many it has written."""
+    """Prints query results. It writes the heading once, and again whenever the columns change."""
 
     def __init__(self, form: str, out: BinaryIO) -> None:
         self._form = form
@@ -26,6 +26,7 @@ class ResultPrinter:
         self._names: list[str] = []
         self._widths: list[int] = []
         self.rows = 0
+        """The number of rows written, which `--follow` compares with the query's LIMIT."""
 
     def show_whole(self, result: QueryResult) -> None:
         """Write the only result. A short table is fitted to the terminal."""
@@ -80,7 +81,7 @@ def _cells(row: TextRow) -> list[str]:
 
 @contextmanager
 def _replacing(path: Path) -> Iterator[Path]:
-    """Yield where to write a file that takes the place of another only once it is whole."""
+    """Yield a temporary path that replaces `path` once the block succeeds. A pipe or a device is written directly."""
     if path.exists() and not path.is_file():  # a pipe or a device
         yield path
         return

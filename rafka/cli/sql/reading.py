@@ -1,4 +1,8 @@
-"""Reads committed records into a query's spools: up to an end, or on and on."""
+"""Reads the committed records that a query of `rafka sql` needs, either up to an end or continuously.
+
+The records of each topic go into a spool, the local buffer from which DuckDB reads the topic as a table. The spool
+also infers the table's columns from the records that it sees.
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -25,7 +29,7 @@ VIEW_SAMPLE_OFFSETS = 10_000
 
 
 class ReadingBounds(NamedTuple):
-    """Times are in ms. The bounds hold for every topic and partition of the query."""
+    """The range of records to read, which applies to every topic and partition of a query. Times are in ms."""
 
     partitions: Sequence[range]
     since: int | None
@@ -44,7 +48,7 @@ class ReadingBounds(NamedTuple):
 
 
 class SpoolFiller:
-    """All methods raise RafkaError and RegistryUnavailable."""
+    """Reads records from a cluster into a query's spools. All methods raise RafkaError and RegistryUnavailable."""
 
     def __init__(self, cluster: ConnectionPool, session: SqlSession, bounds: ReadingBounds) -> None:
         cluster.isolation = ISOLATION_LEVELS.index("read_committed")
@@ -69,25 +73,31 @@ class SpoolFiller:
         starts = offsets_at(cluster, self._places, default if bounds.since is None else bounds.since)
         if bounds.from_offset:
             ends = offsets_at(cluster, self._places, LATEST)
-            starts = {place: max(at, min(bounds.from_offset, ends[place])) for place, at in starts.items()}
-        return {place: Position(offset) for place, offset in starts.items()}
+            starts = {
+                partition: max(offset, min(bounds.from_offset, ends[partition]))
+                for partition, offset in starts.items()
+            }
+        return {partition: Position(offset) for partition, offset in starts.items()}
 
     def _sample(self, topics: Sequence[str], last: int = SAMPLE_OFFSETS) -> None:
         """Learn the columns of topics from the last records of each partition."""
-        spools, places = self._session.spools, [place for place in self._all_places if place[0] in topics]
+        spools, partitions = (
+            self._session.spools,
+            [partition for partition in self._all_places if partition[0] in topics],
+        )
         consumer = ConsoleConsumer(
             self._cluster,
             lambda batch: spools[batch.place[0]].learn(batch.rows()),
             StopCondition(to_end=True),
             topics,
         )
-        starts = Start(last=last).offsets(self._cluster, places)
-        consumer.assign({place: Position(offset) for place, offset in starts.items()})
+        starts = Start(last=last).offsets(self._cluster, partitions)
+        consumer.assign({partition: Position(offset) for partition, offset in starts.items()})
         while consumer.poll():
             pass
 
     def _sample_until_bound(self, last: int) -> None:
-        """Look ever further back for the fields that the query names, in the end through all records."""
+        """Sample ever more records until every field that the query names is known, if need be all records."""
         longest = max(offsets_at(self._cluster, self._all_places, LATEST).values())
         while longest and not self._session.is_bound():
             self._sample(list(self._session.spools), last)
@@ -106,7 +116,7 @@ class SpoolFiller:
         bounds, spools = self._bounds, self._session.spools
         ends = offsets_at(self._cluster, self._places, LATEST if bounds.until is None else bounds.until)
         if bounds.until_offset is not None:
-            ends = {place: min(end, bounds.until_offset) for place, end in ends.items()}
+            ends = {partition: min(end, bounds.until_offset) for partition, end in ends.items()}
         consumer = ConsoleConsumer(self._cluster, self._take, StopCondition(to_end=True), spools)
         consumer.assign(self._starts(EARLIEST), ends)
         check_at = FIRST_CHECK_ROWS
@@ -137,7 +147,11 @@ class SpoolFiller:
         consumer.assign(starts)
         while printer.rows != limit and loop.poll():
             if loop.refresh_when_due():
-                new = [one for one in self._subscription.places(self._cluster) if one not in consumer.readers]
+                new = [
+                    partition
+                    for partition in self._subscription.places(self._cluster)
+                    if partition not in consumer.readers
+                ]
                 consumer.assign(consumer.positions | loop.starts(new))
             if not spool.rows:
                 continue
@@ -153,8 +167,8 @@ class SpoolFiller:
 
     def _warn_of_values(self) -> None:
         for topic, spool in self._session.spools.items():
-            for about, words in spool.warnings():
-                self._warn(f"{about} {topic}", f"{topic} has {words}")
+            for about, problem in spool.warnings():
+                self._warn(f"{about} {topic}", f"{topic} has {problem}")
 
     def _warn(self, about: str, text: str) -> None:
         if about not in self._warned:

@@ -1,4 +1,8 @@
-"""The statements of `rafka sql` on continuous queries, and `--run`."""
+"""Creates, lists, drops and runs the continuous queries of `rafka sql`.
+
+A continuous query is a materialized view or an INSERT INTO a topic. Its definition is stored in a topic of the
+cluster, and `rafka sql --run` keeps its result up to date.
+"""
 
 import signal
 import time
@@ -38,7 +42,9 @@ def views_in(cluster: ConnectionPool, bootstrap: str) -> dict[str, ViewDefinitio
         return {}
     with _catalog(bootstrap) as catalog:
         try:
-            return {name: one for name, one in catalog.definitions().items() if one.is_view}
+            return {
+                name: definition for name, definition in catalog.definitions().items() if definition.is_view
+            }
         except NotAuthorized:
             click.echo(
                 f"warning: without Read on {VIEWS_TOPIC}, a view is read as a topic of changes", err=True
@@ -55,28 +61,30 @@ def execute(
     *,
     will_run: bool,
 ) -> None:
-    """Raises RafkaError."""
+    """Execute a statement that creates, lists or drops continuous queries. Raises RafkaError."""
     verb, name = statement.verb, statement.name
     with ConnectionPool(bootstrap, None) as cluster, _catalog(bootstrap) as catalog:
-        known = catalog.definitions()
-        found = known.get(name)
+        definitions = catalog.definitions()
+        existing = definitions.get(name)
         if verb == "show":
-            _show(catalog, list(known.values()), as_json=form == "json")
+            _show(catalog, list(definitions.values()), as_json=form == "json")
         elif verb in ("drop", "stop"):
-            if found and found.is_view == (verb == "drop"):
-                catalog.drop(found)
+            if existing and existing.is_view == (verb == "drop"):
+                catalog.drop(existing)
                 _report(name, "dropped", as_json=form == "json")
-            elif found or not statement.is_lenient:
+            elif existing or not statement.is_lenient:
                 raise RafkaError(f"there is no {_label(name, is_view=verb == 'drop')}: SHOW VIEWS lists them")
-        elif found is None:
-            catalog.add(_defined(statement, cluster, choices, known, keep_ms))
+        elif existing is None:
+            catalog.add(_defined(statement, cluster, choices, definitions, keep_ms))
             _report(name, "created", as_json=form == "json")
-            if not will_run and all(catalog.state(one) == "stopped" for one in known.values()):
+            if not will_run and all(
+                catalog.state(definition) == "stopped" for definition in definitions.values()
+            ):
                 click.echo("It is kept up to date while `rafka sql --run` runs.", err=True)
-        elif not (found.is_view and statement.is_lenient):
-            drop = "DROP VIEW" if found.is_view else "DROP INSERT INTO"
+        elif not (existing.is_view and statement.is_lenient):
+            drop = "DROP VIEW" if existing.is_view else "DROP INSERT INTO"
             raise RafkaError(
-                f"there is a {_label(name, is_view=found.is_view)} already: {drop} {name} ends it"
+                f"there is a {_label(name, is_view=existing.is_view)} already: {drop} {name} ends it"
             )
 
 
@@ -98,10 +106,11 @@ def _defined(
     known: dict[str, ViewDefinition],
     keep_ms: int | None,
 ) -> ViewDefinition:
+    """Build the definition of a new continuous query, with column types sampled from its topics."""
     from rafka.sql.views.planner import definition_of
     from rafka.sql.views.syntax import refuse
 
-    views = {name: one for name, one in known.items() if one.is_view}
+    views = {name: definition for name, definition in known.items() if definition.is_view}
     with sql_session(statement.query, THREAD_BYTES) as session:
         session.choose_topics(list(cluster.topics), choices, views)
         if files := [path for path in session.statement.tables if path[0].lower() not in session.tables]:
@@ -114,12 +123,14 @@ def _defined(
             for table, topic in session.tables.items()
         }
         if keep_ms:
-            if all(one.is_latest for one in sources.values()):
+            if all(source.is_latest for source in sources.values()):
                 raise RafkaError("--keep needs a plain topic: latest() and views keep a row for each key")
             start_ms = max(time.time_ns() // 1_000_000 - keep_ms, 0)
             sources = {
-                table: one if one.is_latest else attrs.evolve(one, keep_ms=keep_ms, start_ms=start_ms)
-                for table, one in sources.items()
+                table: source
+                if source.is_latest
+                else attrs.evolve(source, keep_ms=keep_ms, start_ms=start_ms)
+                for table, source in sources.items()
             }
         partitions = max(cluster.partitions(list(session.spools)).values())
         return definition_of(
@@ -133,13 +144,13 @@ def _show(catalog: ViewCatalog, views: list[ViewDefinition], *, as_json: bool) -
         click.echo(f"warning: {name} is broken: {reason}", err=True)
     rows = [
         {
-            "name": one.name,
-            "kind": "view" if one.is_view else "insert",
-            "state": "broken" if one.name in broken else catalog.state(one),
-            "group": one.application,
-            "query": one.query if as_json else " ".join(one.query.split()),
+            "name": view.name,
+            "kind": "view" if view.is_view else "insert",
+            "state": "broken" if view.name in broken else catalog.state(view),
+            "group": view.application,
+            "query": view.query if as_json else " ".join(view.query.split()),
         }
-        for one in views
+        for view in views
     ]
     if as_json:
         for row in rows:

@@ -1,4 +1,7 @@
-"""`rafka tenant`: the namespaces of a cluster."""
+"""`rafka tenant`: manage tenants, which are isolated namespaces within one cluster.
+
+A tenant is a config resource, so the commands create, change and delete it with IncrementalAlterConfigs.
+"""
 
 from collections.abc import Iterable, Sequence
 
@@ -32,8 +35,8 @@ SETTABLE = [name for name in TENANT_SETTINGS if name != "id"]
 
 
 def _read_name(ctx: click.Context, _param: click.Parameter, name: str) -> str:
-    if not ctx.resilient_parsing and (wrong := wrong_with_tenant(name)):
-        raise click.BadParameter(wrong)
+    if not ctx.resilient_parsing and (problem := wrong_with_tenant(name)):
+        raise click.BadParameter(problem)
     return name
 
 
@@ -153,9 +156,9 @@ def alter(  # noqa: PLR0913 – one for each option
     if not steps:
         raise click.UsageError("give a change, such as --ttl, --user or --set")
     if removed:
-        (found,) = _describe(bootstrap, [name])
+        (description,) = _describe(bootstrap, [name])
         for user in removed:
-            if user not in (*(found.tenant.users or ()), *found.tenant.admins):
+            if user not in (*(description.tenant.users or ()), *description.tenant.admins):
                 raise RafkaError(f"{printable(user)} is not a user of {name}")
     _alter(bootstrap, name, steps)
     _report("changed", [name], as_json=as_json)
@@ -166,8 +169,12 @@ def alter(  # noqa: PLR0913 – one for each option
 def list_tenants(*, bootstrap: str, as_json: bool) -> None:
     """List the tenants, each with its usage of the whole cluster."""
     rows = [
-        [one.tenant.name, *(one.usage[key] for key in LIMITED), iso(one.tenant.expires_at_ms) or None]
-        for one in _describe(bootstrap, None)
+        [
+            description.tenant.name,
+            *(description.usage[key] for key in LIMITED),
+            iso(description.tenant.expires_at_ms) or None,
+        ]
+        for description in _describe(bootstrap, None)
     ]
     show_listing(["name", *(key.replace(".", "_") for key in LIMITED), "expires"], rows, as_json=as_json)
 
@@ -179,32 +186,34 @@ def list_tenants(*, bootstrap: str, as_json: bool) -> None:
 @with_broker
 def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
     """Show the tenant NAME. Requests and bytes are counted since each broker started."""
-    (found,) = _describe(bootstrap, [name])
-    one, usage = found.tenant, {key: found.usage[key] for key in LIMITED + TOTALS}
-    facts = {"name": name, "prefix": one.prefix, "expires": iso(one.expires_at_ms) or None}
-    if one.encryption_key:
-        facts["encryption_key"] = one.encryption_key
-    facts |= one.topic_bounds
+    (description,) = _describe(bootstrap, [name])
+    settings, usage = description.tenant, {key: description.usage[key] for key in LIMITED + TOTALS}
+    facts = {"name": name, "prefix": settings.prefix, "expires": iso(settings.expires_at_ms) or None}
+    if settings.encryption_key:
+        facts["encryption_key"] = settings.encryption_key
+    facts |= settings.topic_bounds
     if as_json:
         show_json(
             {
                 **facts,
-                "users": one.users,
-                "admins": one.admins,
-                "limits": one.limits,
-                "quotas": one.quotas,
+                "users": settings.users,
+                "admins": settings.admins,
+                "limits": settings.limits,
+                "quotas": settings.quotas,
                 "usage": usage,
             }
         )
         return
-    facts["users"] = "any, by a listener in tenant.listeners" if one.users is None else " ".join(one.users)
-    facts["admins"] = " ".join(one.admins)
-    facts |= {key: f"{rate:.15g}" for key, rate in one.quotas.items()}
+    facts["users"] = (
+        "any, by a listener in tenant.listeners" if settings.users is None else " ".join(settings.users)
+    )
+    facts["admins"] = " ".join(settings.admins)
+    facts |= {key: f"{rate:.15g}" for key, rate in settings.quotas.items()}
     show_plain([[fact, printable(text or "-")] for fact, text in facts.items()])
     click.echo()
     show_table(
         ["measure", "used", "limit"],
-        [[key, used, one.limits.get(f"max.{key}")] for key, used in usage.items()],
+        [[key, used, settings.limits.get(f"max.{key}")] for key, used in usage.items()],
     )
 
 
@@ -227,8 +236,10 @@ def delete(*, name: str, if_exists: bool, bootstrap: str, as_json: bool) -> None
 @with_broker
 def release(*, users: list[str], bootstrap: str, as_json: bool) -> None:
     """Unlock users that no longer have a tenant. Afterwards, only ACLs keep them from the data of all tenants."""
-    with BrokerConnection(bootstrap) as wire:
-        locked = [one.name for one in configs.describe(wire, configs.ConfigTarget(TENANT, ""), users)]
+    with BrokerConnection(bootstrap) as connection:
+        locked = [
+            entry.name for entry in configs.describe(connection, configs.ConfigTarget(TENANT, ""), users)
+        ]
     for user in users:
         if user not in locked:
             raise RafkaError(f"{printable(user)} is not locked out")
@@ -247,7 +258,7 @@ def _read_settings(pairs: Sequence[str], keys: Sequence[str]) -> configs.ConfigC
 
 def _additions(users: list[str], admins: list[str]) -> list[AlterableConfig]:
     return _list_steps(
-        configs.APPEND, users=users + [one for one in admins if one != ANONYMOUS], admins=admins
+        configs.APPEND, users=users + [admin for admin in admins if admin != ANONYMOUS], admins=admins
     )
 
 
@@ -262,9 +273,9 @@ def _list_steps(operation: int, **lists: list[str]) -> list[AlterableConfig]:
 def _alter(
     bootstrap: str, name: str, steps: list[AlterableConfig], harmless: ErrorCode | None = None
 ) -> bool:
-    """Apply the steps; return False after the harmless error. Raises RafkaError."""
-    with BrokerConnection(bootstrap) as wire:
-        code, message = configs.apply_steps(wire, configs.ConfigTarget(TENANT, name), steps)
+    """Apply the steps. Return False if they fail with the error `harmless`, and raise RafkaError for any other."""
+    with BrokerConnection(bootstrap) as connection:
+        code, message = configs.apply_steps(connection, configs.ConfigTarget(TENANT, name), steps)
     if code != harmless:
         check(code, name or "tenants", message)
     return not code
@@ -277,10 +288,10 @@ def _knows(wire: BrokerConnection, name: str) -> bool:
 
 def _describe(bootstrap: str, names: list[str] | None) -> list[TenantDescription]:
     with ConnectionPool(bootstrap, []) as cluster:
-        found = perform(cluster, describe_tenants, names)
-    for node in found[0].silent if found else ():
+        descriptions = perform(cluster, describe_tenants, names)
+    for node in descriptions[0].silent if descriptions else ():
         click.echo(f"warning: broker {node} did not answer, so its part of the usage is missing", err=True)
-    return found
+    return descriptions
 
 
 def _report(verb: str, names: list[str], *, as_json: bool) -> None:

@@ -28,7 +28,7 @@ def chosen_tenant(bootstrap: str, name: str | None, principal: str | None) -> Te
             raise
         except RafkaError:
             return None  # Apache Kafka, or a client that may not see tenants
-    own = next((one for one in tenants if principal in (one.users or ())), None)
-    if own is not None:
-        click.echo(printable(f"inside tenant {own.name}, to which {principal} belongs"), err=True)
-    return own
+    home = next((tenant for tenant in tenants if principal in (tenant.users or ())), None)
+    if home is not None:
+        click.echo(printable(f"inside tenant {home.name}, to which {principal} belongs"), err=True)
+    return home

@@ -1,4 +1,4 @@
-"""`rafka tenant usage`: what a bill needs."""
+"""`rafka tenant usage`: export what each tenant has used in a period, for billing."""
 
 import csv
 import sys
@@ -68,7 +68,7 @@ def usage(
         csv.writer(sys.stdout, lineterminator="\n").writerows([columns, *rows])
     else:
         show_listing(columns, rows, as_json=as_json)
-    for name in sorted({*tenants} - {one.name for one in ledger.used}):
+    for name in sorted({*tenants} - {row_key.name for row_key in ledger.used}):
         click.echo(f"warning: there is no record of a tenant {name} in this period", err=True)
     if ledger.unreadable:
         click.echo(f"warning: left out {counted(ledger.unreadable, 'record')} that no broker wrote", err=True)
@@ -77,7 +77,11 @@ def usage(
 
 
 def _read(bootstrap: str, period: ReportPeriod, *, is_daily: bool) -> tuple["UsageLedger", str]:
-    """Return the usage, and what it lacks, or "". The totals before the period are usually in the hour before it."""
+    """Return the usage, and a description of the records that it lacks, or "" if it is complete.
+
+    Usage is a difference of running totals. The last totals before the period are usually in the hour before it, so
+    reading starts there, and starts again from the beginning only if they are not.
+    """
     from rafka.cli.network.admin import admin_of
     from rafka.core.metadata.topics.names import USAGE_TOPIC
     from rafka.slo.report import DAY_MS, HOUR_MS

@@ -32,9 +32,10 @@ class Size(int):
 def show_table(
     columns: Sequence[str], rows: Iterable[Sequence[object]], *, keys: int = 1, ids: Collection[str] = ()
 ) -> None:
-    """Print a table: fitted to the width of a terminal, else as plain columns.
+    """Print a table, fitted to the width of a terminal, or else as plain columns.
 
-    keys: how many leading columns identify a row; ids: columns that a narrow terminal may shorten in the middle.
+    The first `keys` columns identify a row, and are repeated if the table is split. The cells of the columns in
+    `ids` may be shortened in the middle.
     """
     width = terminal_width()
     if width is None:
@@ -67,7 +68,7 @@ def show_listing(
 
 
 def show_rows(rows: Sequence[Mapping[str, object]], rare: Collection[str] = ()) -> None:
-    """Print rows that all have the same columns. rare: columns that are left out when they are empty."""
+    """Print rows that all have the same columns. A column in `rare` is left out if it is empty in every row."""
     shown = [name for name in rows[0] if name not in rare or any(row[name] for row in rows)]
     show_table(shown, [[_cell(row[name]) if name in rare else row[name] for name in shown] for row in rows])
 

@@ -11,7 +11,11 @@ CLEAR_LINE = "\r\x1b[K"
 
 
 class RateEstimate:
-    """The rate of some work. done: the amount finished before the start; expected_s: the estimated rest, if known."""
+    """Estimates the remaining time of some work from its rate so far.
+
+    `done` is the amount that was finished before the start. `expected_s` is the estimate to use until there is
+    progress.
+    """
 
     def __init__(self, done: int, total: int, expected_s: float | None) -> None:
         self._began_s = time.monotonic()
@@ -27,9 +31,9 @@ class RateEstimate:
 
 
 class ProgressLine:
-    """Counts records or other items within a `with` statement, and clears its line at the end.
+    """A progress line that counts records within a `with` statement, and is cleared at the end.
 
-    verb: the action, such as "sent"; wanted: False if the terminal is already in use.
+    `verb` names the action, such as "sent". Pass `wanted=False` if other output is using the terminal.
     """
 
     def __init__(self, verb: str, *, wanted: bool = True) -> None:
@@ -48,7 +52,9 @@ class ProgressLine:
             self._write(CLEAR_LINE)
 
     def advance(self, records: int, fraction: float | None = None) -> None:
-        """Count records that are done. fraction: of all the work, 0 to 1, when it is known."""
+        """Count records that are done. `fraction` is the completed part of all the work, from 0 to 1, if it is
+        known.
+        """
         self.records += records
         part = "" if fraction is None else f", {fraction:.0%}"
         self.tell(f"{self.records:,} records{part}")

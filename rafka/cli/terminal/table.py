@@ -23,7 +23,11 @@ NAME_BREAKS = re.compile(r"(?<=[ /_])|(?<=[,.:-])(?!\d)|(?<=[^\W\d]{16})(?=[^\W\
 
 
 class Column:
-    """A column with its widths: natural; snug, after step 1; least, after step 2."""
+    """A column of a table, and the widths to which it can shrink.
+
+    `natural` is the width that needs no wrapping. `snug` is the smallest width after step 1 of the module's
+    description, and `least` the smallest after step 2.
+    """
 
     def __init__(self, heading: str, cells: Sequence[str], *, is_id: bool) -> None:
         self.heading = HEADING_BREAKS.split(heading)
@@ -54,7 +58,7 @@ def _widest_piece(texts: Collection[str], breaks: re.Pattern[str]) -> int:
 
 def _distinct_width(ids: set[str], width: int) -> int:
     """Return a width, this one if possible, at which shortened ids can still be told apart."""
-    while len({shortened(one, width) for one in ids}) < len(ids):
+    while len({shortened(text, width) for text in ids}) < len(ids):
         width = min(width + width // 4 + 1, max(map(width_of, ids)))
     return width
 
@@ -62,11 +66,14 @@ def _distinct_width(ids: set[str], width: int) -> int:
 def table_lines(
     headings: Sequence[str], rows: Sequence[Sequence[str]], width: int, keys: int, ids: Collection[str]
 ) -> Iterator[str]:
-    """Yield the lines of a table. keys: how many leading columns identify a row; ids: columns that may be shortened."""
+    """Yield the lines of a table.
+
+    The first `keys` columns identify a row. The cells of the columns in `ids` may be shortened.
+    """
     columns = [Column(name, [row[n] for row in rows], is_id=name in ids) for n, name in enumerate(headings)]
     parts = [columns[: keys + 1]]
     for column in columns[keys + 1 :]:
-        if _total([one.least for one in (*parts[-1], column)]) > width:
+        if _total([member.least for member in (*parts[-1], column)]) > width:
             parts.append(columns[:keys])
         parts[-1].append(column)
     for part in parts:
@@ -81,8 +88,8 @@ def _total(widths: Sequence[int]) -> int:
 
 def _widths(columns: Sequence[Column], width: int) -> list[int]:
     """Narrow the columns, the widest first, until they fit or none can give way."""
-    widths = [min(one.natural, width) for one in columns]
-    for floors in ([one.snug for one in columns], [one.least for one in columns]):
+    widths = [min(column.natural, width) for column in columns]
+    for floors in ([column.snug for column in columns], [column.least for column in columns]):
         while _total(widths) > width and (loose := [n for n, low in enumerate(floors) if widths[n] > low]):
             widths[max(loose, key=widths.__getitem__)] -= 1
     return widths
@@ -95,9 +102,11 @@ def _part_lines(columns: Sequence[Column], width: int) -> Iterator[str]:
     def joined(cells: Sequence[Sequence[str]]) -> Iterator[str]:
         for texts in zip_longest(*cells, fillvalue=""):
             pairs = zip(texts, sized, strict=True)
-            yield GAP.join(padded(text, size, right=one.is_numeric) for text, (one, size) in pairs).rstrip()
+            yield GAP.join(
+                padded(text, size, right=column.is_numeric) for text, (column, size) in pairs
+            ).rstrip()
 
-    yield from map(styled, joined([wrapped(one.heading, size) for one, size in sized]))
+    yield from map(styled, joined([wrapped(column.heading, size) for column, size in sized]))
     yield "─" * min(_total(widths), width)
     for row in range(len(columns[0].cells)):
-        yield from joined([one.lines(row, size) for one, size in sized])
+        yield from joined([column.lines(row, size) for column, size in sized])

@@ -27,7 +27,7 @@ def padded(text: str, width: int, *, right: bool = False) -> str:
 
 def printable(text: str) -> str:
     """Write control characters as escapes, so that a name can neither break a row nor command the terminal."""
-    return CONTROL.sub(lambda found: repr(found[0])[1:-1], text)
+    return CONTROL.sub(lambda match: repr(match[0])[1:-1], text)
 
 
 def wrapped(pieces: Iterable[str], width: int) -> list[str]:

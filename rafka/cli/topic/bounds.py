@@ -1,4 +1,7 @@
-"""`rafka topic bounds`: the ceilings and floors on topics, and the topics that are outside of them."""
+"""`rafka topic bounds`: show the topic policy, and the topics that violate it.
+
+The policy is a set of bounds, each a maximum (ceiling) or a minimum (floor) for a topic setting or count.
+"""
 
 from collections.abc import Iterator, Mapping
 
@@ -46,13 +49,13 @@ def bounds(*, bootstrap: str, as_json: bool) -> None:
     with ConnectionPool(bootstrap) as cluster:
         shared = _cluster_bounds(cluster)
         tenants = perform(cluster, lambda _: tenant_settings(None)) if _sees_tenants(cluster) else []
-        own = {one.prefix: bounds_in(one.topic_bounds, one.name) for one in tenants}
-        listed = [_row(one) for some in (shared, *own.values()) for one in some]
+        by_tenant = {tenant.prefix: bounds_in(tenant.topic_bounds, tenant.name) for tenant in tenants}
+        listed = [_row(bound) for bound_list in (shared, *by_tenant.values()) for bound in bound_list]
         outside = [
-            [topic, values[one.name], *_row(one)]
+            [topic, values[bound.name], *_row(bound)]
             for topic, values in (_topic_values(cluster, [row[0] for row in listed]) if listed else ())
-            for one in overridden(shared, own.get(prefix_of(topic), []))
-            if one.name in values and not one.admits(values[one.name])
+            for bound in overridden(shared, by_tenant.get(prefix_of(topic), []))
+            if bound.name in values and not bound.admits(values[bound.name])
         ]
     if as_json:
         show_json(
@@ -74,7 +77,7 @@ def bounds(*, bootstrap: str, as_json: bool) -> None:
 
 def _cluster_bounds(cluster: ConnectionPool) -> list[TopicBound]:
     """Return the bounds of the brokers that answer. If they differ, each bound names its broker."""
-    found: dict[int, list[TopicBound]] = {}
+    by_broker: dict[int, list[TopicBound]] = {}
     for node in sorted(cluster.nodes):
         try:
             broker = configs.ConfigTarget(configs.BROKER, str(node))
@@ -82,9 +85,9 @@ def _cluster_bounds(cluster: ConnectionPool) -> list[TopicBound]:
         except Unavailable as error:
             click.echo(f"warning: the topic policy of broker {node} is left out: {error}", err=True)
         else:
-            found[node] = bounds_in({one.name: one.value or "" for one in settings})
-    distinct = {str(one): one for some in found.values() for one in some}
-    if all(len(some) == len(distinct) for some in found.values()):
+            by_broker[node] = bounds_in({entry.name: entry.value or "" for entry in settings})
+    distinct = {str(bound): bound for bound_list in by_broker.values() for bound in bound_list}
+    if all(len(bound_list) == len(distinct) for bound_list in by_broker.values()):
         return list(distinct.values())
     remedy = "set them for all with `rafka broker config`"
     click.echo(
@@ -92,12 +95,14 @@ def _cluster_bounds(cluster: ConnectionPool) -> list[TopicBound]:
         err=True,
     )
     return [
-        evolve(one, source=f"{one.source}, on broker {node}") for node, some in found.items() for one in some
+        evolve(bound, source=f"{bound.source}, on broker {node}")
+        for node, bound_list in by_broker.items()
+        for bound in bound_list
     ]
 
 
 def _sees_tenants(cluster: ConnectionPool) -> bool:
-    return any(prefix_of(one.name or "") for one in cluster.described.topics)
+    return any(prefix_of(topic.name or "") for topic in cluster.described.topics)
 
 
 def _row(bound: TopicBound) -> list[str]:
@@ -106,7 +111,7 @@ def _row(bound: TopicBound) -> list[str]:
 
 def _topic_values(cluster: ConnectionPool, names: list[str]) -> Iterator[tuple[str, Mapping[str, str]]]:
     """Yield each topic with its numbers of partitions and replicas, and some of its settings. Raises RafkaError."""
-    topics = {one.name or "": one.partitions for one in cluster.described.topics if one.partitions}
+    topics = {topic.name or "": topic.partitions for topic in cluster.described.topics if topic.partitions}
     resources = [
         DescribeConfigsResource(resource_type=configs.TOPIC, resource_name=name, configuration_keys=names)
         for name in sorted(topics.keys() - BROKERS_TOPICS)
@@ -118,4 +123,7 @@ def _topic_values(cluster: ConnectionPool, names: list[str]) -> Iterator[tuple[s
             check(result.error_code, result.resource_name, result.error_message)
             partitions = topics[result.resource_name]
             counts = {PARTITIONS: str(len(partitions)), REPLICAS: str(len(partitions[0].replica_nodes))}
-            yield result.resource_name, counts | {one.name: one.value for one in result.configs if one.value}
+            yield (
+                result.resource_name,
+                counts | {entry.name: entry.value for entry in result.configs if entry.value},
+            )

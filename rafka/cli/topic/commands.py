@@ -75,19 +75,19 @@ def create(
     settings = list(read_pairs(pairs, "--config"))
 
     def create_one(name: str) -> None:
-        made = create_topic(wire, name, partitions, replication_factor, settings)
-        exists = if_not_exists and made.error_code == ErrorCode.TOPIC_ALREADY_EXISTS
+        result = create_topic(connection, name, partitions, replication_factor, settings)
+        exists = if_not_exists and result.error_code == ErrorCode.TOPIC_ALREADY_EXISTS
         if exists:
-            found = until_ready(  # another client may have created it a moment ago
-                lambda: wire.call(metadata_request([name]), MetadataResponse).topics[0],
-                lambda one: one.error_code,
+            metadata = until_ready(  # another client may have created it a moment ago
+                lambda: connection.call(metadata_request([name]), MetadataResponse).topics[0],
+                lambda described: described.error_code,
                 {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE},
             )
-            check(found.error_code, name, None)
-            topic_id, count = found.topic_id, len(found.partitions)
+            check(metadata.error_code, name, None)
+            topic_id, count = metadata.topic_id, len(metadata.partitions)
         else:
-            check(made.error_code, name, made.error_message)
-            topic_id, count = made.topic_id, made.num_partitions
+            check(result.error_code, name, result.error_message)
+            topic_id, count = result.topic_id, result.num_partitions
         if as_json:
             facts = {"name": name, "topic_id": uuid_text(topic_id), "partitions": count}
             show_json(facts | {"created": not exists} if if_not_exists else facts)
@@ -95,7 +95,7 @@ def create(
             done = f"{name} already exists" if exists else f"created {name}"
             click.echo(f"{done} with {count} partition(s)")
 
-    with BrokerConnection(bootstrap) as wire:
+    with BrokerConnection(bootstrap) as connection:
         for_each(dict.fromkeys(names), create_one)
 
 
@@ -117,8 +117,10 @@ def expanded(wire: BrokerConnection, wanted: TopicPatterns, *, may_be_empty: boo
     """Return the named topics, and those that patterns match, which leave out internal ones. Raises RafkaError."""
     if not wanted.patterns:
         return wanted.names
-    found = wire.call(metadata_request(None), MetadataResponse).topics
-    topics = wanted.choose(one.name for one in found if one.name and not one.is_internal)
+    described = wire.call(metadata_request(None), MetadataResponse).topics
+    topics = wanted.choose(
+        metadata.name for metadata in described if metadata.name and not metadata.is_internal
+    )
     if not may_be_empty:
         wanted.check_matches(topics)
     return topics
@@ -138,10 +140,10 @@ def alter(*, name: str, partitions: int, bootstrap: str, as_json: bool) -> None:
     if is_internal(name):
         raise RafkaError(f"{name} is an internal topic: coordinators rely on its partition count")
     wanted = CreatePartitionsTopic(name=name, count=partitions, assignments=None)
-    with BrokerConnection(bootstrap) as wire:
+    with BrokerConnection(bootstrap) as connection:
         request = CreatePartitionsRequest(topics=[wanted], timeout_ms=answer_ms())
-        (altered,) = wire.call(request, CreatePartitionsResponse).results
-        check_topic_result(wire, altered.error_code, name, altered.error_message)
+        (altered,) = connection.call(request, CreatePartitionsResponse).results
+        check_topic_result(connection, altered.error_code, name, altered.error_message)
     if as_json:
         show_json({"name": name, "partitions": partitions})
     else:
@@ -175,9 +177,9 @@ def list_topics(
     """
     wanted = TopicPatterns(names or ["*"], is_regex=regex and bool(names))
     with ConnectionPool(bootstrap) as cluster:
-        known = {one.name or "": one for one in cluster.described.topics}
-    chosen = wanted.choose(name for name, one in known.items() if internal or not one.is_internal)
-    topics = {name: known[name] for name in chosen if name in known}
+        by_name = {metadata.name or "": metadata for metadata in cluster.described.topics}
+    chosen = wanted.choose(name for name, metadata in by_name.items() if internal or not metadata.is_internal)
+    topics = {name: by_name[name] for name in chosen if name in by_name}
     if names_only:
         if as_json:
             show_json(sorted(topics))
@@ -214,10 +216,10 @@ def describe(*, names: tuple[str, ...], regex: bool, bootstrap: str, as_json: bo
     def describe_one(name: str) -> None:
         if (len(names) > 1 or wanted.patterns) and not as_json:
             click.echo(f"topic: {name}" if name == topics[0] else f"\ntopic: {name}")
-        show_topic(wire, name, as_json=as_json)
+        show_topic(connection, name, as_json=as_json)
 
-    with BrokerConnection(bootstrap) as wire:
-        topics = expanded(wire, wanted)
+    with BrokerConnection(bootstrap) as connection:
+        topics = expanded(connection, wanted)
         for_each(topics, describe_one)
 
 
@@ -254,8 +256,8 @@ def delete(
         if is_internal(name) and not force:
             lost = "the committed offsets of every group" if name == CONSUMER_OFFSETS else "coordinator state"
             raise RafkaError(f"{name} is an internal topic that holds {lost}: add --force to delete it")
-    with BrokerConnection(bootstrap) as wire:
-        topics = expanded(wire, wanted, may_be_empty=if_exists)
+    with BrokerConnection(bootstrap) as connection:
+        topics = expanded(connection, wanted, may_be_empty=if_exists)
         if wanted.patterns and topics and not execute:
             if as_json:
                 show_json({"deleted": [], "matched": topics})
@@ -263,7 +265,7 @@ def delete(
                 click.echo(f"would delete {', '.join(topics)}")
                 click.echo("nothing was changed: add --execute to delete these topics", err=True)
             return
-        results = delete_topics(wire, topics) if topics else []
+        results = delete_topics(connection, topics) if topics else []
         gone = [result.name for result in results if result.error_code == ErrorCode.NONE]
         if as_json:
             show_json({"deleted": gone})
@@ -271,4 +273,4 @@ def delete(
             click.echo(f"deleted {', '.join(name or '' for name in gone)}")
         for result in results:
             if not (if_exists and result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
-                check_topic_result(wire, result.error_code, result.name or "", result.error_message)
+                check_topic_result(connection, result.error_code, result.name or "", result.error_message)

@@ -1,4 +1,4 @@
-"""`rafka erase`: remove the records of keys from every copy of a topic, and report each copy."""
+"""`rafka erase`: remove the records of some keys from every copy of a topic, and report the progress of each copy."""
 
 import binascii
 import os
@@ -30,10 +30,10 @@ POLL_S_MAX = 1.0
 
 
 def _read_wait(_ctx: click.Context, _param: click.Parameter, text: str | None) -> int | None:
-    found = None if text is None else duration_ms(text)
-    if text is not None and found is None:
+    ms = None if text is None else duration_ms(text)
+    if text is not None and ms is None:
         raise click.BadParameter(f"{text!r} is not a duration such as 0s, 90s or 15m")
-    return None if found is None else round(found)
+    return None if ms is None else round(ms)
 
 
 @click.command(
@@ -104,8 +104,8 @@ def erase(  # noqa: PLR0913 – one parameter for each option
             accepted = perform(cluster, erase_keys, topic, wanted)
             count = accepted.count
         count, copies = _await_copies(cluster, topic, count, wait_ms)
-        found = {} if accepted is None else perform(cluster, keys_found, accepted)
-    verdicts = [(text, found[key]) for text, key in zip(keys, wanted, strict=True)]
+        matches = {} if accepted is None else perform(cluster, keys_found, accepted)
+    verdicts = [(text, matches[key]) for text, key in zip(keys, wanted, strict=True)]
     _report(topic, count, copies, verdicts, as_json=as_json)
 
 
@@ -119,12 +119,12 @@ def _decoded(key: str) -> bytes:
 def _await_copies(
     cluster: ConnectionPool, topic: str, count: int, wait_ms: int
 ) -> tuple[int, list[ErasedCopy]]:
-    until, pause_s = time.monotonic() + wait_ms / 1000, 0.05
+    deadline, pause_s = time.monotonic() + wait_ms / 1000, 0.05
     while True:
         count, copies = perform(cluster, erasure_status, topic, count)
-        if not any(one.pending for one in copies) or time.monotonic() >= until:
+        if not any(copy.pending for copy in copies) or time.monotonic() >= deadline:
             return count, copies
-        time.sleep(max(0, min(pause_s, until - time.monotonic())))
+        time.sleep(max(0, min(pause_s, deadline - time.monotonic())))
         pause_s = min(1.5 * pause_s, POLL_S_MAX)
 
 
@@ -132,10 +132,10 @@ def _report(
     topic: str, count: int, copies: list[ErasedCopy], keys: list[tuple[str, bool | None]], *, as_json: bool
 ) -> None:
     rows = [
-        {"copy": one.name, "state": "pending" if one.pending else "done", "why": one.pending or None}
-        for one in copies
+        {"copy": copy.name, "state": "pending" if copy.pending else "done", "why": copy.pending or None}
+        for copy in copies
     ]
-    pending = sum(bool(one.pending) for one in copies)
+    pending = sum(bool(copy.pending) for copy in copies)
     if as_json:
         found = {"found": [is_found for _, is_found in keys]} if keys else {}
         show_json({"topic": topic, "erasures": count, "done": not pending, "copies": rows, **found})

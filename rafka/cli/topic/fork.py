@@ -58,8 +58,8 @@ def fork(
         written = _offsets(cluster, parent, LATEST)
         cluster.isolation = READ_COMMITTED
         stable = _offsets(cluster, parent, LATEST)
-        made = create_topic(cluster.any, name, None, replication_factor, settings)
-        check(made.error_code, name, made.error_message)
+        result = create_topic(cluster.any, name, None, replication_factor, settings)
+        check(result.error_code, name, result.error_message)
     try:
         starts, ends = _await_fork(bootstrap, name)
     except RafkaError as error:
@@ -73,18 +73,21 @@ def fork(
         )
     if as_json:
         rows = [
-            {"partition": one, "start_offset": starts[one], "end_offset": ends[one]} for one in sorted(ends)
+            {"partition": index, "start_offset": starts[index], "end_offset": ends[index]}
+            for index in sorted(ends)
         ]
-        show_json({"name": name, "topic_id": uuid_text(made.topic_id), "parent": parent, "partitions": rows})
+        show_json(
+            {"name": name, "topic_id": uuid_text(result.topic_id), "parent": parent, "partitions": rows}
+        )
     else:
         held = counted(sum(ends.values()) - sum(starts.values()), "offset")
         click.echo(f"forked {parent} to {name} with {len(ends)} partition(s) and {held}")
-    if left := sum(max(end - ends[index], 0) for index, end in written.items()):
-        click.echo(f"warning: left out {counted(left, 'offset')} from an open transaction on", err=True)
+    if left_out := sum(max(end - ends[index], 0) for index, end in written.items()):
+        click.echo(f"warning: left out {counted(left_out, 'offset')} from an open transaction on", err=True)
 
 
 def _await_fork(bootstrap: str, name: str) -> tuple[_ByPartition, _ByPartition]:
-    """Return its starts and ends. A partition tells them only when it has its records."""
+    """Return a new fork's start and end offsets. A partition reports them only once it has its parent's records."""
     with ConnectionPool(bootstrap, []) as cluster:
         cluster.await_brokers(lambda node: _knows(cluster, node, name))
     with ConnectionPool(bootstrap, [name]) as cluster:
@@ -96,5 +99,5 @@ def _knows(cluster: ConnectionPool, node: int, name: str) -> bool:
 
 
 def _offsets(cluster: ConnectionPool, topic: str, timestamp: int) -> _ByPartition:
-    found = list_offsets(cluster, {(topic, index): timestamp for index in cluster.topics[topic].leaders})
-    return {index: offset for (_, index), offset in found.items()}
+    offsets = list_offsets(cluster, {(topic, index): timestamp for index in cluster.topics[topic].leaders})
+    return {index: offset for (_, index), offset in offsets.items()}

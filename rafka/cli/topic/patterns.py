@@ -13,7 +13,7 @@ WILDCARD = re.compile(r"[*?\[]")
 
 
 class TopicPatterns:
-    """patterns: by their text; names: the other arguments."""
+    """The topics that a command's arguments choose."""
 
     def __init__(self, topics: Sequence[str], *, is_regex: bool = False) -> None:
         """Raise a usage error for an invalid pattern."""
@@ -22,13 +22,17 @@ class TopicPatterns:
             for text in topics
             if is_regex or WILDCARD.search(text)
         }
+        """The arguments that are patterns, compiled, by their text."""
         self.names = [name for name in dict.fromkeys(topics) if name not in self.patterns]
+        """The other arguments, which are plain topic names."""
         self._is_regex = is_regex
 
     def choose(self, known: Iterable[str]) -> list[str]:
         """Return the names, and then the known topics that a pattern matches."""
         matched = [
-            name for name in sorted(known) if any(one.fullmatch(name) for one in self.patterns.values())
+            name
+            for name in sorted(known)
+            if any(pattern.fullmatch(name) for pattern in self.patterns.values())
         ]
         return list(dict.fromkeys(self.names + matched))
 

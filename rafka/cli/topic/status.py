@@ -28,10 +28,10 @@ def show_topics(
     usage, errors = run(cluster, lambda topology: topic_usage(topology, topics.values()))
     _warn(errors)
     listed = []
-    for name, found in sorted(topics.items()):
+    for name, metadata in sorted(topics.items()):
         # A partition has additional replicas while it is reassigned.
-        replicas = min((len(one.replica_nodes) for one in found.partitions), default=None)
-        listed.append([name, len(found.partitions), replicas, *_totals(usage[name]).values()])
+        replicas = min((len(partition.replica_nodes) for partition in metadata.partitions), default=None)
+        listed.append([name, len(metadata.partitions), replicas, *_totals(usage[name]).values()])
     columns = ["name" if as_json else "topic", "partitions", "replicas", "records", "bytes"]
     show_listing(columns, listed, as_json=as_json)
 
@@ -48,15 +48,18 @@ def show_topic(wire: BrokerConnection, name: str, *, as_json: bool) -> None:
         raise
     _warn(status.errors)
     rows = []
-    for one in status.topic.partitions:
-        unhealthy, usage = status.unhealthy.get(one.partition), status.usage.partitions[one.partition]
+    for partition in status.topic.partitions:
+        unhealthy, usage = (
+            status.unhealthy.get(partition.partition),
+            status.usage.partitions[partition.partition],
+        )
         rows.append(
             {
-                "partition": one.partition,
-                "leader": one.leader,
-                "leader_epoch": status.leader_epochs[one.partition],
-                "replicas": one.replicas,
-                "in_sync": one.isr,
+                "partition": partition.partition,
+                "leader": partition.leader,
+                "leader_epoch": status.leader_epochs[partition.partition],
+                "replicas": partition.replicas,
+                "in_sync": partition.isr,
                 "eligible": [] if unhealthy is None else list(unhealthy.eligible),
                 "trouble": None if unhealthy is None else unhealthy.problem,
                 "start": usage.start,

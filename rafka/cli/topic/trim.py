@@ -69,23 +69,28 @@ def trim(  # noqa: PLR0913 – one parameter for each option
 
     The records become unreadable at once. Disk space is freed later, in whole segments.
     """
-    if is_all + sum(one is not None for one in (offset, before, keep)) != 1:
+    if is_all + sum(option is not None for option in (offset, before, keep)) != 1:
         raise click.UsageError("give exactly one of --offset, --before, --keep and --all")
     with ConnectionPool(bootstrap, [name]) as cluster:
-        places = [(name, index) for index in sorted(set(partitions or cluster.topics[name].leaders))]
-        if offset is not None and not partitions and len(places) > 1:
-            raise click.UsageError(f"--offset needs --partition: {name} has {len(places)} partitions")
+        chosen = [(name, index) for index in sorted(set(partitions or cluster.topics[name].leaders))]
+        if offset is not None and not partitions and len(chosen) > 1:
+            raise click.UsageError(f"--offset needs --partition: {name} has {len(chosen)} partitions")
         _check_policy(cluster, name)
-        starts = list_offsets(cluster, dict.fromkeys(places, EARLIEST))
-        ends = list_offsets(cluster, dict.fromkeys(places, LATEST))
+        starts = list_offsets(cluster, dict.fromkeys(chosen, EARLIEST))
+        ends = list_offsets(cluster, dict.fromkeys(chosen, LATEST))
         targets = _targets(cluster, ends, offset, before, keep or 0)
-        raised = {place: target for place, target in targets.items() if target > starts[place]}
+        raised = {partition: target for partition, target in targets.items() if target > starts[partition]}
         if not dry_run:
             cluster.persist(lambda: _delete_records(cluster, name, raised))
     after = starts | raised
     rows = [
-        {"partition": p[1], "deleted": after[p] - starts[p], "start": after[p], "end": ends[p]}
-        for p in places
+        {
+            "partition": partition[1],
+            "deleted": after[partition] - starts[partition],
+            "start": after[partition],
+            "end": ends[partition],
+        }
+        for partition in chosen
     ]
     if as_json:
         show_json({"name": name, "executed": not dry_run, "partitions": rows})
@@ -98,7 +103,7 @@ def trim(  # noqa: PLR0913 – one parameter for each option
 def _check_policy(cluster: ConnectionPool, name: str) -> None:
     """Raise RafkaError for a topic that is only compacted; a broker would say no more than POLICY_VIOLATION."""
     entries = configs.describe(cluster.any, configs.ConfigTarget(configs.TOPIC, name), ["cleanup.policy"])
-    if [one.value for one in entries] == ["compact"]:
+    if [entry.value for entry in entries] == ["compact"]:
         raise RafkaError(f"{name} has cleanup.policy=compact: trimming needs a policy that includes delete")
 
 
@@ -111,10 +116,13 @@ def _targets(
 ) -> dict[PartitionKey, int]:
     """Return the offset that each partition is to start at. Records produced after `ends` were read always stay."""
     if before is not None:
-        found = list_offsets(cluster, dict.fromkeys(ends, before))
-        return {place: end if found[place] < 0 else min(found[place], end) for place, end in ends.items()}
+        offsets = list_offsets(cluster, dict.fromkeys(ends, before))
+        return {
+            partition: end if offsets[partition] < 0 else min(offsets[partition], end)
+            for partition, end in ends.items()
+        }
     if offset is None:
-        return {place: end - keep for place, end in ends.items()}
+        return {partition: end - keep for partition, end in ends.items()}
     for (name, index), end in ends.items():
         if offset > end:
             raise RafkaError(f"{name}-{index} ends at offset {end}, before {offset}: nothing was deleted")
@@ -122,9 +130,12 @@ def _targets(
 
 
 def _delete_records(cluster: ConnectionPool, name: str, targets: Mapping[PartitionKey, int]) -> None:
-    for node, places in by_leader(cluster, targets).items():
-        asked = [DeleteRecordsPartition(partition_index=place[1], offset=targets[place]) for place in places]
+    for node, partitions in by_leader(cluster, targets).items():
+        asked = [
+            DeleteRecordsPartition(partition_index=partition[1], offset=targets[partition])
+            for partition in partitions
+        ]
         topic = DeleteRecordsTopic(name=name, partitions=asked)
         request = DeleteRecordsRequest(topics=[topic], timeout_ms=answer_ms())
-        for one in cluster.node(node).call(request, DeleteRecordsResponse).topics[0].partitions:
-            check(one.error_code, f"{name}-{one.partition_index}", None)
+        for result in cluster.node(node).call(request, DeleteRecordsResponse).topics[0].partitions:
+            check(result.error_code, f"{name}-{result.partition_index}", None)

@@ -64,24 +64,31 @@ def _with_module(command: F) -> F:
 def _definition(
     file: Path, known: dict[str, Any], given: dict[str, Any]
 ) -> "tuple[TransformDefinition, bytes]":
-    """Return what the options make of a transform's fields, and its module, which has been seen to start."""
+    """Return a transform's definition and its module's code, after checking that the module starts.
+
+    The options in `given` override the fields in `base`. A variable with an empty value is removed.
+    """
     from rafka.connect.wasm.catalog import TransformDefinition
     from rafka.wasm.module import load_module
     from rafka.wasm.sandbox import WasmSandbox
     from rafka.wasm.settings import UnusableModule, WasmSettings
 
     variables = known.get("env", {}) | dict(read_pairs(given["env"], "--var"))
-    fields = known | {name: one for name, one in given.items() if one not in (None, ())}
+    fields = known | {name: option for name, option in given.items() if option not in (None, ())}
     fields["env"] = {name: text for name, text in variables.items() if text}
-    one = TransformDefinition(**fields)
+    definition = TransformDefinition(**fields)
     try:
         settings = WasmSettings(
-            input=one.input, outputs=one.outputs, variables=one.env, fuel=one.fuel, memory_bytes=one.memory
+            input=definition.input,
+            outputs=definition.outputs,
+            variables=definition.env,
+            fuel=definition.fuel,
+            memory_bytes=definition.memory,
         )
         WasmSandbox(module := load_module(file), settings, connect.log).check()
     except UnusableModule as error:
         raise RafkaError(f"{file}: {error}") from None
-    return one, module.code
+    return definition, module.code
 
 
 @contextmanager
@@ -148,8 +155,8 @@ def test(
 
     if sample is None and given["input"] is None:
         raise click.UsageError("give --input with a file of JSON documents, or --input-topic")
-    known = {"name": "test", "input": "input", "outputs": ("output",), "dead_letters": "test.dlq"}
-    definition, _ = _definition(file, known, given)
+    base = {"name": "test", "input": "input", "outputs": ("output",), "dead_letters": "test.dlq"}
+    definition, _ = _definition(file, base, given)
     connect.show_outcomes(
         parse_pipeline(file, definition.pipeline_text(file)), sample, expect, count, bootstrap
     )
@@ -194,8 +201,8 @@ def deploy(
             raise RafkaError(
                 f"{name} goes on where it is in {old.input}: to start elsewhere, delete it first"
             )
-        known = attrs.asdict(old, recurse=False) if old else {"name": name, "dead_letters": f"{name}.dlq"}
-        new = catalog.deploy(*_definition(file, known, given), from_beginning=from_beginning)
+        base = attrs.asdict(old, recurse=False) if old else {"name": name, "dead_letters": f"{name}.dlq"}
+        new = catalog.deploy(*_definition(file, base, given), from_beginning=from_beginning)
         is_run = any(row["state"] != "stopped" for row in _rows(catalog))
     if as_json:
         show_json({"name": name, "module": new.sha256, "replaced": old is not None})
@@ -211,19 +218,19 @@ def _rows(catalog: "TransformCatalog") -> list[dict[str, object]]:
 
     statuses, now_ms = catalog.statuses(), time.time_ns() // 1_000_000
     rows: list[dict[str, object]] = []
-    for name, one in catalog.definitions.items():
-        own = [status for status in statuses if status.pipeline == one.pipeline]
-        states = {status.state_at(now_ms) for status in own}
+    for name, definition in catalog.definitions.items():
+        instances = [status for status in statuses if status.pipeline == definition.pipeline]
+        states = {status.state_at(now_ms) for status in instances}
         cells = (
             name,
             next((state for state in WORST_FIRST if state in states), "stopped"),
-            one.input,
-            list(one.outputs),
-            catalog.lag(one),
-            sum(status.written for status in own),
-            sum(status.rejected for status in own),
-            one.sha256[:12],
-            next((status.error for status in own if status.error), ""),
+            definition.input,
+            list(definition.outputs),
+            catalog.lag(definition),
+            sum(status.written for status in instances),
+            sum(status.rejected for status in instances),
+            definition.sha256[:12],
+            next((status.error for status in instances if status.error), ""),
         )
         rows.append(dict(zip(COLUMNS, cells, strict=True)))
     unreadable = ({"name": name, "state": "failed", "error": why} for name, why in catalog.unreadable.items())
@@ -281,10 +288,10 @@ def logs(name: str, follow: bool, tail: int | None, bootstrap: str, as_json: boo
         earlier = deque(iter(lines.__next__, None), tail)
         if not earlier and name not in catalog.definitions:
             raise _unknown(name, catalog)
-        for one in earlier:
-            show(*one)
-        for one in filter(None, lines if follow else ()):
-            show(*one)
+        for entry in earlier:
+            show(*entry)
+        for entry in filter(None, lines if follow else ()):
+            show(*entry)
 
 
 @transform.command(short_help="Stop and remove a transform.", examples=["rafka transform delete shout"])

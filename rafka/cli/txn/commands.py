@@ -60,11 +60,15 @@ def list_transactions(
         refuse_idle(click.get_current_context(), ("topics",), "--hanging")
     with ConnectionPool(bootstrap, topics) as cluster:
         if hanging:
-            found = perform(cluster, transactions.hanging_transactions, topics or None)
-            show_listing(HANGING, map(hanging_row, found), as_json=as_json, keys=2)
+            producers = perform(cluster, transactions.hanging_transactions, topics or None)
+            show_listing(HANGING, map(hanging_row, producers), as_json=as_json, keys=2)
             return
         listed = perform(cluster, transactions.list_transactions)
-    show_listing(LISTED, [listed_row(one) for one in listed if one.is_open or not only_open], as_json=as_json)
+    show_listing(
+        LISTED,
+        [listed_row(transaction) for transaction in listed if transaction.is_open or not only_open],
+        as_json=as_json,
+    )
 
 
 @txn.command(short_help="Show a transaction and its partitions.", examples=["rafka txn describe billing-1"])
@@ -73,16 +77,16 @@ def list_transactions(
 def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
     """Show the current or last transaction of the transactional id ID."""
     with ConnectionPool(bootstrap, []) as cluster:
-        found = perform(cluster, transactions.describe_transaction, name)
-    facts = dict(zip(LISTED, listed_row(found), strict=True))
-    facts |= {"started": iso(found.started_ms) or None, "timeout_ms": found.timeout_ms}
+        transaction = perform(cluster, transactions.describe_transaction, name)
+    facts = dict(zip(LISTED, listed_row(transaction), strict=True))
+    facts |= {"started": iso(transaction.started_ms) or None, "timeout_ms": transaction.timeout_ms}
     if as_json:
-        show_json(facts | {"partitions": [place._asdict() for place in found.partitions]})
+        show_json(facts | {"partitions": [partition._asdict() for partition in transaction.partitions]})
         return
     show_plain([[fact, "-" if text is None else printable(str(text))] for fact, text in facts.items()])
-    if found.partitions:
+    if transaction.partitions:
         click.echo()
-        show_table(["topic", "partition"], found.partitions, keys=2)
+        show_table(["topic", "partition"], transaction.partitions, keys=2)
 
 
 @txn.command(
@@ -122,14 +126,14 @@ def abort(
 
 def abort_hanging(cluster: ConnectionPool, topics: Sequence[str], *, execute: bool, as_json: bool) -> None:
     """Show the hanging transactions, and abort them if told to. Raises RafkaError."""
-    found = perform(cluster, transactions.hanging_transactions, topics or None)
-    for producer in found if execute else ():
+    producers = perform(cluster, transactions.hanging_transactions, topics or None)
+    for producer in producers if execute else ():
         perform(cluster, transactions.abort_hanging_transaction, producer)
     if as_json:
-        rows = [dict(zip(HANGING, hanging_row(one), strict=True)) for one in found]
+        rows = [dict(zip(HANGING, hanging_row(hanging), strict=True)) for hanging in producers]
         show_json({"executed": execute, "transactions": rows})
-    elif found:
-        show_table(HANGING, map(hanging_row, found), keys=2)
+    elif producers:
+        show_table(HANGING, map(hanging_row, producers), keys=2)
         click.echo("aborted" if execute else "nothing was changed: add --execute to abort these", err=True)
     else:
         click.echo("no transaction hangs")

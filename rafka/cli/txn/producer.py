@@ -26,6 +26,7 @@ class ConsoleTransaction:
         self._coordinator = CoordinatorConnection(cluster, transactional_id, TRANSACTION_KEY)
         self._places: set[PartitionKey] = set()
         self._is_in_doubt = False
+        """Whether a commit was sent whose outcome is unknown. The transaction must then not be reported as aborted."""
 
     @contextmanager
     def running(self, notify: Callable[[str], None]) -> Iterator["ConsoleTransaction"]:
@@ -47,8 +48,10 @@ class ConsoleTransaction:
             raise
 
     def add(self, places: Iterable[PartitionKey]) -> None:
-        """Prepare partitions for batches."""
-        new = [place for place in places if place not in self._places]
+        """Add partitions to the transaction before batches are sent to them. Only protocol version 1 needs a
+        request.
+        """
+        new = [partition for partition in places if partition not in self._places]
         self._places.update(new)
         if new and self.requests.version == 1:
             self._coordinator.perform(partial(self.requests.add_partitions, new))

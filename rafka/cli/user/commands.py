@@ -135,8 +135,11 @@ def create(name: str, **options: Unpack[PasswordOptions]) -> None:
 def password(name: str, **options: Unpack[PasswordOptions]) -> None:
     """Change the password of the user NAME. Open connections last until `rafka user revoke`."""
     with ConnectionPool(options["bootstrap"], []) as cluster:
-        known = _existing(cluster, name)
-        wanted = {one: known.get(one, ITERATIONS_MIN) for one in options["mechanisms"] or known}
+        current = _existing(cluster, name)
+        wanted = {
+            mechanism: current.get(mechanism, ITERATIONS_MIN)
+            for mechanism in options["mechanisms"] or current
+        }
         _set_password(cluster, name, wanted, options, f"changed the password of {printable(name)}")
 
 
@@ -145,8 +148,8 @@ def password(name: str, **options: Unpack[PasswordOptions]) -> None:
 def list_users(*, bootstrap: str, as_json: bool) -> None:
     """List the users' SCRAM credentials. Users of certificates, PLAIN and OAUTHBEARER are not stored in a cluster."""
     with ConnectionPool(bootstrap, []) as cluster:
-        found = _describe(cluster, None)
-    rows = sorted([name, *credential] for name, known in found.items() for credential in known.items())
+        by_user = _describe(cluster, None)
+    rows = sorted([name, *credential] for name, stored in by_user.items() for credential in stored.items())
     show_listing(["user", "mechanism", "iterations"], rows, as_json=as_json, keys=2)
 
 
@@ -156,26 +159,30 @@ def list_users(*, bootstrap: str, as_json: bool) -> None:
 @with_broker
 def delete(*, names: tuple[str, ...], mechanisms: tuple[str, ...], bootstrap: str, as_json: bool) -> None:
     """Delete the credentials of users, with their delegation tokens and open connections. Their ACLs remain."""
-    own = credentials.current()
+    security = credentials.current()
     with ConnectionPool(bootstrap, []) as cluster:
-        found = {name: set(_existing(cluster, name)) for name in names}
-        for name, known in found.items():
-            if missing := set(mechanisms) - known:
+        by_user = {name: set(_existing(cluster, name)) for name in names}
+        for name, stored in by_user.items():
+            if missing := set(mechanisms) - stored:
                 raise RafkaError(f"{printable(name)} has no credential for {min(missing)}")
-            if own and own.properties.get(USERNAME) == name and own.mechanism in (mechanisms or known):
+            if (
+                security
+                and security.properties.get(USERNAME) == name
+                and security.mechanism in (mechanisms or stored)
+            ):
                 raise RafkaError(f"this command logs in as {name}: delete that user as another administrator")
-        for name, known in found.items():
-            for mechanism in mechanisms or known:
+        for name, stored in by_user.items():
+            for mechanism in mechanisms or stored:
                 cluster.persist(partial(_alter, cluster, users.deletion(name, mechanism)))
-            _await_brokers(cluster, name, known - set(mechanisms or known))
+            _await_brokers(cluster, name, stored - set(mechanisms or stored))
         _warn_of_survivors(
-            cluster, [name for name, known in found.items() if known == set(mechanisms or known)]
+            cluster, [name for name, stored in by_user.items() if stored == set(mechanisms or stored)]
         )
     if as_json:
-        show_json({"deleted": list(found)})
+        show_json({"deleted": list(by_user)})
     else:
         part = f"{' and '.join(mechanisms)} of " if mechanisms else ""
-        click.echo(f"deleted {part}{printable(', '.join(found))}")
+        click.echo(f"deleted {part}{printable(', '.join(by_user))}")
 
 
 def _warn_of_survivors(cluster: ConnectionPool, deleted: list[str]) -> None:
@@ -195,14 +202,17 @@ def _warn_of_survivors(cluster: ConnectionPool, deleted: list[str]) -> None:
 def _set_password(
     cluster: ConnectionPool, name: str, wanted: Mapping[str, int], options: PasswordOptions, done: str
 ) -> None:
-    """Set and deliver a password. wanted: the mechanisms with their default iterations; done: the message."""
+    """Set a user's password, and print it or write it to a file as the options ask.
+
+    `wanted` has the mechanisms with their default iterations, and `done` is the message to print afterwards.
+    """
     output, file = options["output"], options["password_file"]
     at_most_one({"--password-file": file is not None, "--generate": options["generate"]})
     if output is None:
         refuse_idle(click.get_current_context(), ("file_format",), "--output")
     secret = choose_password(file, is_generated=options["generate"] or output is not None)
-    own = credentials.current()
-    preferred = own.mechanism if own and own.mechanism in wanted else max(wanted)
+    security = credentials.current()
+    preferred = security.mechanism if security and security.mechanism in wanted else max(wanted)
     with ExitStack() as stack:
         if output is not None:
             login = {MECHANISM: preferred, USERNAME: name, PASSWORD: secret}
@@ -232,7 +242,10 @@ def _alter(cluster: ConnectionPool, request: Message) -> None:
 def _describe(
     cluster: ConnectionPool, name: str | None, node: int | None = None
 ) -> dict[str, dict[str, int]]:
-    """Return the credentials of one user, or of all. node: the one broker to ask, once."""
+    """Return the iterations by user and mechanism, for one user or, if `name` is None, for all.
+
+    If `node` is given, only that broker is asked, without retries.
+    """
     request = DescribeUserScramCredentialsRequest(users=[] if name is None else [UserName(name=name)])
 
     def ask() -> DescribeUserScramCredentialsResponse:
@@ -246,9 +259,9 @@ def _describe(
 
 
 def _existing(cluster: ConnectionPool, name: str) -> dict[str, int]:
-    if not (found := _describe(cluster, name).get(name)):
+    if not (iterations := _describe(cluster, name).get(name)):
         raise RafkaError(f"there is no user {printable(name)}: `rafka user list` shows the users")
-    return found
+    return iterations
 
 
 def _await_brokers(cluster: ConnectionPool, name: str, mechanisms: set[str]) -> None:

@@ -43,14 +43,14 @@ def choose_password(file: BinaryIO | None, *, is_generated: bool) -> str:
 
 def settings_text(login: Mapping[str, object], servers: str, file_format: str) -> str:
     """Return client settings for another login at the listener that this command uses. Raises RafkaError."""
-    own = credentials.current() or ClientSecurity()
-    if not own.mechanism:
+    security = credentials.current() or ClientSecurity()
+    if not security.mechanism:
         raise RafkaError(
             "--output copies this command's address and protocol: connect to a listener with SASL"
         )
-    store = own.properties.get(export.TRUST_STORE)
-    place = {PROTOCOL: own.protocol, export.TRUST_STORE: store and Path(store).absolute()}
-    return FORMATS[file_format](ClientSecurity(own, {**place, **login}), servers)
+    store = security.properties.get(export.TRUST_STORE)
+    listener = {PROTOCOL: security.protocol, export.TRUST_STORE: store and Path(store).absolute()}
+    return FORMATS[file_format](ClientSecurity(security, {**listener, **login}), servers)
 
 
 @contextmanager

@@ -40,9 +40,11 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
     except ValueError as error:
         raise click.UsageError(printable(str(error))) from error
     with ConnectionPool(bootstrap, []) as cluster:
-        found = _run(cluster.any, describe_user(principal))
-        before = found.revoked_at_ms
-        is_known = forget or found.credentials or found.tokens or _has_sessions(cluster, principal)
+        description = _run(cluster.any, describe_user(principal))
+        before = description.revoked_at_ms
+        is_known = (
+            forget or description.credentials or description.tokens or _has_sessions(cluster, principal)
+        )
         attempt = revocation(principal, before, forget=forget)
         cluster.persist(lambda: _run(cluster.any, attempt()))
         for node in () if forget else _unconfirmed(cluster, principal, before):

@@ -83,8 +83,8 @@ def create(
     """
     request = CreateDelegationTokenRequest(
         renewers=[
-            CreatableRenewers(principal_type="User", principal_name=one.removeprefix("User:"))
-            for one in renewers
+            CreatableRenewers(principal_type="User", principal_name=renewer.removeprefix("User:"))
+            for renewer in renewers
         ],
         max_lifetime_ms=lifetime or -1,
     )
@@ -95,13 +95,17 @@ def create(
         if output is not None:
             write = stack.enter_context(private_file(output))
             write(_settings("id", "hmac", bootstrap))  # fails before a token exists
-        made = cluster.any.call(request, CreateDelegationTokenResponse)  # a retry could create two
-        _check(made.error_code)
-        hmac = b64encode(made.hmac).decode()
+        response = cluster.any.call(request, CreateDelegationTokenResponse)  # a retry could create two
+        _check(response.error_code)
+        hmac = b64encode(response.hmac).decode()
         if write is not None:
-            write(_settings(made.token_id, hmac, bootstrap))
-        _await_brokers(cluster, made.token_id, exists=True)
-    facts = {"id": made.token_id, "owner": made.principal_name, "expires": iso(made.expiry_timestamp_ms)}
+            write(_settings(response.token_id, hmac, bootstrap))
+        _await_brokers(cluster, response.token_id, exists=True)
+    facts = {
+        "id": response.token_id,
+        "owner": response.principal_name,
+        "expires": iso(response.expiry_timestamp_ms),
+    }
     _show(facts | ({"hmac": hmac} if output is None else {"file": output}), as_json=as_json)
 
 
@@ -110,16 +114,16 @@ def create(
 def list_tokens(*, bootstrap: str, as_json: bool) -> None:
     """List the tokens that you may see, without their HMACs."""
     with ConnectionPool(bootstrap, []) as cluster:
-        found = cluster.persist(lambda: _tokens(cluster))
+        tokens = cluster.persist(lambda: _tokens(cluster))
     rows = [
         [
-            one.token_id,
-            one.principal_name,
-            iso(one.expiry_timestamp),
-            iso(one.max_timestamp),
-            ",".join(renewer.principal_name for renewer in one.renewers) or None,
+            described.token_id,
+            described.principal_name,
+            iso(described.expiry_timestamp),
+            iso(described.max_timestamp),
+            ",".join(renewer.principal_name for renewer in described.renewers) or None,
         ]
-        for one in sorted(found.values(), key=lambda one: one.issue_timestamp)
+        for described in sorted(tokens.values(), key=lambda described: described.issue_timestamp)
     ]
     show_listing(["id", "owner", "expires", "renewable_until", "renewers"], rows, as_json=as_json)
 
@@ -156,8 +160,10 @@ def expire(*, token_id: str, bootstrap: str, as_json: bool) -> None:
 
 
 def _settings(token_id: str, hmac: str, servers: str) -> str:
-    own = credentials.current()
-    mechanism = own.mechanism if own and own.mechanism in SCRAM_MECHANISMS else max(SCRAM_MECHANISMS)
+    security = credentials.current()
+    mechanism = (
+        security.mechanism if security and security.mechanism in SCRAM_MECHANISMS else max(SCRAM_MECHANISMS)
+    )
     return settings_text(
         {MECHANISM: mechanism, USERNAME: token_id, PASSWORD: hmac, IS_DELEGATED: True}, servers, "java"
     )
@@ -169,22 +175,24 @@ def _tokens(cluster: ConnectionPool, node: int | None = None) -> dict[str, Descr
         request, DescribeDelegationTokenResponse
     )
     _check(response.error_code)
-    return {one.token_id: one for one in response.tokens}
+    return {described.token_id: described for described in response.tokens}
 
 
 def tokens_owned_by(cluster: ConnectionPool, names: Collection[str]) -> list[str]:
     """Return the ids of some users' tokens, as far as the caller may see them."""
     try:
-        return [token_id for token_id, one in _tokens(cluster).items() if one.principal_name in names]
+        return [
+            token_id for token_id, described in _tokens(cluster).items() if described.principal_name in names
+        ]
     except RafkaError:  # such as a cluster without tokens
         return []
 
 
 def _hmac_of(cluster: ConnectionPool, token_id: str) -> bytes:
-    found = cluster.persist(lambda: _tokens(cluster)).get(token_id)
-    if found is None:
+    described = cluster.persist(lambda: _tokens(cluster)).get(token_id)
+    if described is None:
         raise RafkaError("you have no token with that id: `rafka user token list` shows the tokens")
-    return found.hmac
+    return described.hmac
 
 
 def _await_brokers(cluster: ConnectionPool, token_id: str, *, exists: bool) -> None:

@@ -1,4 +1,8 @@
-"""The process that `activation.py` starts. Profiles and logins in its environment are not used."""
+"""The console's process, which `activation.py` starts from a broker at the first connection.
+
+The first line of its standard input holds its orders: a JSON object with the inherited sockets, the console's
+options and the way to the broker. Profiles and logins in its environment are not used.
+"""
 
 import json
 import os
@@ -21,17 +25,17 @@ LOG_LINES_MAX = 2000
 
 def parse_options(words: list[str]) -> ConsoleOptions:
     """Read the words of --console-options. Raises a usage error."""
-    found = []
+    parsed = []
 
     @click.command(add_help_option=False)
     @with_console_options
     def collect(**given: Any) -> None:
         if click.get_current_context().get_parameter_source("listen") is not ParameterSource.DEFAULT:
             raise click.UsageError("give the address with --console, not --listen")
-        found.append(ConsoleOptions(**given))
+        parsed.append(ConsoleOptions(**given))
 
     collect.main(words, standalone_mode=False)
-    return found[0]
+    return parsed[0]
 
 
 def begin() -> None:

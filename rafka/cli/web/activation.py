@@ -1,8 +1,9 @@
-"""The console of `rafka run`: the broker holds its sockets, and starts its process at the first connection.
+"""Starts the web console of `rafka run` on demand: the broker holds its sockets, and starts it at the first
+connection.
 
-Until then it costs one sleeping thread. The process (`activated.py`) reads its orders from standard input, and then
-the broker's log output and renewed certificates. It ends when that closes. If it fails, browsers get its message, and a
-later connection starts it again.
+Until then the console costs one sleeping thread. Its process (`activated.py`) reads a line of JSON with its
+configuration from standard input, and then the broker's log output and renewed certificates. It ends when that
+input closes. If it fails, browsers get its message, and a later connection starts it again.
 """
 
 import json
@@ -35,9 +36,11 @@ REFUSAL_S = 2.0
 
 
 class ConsoleActivator:
-    """Opens the sockets whose addresses were given, by name. Raises RafkaError.
+    """Listens on the console's sockets, and starts the console's process on demand. The constructor raises
+    RafkaError.
 
-    words: the console's options; is_automatic: the console takes a default port, once the broker has its own.
+    `addresses` has the address of each application by name, and `words` are the console's command-line options.
+    With `is_automatic`, the console takes a default port once the broker has its own.
     """
 
     def __init__(
@@ -140,7 +143,11 @@ def default_ports(bootstrap: str) -> tuple[int, ...]:
 
 def client_listener(settings: Settings) -> Listener:
     """Return the listener whose address a broker announces."""
-    return next(one for one in settings.listeners if one.name not in settings.membership.controller_names)
+    return next(
+        listener
+        for listener in settings.listeners
+        if listener.name not in settings.membership.controller_names
+    )
 
 
 def _access(
@@ -153,9 +160,11 @@ def _access(
     if "SSL" in listener.protocol:
         from rafka.cli.web.broker_trust import BrokerTrust
 
-        for one in settings.advertised_listeners:
-            if one.name == listener.name and one.host and one.port:  # the name in the certificate
-                bootstrap = join_address(one.host, one.port)
+        for advertised in settings.advertised_listeners:
+            if (
+                advertised.name == listener.name and advertised.host and advertised.port
+            ):  # the name in the certificate
+                bootstrap = join_address(advertised.host, advertised.port)
         served = None if tls is None else lambda: tls.by_name[listener.name].contexts.stores
         trust = BrokerTrust(settings, listener.name, split_address(bootstrap.split(",")[0])[0], served)
         security |= trust.properties

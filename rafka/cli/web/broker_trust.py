@@ -13,12 +13,15 @@ from rafka.tls.stores import Stores, listener_properties, read_stores
 
 
 class BrokerTrust:
-    """host: the one that the console dials. properties: of its client. Raises ConfigError.
+    """Decides which certificates the console trusts when it connects to its broker. The constructor raises
+    ConfigError.
 
-    The console takes the listener's trust store if that accepts the broker. Otherwise it trusts the certificates from
-    `news`: the broker's issuers, or only its own certificate where that does not name the host.
+    The console uses the listener's trust store if that accepts the broker. Otherwise it trusts the certificates
+    from `news`. These are the broker's issuers, or only the broker's own certificate if the broker runs alone and
+    that does not name `host`, the host that the console dials.
 
-    served: returns the stores that the listener uses. They differ from the files while it refuses a renewal.
+    `served` returns the stores that the listener uses, which differ from the files while it refuses a renewal. The
+    attribute `properties` has the resulting settings for the console's client.
     """
 
     def __init__(
@@ -50,4 +53,4 @@ class BrokerTrust:
 
     def _wanted(self, trust: ServerTrust) -> set[bytes]:
         others = [] if self._is_pinned else [*trust.issuers, *(trust.trusted if self._has_peers else ())]
-        return {one.encoded for one in (trust.own, *others)}
+        return {certificate.encoded for certificate in (trust.own, *others)}

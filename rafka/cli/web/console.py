@@ -28,7 +28,7 @@ LOG_BYTES = 256 << 10
 
 
 class ConsoleOptions(NamedTuple):
-    """The options that `rafka run --console-options` takes too."""
+    """The options of `rafka console`, which `rafka run --console-options` takes too."""
 
     listener: options.HttpListener
     anonymous: bool
@@ -45,10 +45,10 @@ class ConsoleOptions(NamedTuple):
     oidc_proxy: str | None = None
     connect_ca: str | None = None
     subject_acls: bool = False
-    """Only of `rafka console`: a broker's own console has no login to act with."""
+    """Only `rafka console` has this option, since a broker's own console has no credentials to act with."""
 
     def check(self, names: Collection[str], *, needs_login: bool) -> None:
-        """Raise a usage error for a protection that would not hold. names: of the applications to serve."""
+        """Raise a usage error for a protection that would not hold. `names` are the applications to serve."""
         if self.oidc_issuer and not needs_login:
             raise click.UsageError("--oidc-issuer needs a SASL listener, and excludes --anonymous")
         for option, authority, url in (
@@ -77,9 +77,9 @@ class ConsoleOptions(NamedTuple):
         name: str = "",
         others: "Sequence[ConsoleSettings]" = (),
     ) -> "dict[str, WebSite]":
-        """Return the applications for sockets, both by name. Raises RafkaError or a usage error.
+        """Return an application for each of the sockets, both by name. Raises RafkaError or a usage error.
 
-        name: of this cluster, among the others of the console.
+        `name` is the name of this cluster, and `others` are the further clusters that the console shows.
         """
         from rafka.web.console.app import console_app
 
@@ -153,9 +153,11 @@ class ConsoleOptions(NamedTuple):
 
 
 def _further_cluster(text: str, first: ConsoleOptions) -> "tuple[ConsoleSettings, bool]":
-    """Read a value of --cluster, and whether it has --anonymous. Raises RafkaError or a usage error.
+    """Read a value of --cluster. Return its settings, and whether it has --anonymous. Raises RafkaError or a usage
+    error.
 
-    It has the first cluster's protections, and none of its logins, services or variables.
+    The cluster inherits --read-only and --mask from the first cluster, but none of its logins, services or
+    environment variables.
     """
     import shlex
 
@@ -164,14 +166,14 @@ def _further_cluster(text: str, first: ConsoleOptions) -> "tuple[ConsoleSettings
     from rafka.schemas.client import RegistryClient
     from rafka.web.clients import ClusterAccess
 
-    found: list[tuple[str, ConsoleOptions]] = []
+    parsed: list[tuple[str, ConsoleOptions]] = []
 
     @click.command(add_help_option=False)
     @click.argument("profile")
     @_with_cluster_options
     @with_subject_acls
     def read(profile: str, **given: Any) -> None:
-        found.append((profile, ConsoleOptions(first.listener, **given)))
+        parsed.append((profile, ConsoleOptions(first.listener, **given)))
 
     for parameter in read.params:
         parameter.envvar = None
@@ -179,16 +181,16 @@ def _further_cluster(text: str, first: ConsoleOptions) -> "tuple[ConsoleSettings
         read.main(shlex.split(text), standalone_mode=False)
     except (ValueError, click.UsageError) as error:
         raise click.BadParameter(str(error), param_hint="--cluster") from error
-    name, own = found[0]
+    name, chosen = parsed[0]
     profile = store.read(name)
     servers = read_bootstrap(click.get_current_context(), read.params[0], profile.servers)
     access = ClusterAccess(servers, ClientSecurity(profile.security))
-    own = own._replace(read_only=own.read_only or first.read_only, masks=own.masks + first.masks)
-    own.check([options.CONSOLE], needs_login=own.needs_login(access))
-    check_subject_acls(access, is_on=own.subject_acls)
-    _, tls = options.registry_login(own.registry_url, own.registry_ca)
-    registry = RegistryClient(own.registry_url, tls=tls) if own.registry_url else None
-    return own.settings(name, access, registry), own.anonymous
+    chosen = chosen._replace(read_only=chosen.read_only or first.read_only, masks=chosen.masks + first.masks)
+    chosen.check([options.CONSOLE], needs_login=chosen.needs_login(access))
+    check_subject_acls(access, is_on=chosen.subject_acls)
+    _, tls = options.registry_login(chosen.registry_url, chosen.registry_ca)
+    registry = RegistryClient(chosen.registry_url, tls=tls) if chosen.registry_url else None
+    return chosen.settings(name, access, registry), chosen.anonymous
 
 
 def _read_masks(_ctx: click.Context, _param: click.Parameter, masks: tuple[str, ...]) -> tuple[str, ...]:
@@ -296,9 +298,11 @@ def console(
             check_subject_acls(access, is_on=chosen.subject_acls)
             further = [_further_cluster(text, chosen) for text in clusters]
             others = [settings for settings, _ in further]
-            if len({one.name for one in others}) < len(others):
+            if len({other.name for other in others}) < len(others):
                 raise click.BadParameter("a profile is named twice", param_hint="--cluster")
-            sockets = {name: stack.enter_context(listen(*one)) for name, one in addresses.items() if one}
+            sockets = {
+                name: stack.enter_context(listen(*address)) for name, address in addresses.items() if address
+            }
             log_lines = partial(_last_lines, log_file) if log_file else None
             sites = chosen.sites(access, sockets, log_lines, _typed_profile(), others)
         for site in sites.values():
@@ -313,9 +317,9 @@ def _typed_profile() -> str:
     """Return the name in --profile, if that alone chooses the cluster."""
     ctx = click.get_current_context()
     typed = [
-        one
-        for one in ("profile", "bootstrap")
-        if ctx.get_parameter_source(one) is ParameterSource.COMMANDLINE
+        name
+        for name in ("profile", "bootstrap")
+        if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE
     ]
     return str(ctx.meta["rafka.profile"]) if typed == ["profile"] else ""
 

@@ -27,7 +27,7 @@ _FILE = click.Path(exists=True, dir_okay=False)
 
 
 class HttpListener(NamedTuple):
-    """The values of `with_listener`."""
+    """Where and how a command serves HTTP, as the options of `with_listener` give it."""
 
     address: tuple[str, int]
     hosts: tuple[str, ...] = ()
@@ -38,7 +38,7 @@ class HttpListener(NamedTuple):
     log_format: str = "text"
 
     def site(self, app: "Starlette", sock: "socket.socket | None" = None) -> "WebSite":
-        """Open the socket, unless one is given. Raises RafkaError."""
+        """Return a site that serves an application on `sock`, or on a newly opened socket. Raises RafkaError."""
         from rafka.web.serving import WebSite, listen
 
         tls = _https_of(self) if self.certificate else None
@@ -57,15 +57,15 @@ def _https_of(listener: HttpListener) -> "HttpsContext":
     from rafka.io.log_output import open_log_output
     from rafka.web.https import HttpsContext
 
-    given = {
+    settings = {
         "ssl.certificate.location": listener.certificate,
         "ssl.key.location": listener.key or listener.certificate,
         "ssl.truststore.location": listener.client_authority,
         "ssl.client.auth": listener.client_authority and "required",
         "ssl.crl.location": listener.revocation_lists,
     }
-    hosts = [one for one in listener.hosts if "*" not in one]
-    properties = {name: text for name, text in given.items() if text}
+    hosts = [host for host in listener.hosts if "*" not in host]
+    properties = {name: text for name, text in settings.items() if text}
     return HttpsContext(properties, hosts, open_log_output(form=listener.log_format))
 
 

@@ -32,7 +32,7 @@ def with_console(command: options.CommandFunction) -> options.CommandFunction:
 
 
 def console_of(settings: Mapping[str, str], given: Mapping[str, Any]) -> "ConsoleActivator | None":
-    """Return the console, to be started once the broker serves. given: the options of `rafka run`."""
+    """Return the console, to be started once the broker serves, or None. `given` has the options of `rafka run`."""
     from rafka.cli.web.activation import ConsoleActivator, client_listener
     from rafka.io.broker import settings_of
     from rafka.io.log_output import open_log_output
@@ -41,7 +41,7 @@ def console_of(settings: Mapping[str, str], given: Mapping[str, Any]) -> "Consol
     is_automatic = given["console"] is None
     if not is_automatic and given["console"].lower() != "none":
         named[options.CONSOLE] = options.listen_address(given["console"], "--console")
-    addresses = {name: one for name, one in named.items() if one}
+    addresses = {name: address for name, address in named.items() if address}
     is_possible = hasattr(select, "poll") and "broker" in (settings.get("process.roles") or "broker")
     if not is_possible or not (addresses or is_automatic):
         if addresses or given["console_options"]:
@@ -62,7 +62,9 @@ def console_of(settings: Mapping[str, str], given: Mapping[str, Any]) -> "Consol
 def _checked(
     text: str, addresses: Mapping[str, tuple[str, int]], protocol: str, notes: "LogOutput"
 ) -> list[str]:
-    """Return the words of --console-options. protocol: of the broker's listener. Raises a usage error."""
+    """Check --console-options against the `protocol` of the broker's listener, and return its words. Raises a usage
+    error.
+    """
     import shlex
 
     from rafka.cli.web.activated import parse_options
