@@ -205,7 +205,8 @@ def option_hint(ctx: click.Context, option: str, words: Sequence[str]) -> str | 
             return f"use `rafka {ours}`"
         if option in TARGET_NAMES or option in BOOTSTRAP_NAMES:
             ours = "-b" if option in BOOTSTRAP_NAMES else option
-            return f"options follow the command, as in `rafka topic list {ours}{' …' * (ours != '--json')}`"
+            argument = "" if ours == "--json" else " …"
+            return f"options follow the command, as in `rafka topic list {ours}{argument}`"
     for command, hints in OPTIONS.items():
         for options, hint in hints.items():
             if ctx.command_path.endswith(f" {command}") and option in options.split():

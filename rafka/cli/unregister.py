@@ -70,10 +70,10 @@ def unregister_node(wire: BrokerConnection, node: int) -> bool:
     return True
 
 
-def _controller_refusal(wire: BrokerConnection, node: int, *, may_run: bool) -> str | None:
+def _controller_refusal(connection: BrokerConnection, node: int, *, may_run: bool) -> str | None:
     """Return why a node cannot be unregistered as a controller, or None if it can."""
     timer = RetryTimer(at_most(FENCING_S))
-    while (quorum := run(wire, lambda _: describe_quorum())).voter(node) is None:
+    while (quorum := run(connection, lambda _: describe_quorum())).voter(node) is None:
         if not may_run or (observer := quorum.observer(node)) is None or observer.is_silent:
             return None
         if not timer.wait(f"controller {node} is running, or has just been stopped"):
@@ -81,33 +81,33 @@ def _controller_refusal(wire: BrokerConnection, node: int, *, may_run: bool) -> 
     return f"controller {node} still votes: run `rafka quorum remove {node}`, and then unregister it"
 
 
-def _unregister_controller(wire: BrokerConnection, node: int) -> bool:
-    was_registered = _at_controller(wire, lambda: unregister_controller(node))
+def _unregister_controller(connection: BrokerConnection, node: int) -> bool:
+    was_registered = _at_controller(connection, lambda: unregister_controller(node))
     if was_registered is None:
         why = f"the active controller cannot unregister controllers: repeat this for node {node} after its upgrade"
         click.echo(f"warning: {why}", err=True)
     return bool(was_registered)
 
 
-def _unregister_broker(wire: BrokerConnection, node: int) -> bool:
+def _unregister_broker(connection: BrokerConnection, node: int) -> bool:
     """Unregister a stopped broker; return whether it was registered.
 
     Raises RafkaError if it runs, or was assigned replicas before it stopped.
     """
     timer = RetryTimer(at_most(FENCING_S))
-    while node in {broker.node_id for broker in _described(wire).brokers}:
+    while node in {broker.node_id for broker in _described(connection).brokers}:
         if not timer.wait(f"broker {node} is running, or has just been stopped"):
             raise RafkaError(f"broker {node} is running, and would register again: stop it first")
-    check_empty(wire, node)
-    return _at_controller(wire, lambda: unregister_broker(node))
+    check_empty(connection, node)
+    return _at_controller(connection, lambda: unregister_broker(node))
 
 
-def _at_controller(wire: BrokerConnection, attempt: Callable[[], Steps[T]]) -> T:
+def _at_controller(connection: BrokerConnection, attempt: Callable[[], Steps[T]]) -> T:
     def is_failover(error: ClientError) -> bool:
         return isinstance(error, BrokerError) and error.code in TRANSIENT
 
-    return run(wire, lambda _: persist(attempt, is_failover, int(START_S * 1000)))
+    return run(connection, lambda _: persist(attempt, is_failover, int(START_S * 1000)))
 
 
-def _described(wire: BrokerConnection) -> MetadataResponse:
-    return wire.call(metadata_request(None), MetadataResponse)
+def _described(connection: BrokerConnection) -> MetadataResponse:
+    return connection.call(metadata_request(None), MetadataResponse)

@@ -226,7 +226,8 @@ def _execute(
     from rafka.sim.replay.replayer import ReplayFailure
 
     began = time.process_time()
-    failure, forked = None, None
+    failure = None
+    forked = None
     gc.disable()
     try:
         if fork:
@@ -253,10 +254,8 @@ def _show(turn: "RecordedTurn", effects: "list[Effect]", *, as_json: bool) -> No
     from rafka.core.recording.digest import effect_text
     from rafka.sim.replay.replayer import clipped, told
 
-    events, effect_texts = (
-        [told(event) for event in turn.events],
-        [clipped(effect_text(effect)) for effect in effects],
-    )
+    events = [told(event) for event in turn.events]
+    effect_texts = [clipped(effect_text(effect)) for effect in effects]
     if as_json:
         line: dict[str, Any] = {"turn": turn.number, "wall_ms": turn.now.wall, "mono_ns": turn.now.mono}
         show_json({**line, "events": events, "effects": effect_texts})
@@ -268,7 +267,7 @@ def _show(turn: "RecordedTurn", effects: "list[Effect]", *, as_json: bool) -> No
         click.echo(f"  > {text}")
 
 
-def _table(run: "Replay", found: "ReplayFailure | None", real_s: float) -> dict[str, object]:
+def _table(run: "Replay", failure: "ReplayFailure | None", real_s: float) -> dict[str, object]:
     header = run.chain.header
     return {
         "life": header.life,
@@ -284,12 +283,12 @@ def _table(run: "Replay", found: "ReplayFailure | None", real_s: float) -> dict[
         "trace_hash": run.trace,
         "real_s": real_s,
         "found": None
-        if found is None
-        else {"kind": type(found).__name__, "turn": found.turn, "what": found.words},
+        if failure is None
+        else {"kind": type(failure).__name__, "turn": failure.turn, "what": failure.words},
     }
 
 
-def _say(run: "Replay", found: "ReplayFailure | None", real_s: float) -> None:
+def _say(run: "Replay", failure: "ReplayFailure | None", real_s: float) -> None:
     header = run.chain.header
     start = "a frozen machine" if header.frozen else "the start of the process"
     click.echo(
@@ -312,11 +311,11 @@ def _say(run: "Replay", found: "ReplayFailure | None", real_s: float) -> None:
                 run.ending
             ]
         )
-    if found is None:
+    if failure is None:
         checked = ", every invariant holds" if run.checks else ""
         click.echo(f"every effect is the one that was recorded{checked}")
     else:
-        click.echo(f"{'DIVERGED' if type(found).__name__ == 'Diverged' else 'VIOLATION'} {found}")
+        click.echo(f"{'DIVERGED' if type(failure).__name__ == 'Diverged' else 'VIOLATION'} {failure}")
         here = about()
         for name, recorded in (
             ("Python", header.python),

@@ -127,7 +127,8 @@ def report(
     from rafka.core.metadata.topics.names import MEASUREMENTS_TOPIC
     from rafka.slo.report import HOUR_MS, LevelLedger
 
-    period, wanted = period_of(month, since, until), read_objectives(objectives)
+    period = period_of(month, since, until)
+    wanted = read_objectives(objectives)
     ledger = LevelLedger(*period)
     with admin_of(bootstrap) as admin:
         history = TopicHistory(admin, MEASUREMENTS_TOPIC, "`rafka slo probe` has never run here")

@@ -25,11 +25,16 @@ _UNITS = (("d", 86_400), ("h", 3600), ("m", 60), ("s", 1))
 
 def span_text(ms: int) -> str:
     """Write a duration in its two largest units, such as 3h12m."""
-    seconds, parts = abs(ms) // 1000, list[str]()
+    seconds = abs(ms) // 1000
+    parts: list[str] = []
     for unit, size in _UNITS:
         count, seconds = divmod(seconds, size)
-        parts += [f"{count}{unit}" if count else ""] if count or parts else []
-    return "-" * (ms < 0) + ("".join(parts[:2]) or (f"{abs(ms)}ms" if ms else "0s"))
+        if count:
+            parts.append(f"{count}{unit}")
+        elif parts:
+            parts.append("")  # an empty unit still counts as one of the two
+    sign = "-" if ms < 0 else ""
+    return sign + ("".join(parts[:2]) or (f"{abs(ms)}ms" if ms else "0s"))
 
 
 def ms_text(ms: float | None) -> str:
@@ -50,7 +55,8 @@ def period_text(ledger: LevelLedger) -> str:
 
 def row_of(level: ServiceLevel) -> list[str]:
     """Return the cells under COLUMNS."""
-    whole, objective = level.whole, level.objective
+    whole = level.whole
+    objective = level.objective
     return [
         name_of(level),
         level.verdict,
@@ -63,16 +69,16 @@ def row_of(level: ServiceLevel) -> list[str]:
     ]
 
 
-def _figures(one: LevelFigures, percentile: float) -> dict[str, object]:
+def _figures(figures: LevelFigures, percentile: float) -> dict[str, object]:
     return {
-        "start_ms": one.start_ms,
-        "availability": one.availability,
-        "available_ms": one.available_ms,
-        "down_ms": one.down_ms,
-        "unknown_ms": one.unknown_ms,
-        "checks": one.latencies.total(),
-        "median_ms": one.latency_ms(50),
-        "percentile_ms": one.latency_ms(percentile),
+        "start_ms": figures.start_ms,
+        "availability": figures.availability,
+        "available_ms": figures.available_ms,
+        "down_ms": figures.down_ms,
+        "unknown_ms": figures.unknown_ms,
+        "checks": figures.latencies.total(),
+        "median_ms": figures.latency_ms(50),
+        "percentile_ms": figures.latency_ms(percentile),
     }
 
 

@@ -62,7 +62,9 @@ class _BarChart:
     def __init__(self, ledger: LevelLedger, level: ServiceLevel, low: float, high: float) -> None:
         cut = slice(0, 10) if ledger.step_ms >= DAY_MS else slice(0, 16)
         self._names = [second_text(step.start_ms)[cut].replace("T", " ") for step in level.steps]
-        self._low, self._high, self._marks = low, high, list[str]()
+        self._low = low
+        self._high = high
+        self._marks: list[str] = []
 
     def _y(self, height: float) -> float:
         return TOP + HEIGHT * (self._high - height) / ((self._high - self._low) or 1)
@@ -70,7 +72,8 @@ class _BarChart:
     def bar(self, step: int, kind: str, bottom: float, top: float, text: str) -> None:
         """Add a bar, which is visible however small it is."""
         width = WIDTH / len(self._names)
-        y, height = self._y(max(top, bottom)), max(2, abs(self._y(bottom) - self._y(top)))
+        y = self._y(max(top, bottom))
+        height = max(2, abs(self._y(bottom) - self._y(top)))
         self._marks.append(
             f'<rect class="{kind}" x="{LEFT + step * width:.1f}" y="{y:.1f}" width="{width * 0.85:.1f}"'
             f' height="{height:.1f}"><title>{self._names[step]}: {text}</title></rect>'
@@ -142,7 +145,8 @@ def _budget(ledger: LevelLedger, level: ServiceLevel) -> str:
 
 
 def _latency(ledger: LevelLedger, level: ServiceLevel) -> str:
-    percentile, limit = level.objective.percentile, level.objective.latency_ms
+    percentile = level.objective.percentile
+    limit = level.objective.latency_ms
     times = {
         step: ms
         for step, figures in enumerate(level.steps)

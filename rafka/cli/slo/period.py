@@ -64,7 +64,9 @@ def _bounds(month: str, now_ms: int) -> tuple[int, int]:
     if match := re.fullmatch(r"(2[0-9]{3})-(0[1-9]|1[0-2])", month):
         month_index = int(match[1]) * 12 + int(match[2]) - 1
     elif month in ("this", "last"):
-        month_index = today.year * 12 + today.month - 1 - (month == "last")
+        month_index = today.year * 12 + today.month - 1
+        if month == "last":
+            month_index -= 1
     else:
         raise click.BadParameter(
             f"{month!r} is none of this, last and a month such as 2026-11", param_hint="--month"
@@ -91,18 +93,22 @@ class TopicHistory:
         from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
         from rafka.core.errors import ErrorCode
 
-        self._admin, self._place = admin, TopicPartition(topic, 0)
+        self._admin = admin
+        self._place = TopicPartition(topic, 0)
         (metadata,) = admin.perform(lambda _: fetch_metadata([topic]), "reading the metadata").topics
         if metadata.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             raise RafkaError(f"there is no topic {topic}: {if_missing}")
-        self.first_offset, self._end = self._offset(EARLIEST), self._offset(LATEST)
+        self.first_offset = self._offset(EARLIEST)
+        """The log start offset, which is 0 if retention has deleted nothing."""
+        self._end = self._offset(LATEST)
         self.has_gaps = False
         """Whether `values` has met offsets without a record."""
 
     def _offset(self, timestamp: int) -> int:
         from rafka.client.mirrors.procedure import offsets_of
 
-        topics, about = [self._place.topic], f"reading {self._place.topic}"
+        topics = [self._place.topic]
+        about = f"reading {self._place.topic}"
         return self._admin.perform(lambda client: offsets_of(client.topology, topics, timestamp), about)[
             self._place
         ]
@@ -117,7 +123,8 @@ class TopicHistory:
         from rafka.client.mirrors.reading import read_from
         from rafka.net.compression import Compression
 
-        codecs, partition = Compression(), self._place
+        codecs = Compression()
+        partition = self._place
         while offset < self._end:
             batches = self._admin.perform(
                 lambda client: read_from(client.topology, partition, offset, 0),  # noqa: B023 – it is called at once

@@ -32,8 +32,10 @@ def run_probe(
     """Probe until a signal comes, and store the last measurements. Raises RafkaError."""
     settings = ClientSettings(bootstrap, credentials.client_id(), security=credentials.current())
     machine = ProbeMachine(settings, ClientEntropy(), interval_ms=interval_ms, timeout_ms=timeout_ms)
-    counters, started_ms = ProbeCounters(objectives), SYSTEM.now().wall
-    machine.on_round, machine.tell = counters.add, _log
+    counters = ProbeCounters(objectives)
+    started_ms = SYSTEM.now().wall
+    machine.on_round = counters.add
+    machine.tell = _log
 
     def page() -> bytes:
         return counters.page(SYSTEM.now().wall - max(started_ms, machine.stored_ms))

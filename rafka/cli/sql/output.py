@@ -64,7 +64,8 @@ class ResultPrinter:
     def _align(self, names: list[str], page: Sequence[TextRow]) -> None:
         rows = [_cells(row) for row in page]
         if names != self._names:
-            self._names, self._widths = names, [0] * len(names)
+            self._names = names
+            self._widths = [0] * len(names)
             rows.insert(0, _cells(names))
         widest = (min(max(map(width_of, column)), PADDING_MAX) for column in zip(*rows, strict=True))
         self._widths = list(map(max, self._widths, widest))

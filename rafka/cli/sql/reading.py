@@ -62,14 +62,16 @@ class SpoolFiller:
         self._warned: set[str] = set()
 
     def _take(self, batch: ConsumerBatch) -> None:
-        rows, (topic, partition) = batch.rows(), batch.place
+        rows = batch.rows()
+        topic, partition = batch.place
         since, until = self._bounds.since, self._bounds.until
         if since is not None or until is not None:  # times need not rise with offsets
             rows = [row for row in rows if (since or 0) <= row[3] < (NO_END if until is None else until)]
         self._session.spools[topic].add(partition, rows)
 
     def _starts(self, default: int) -> dict[PartitionKey, Position]:
-        bounds, cluster = self._bounds, self._cluster
+        bounds = self._bounds
+        cluster = self._cluster
         starts = offsets_at(cluster, self._places, default if bounds.since is None else bounds.since)
         if bounds.from_offset:
             ends = offsets_at(cluster, self._places, LATEST)
@@ -81,10 +83,8 @@ class SpoolFiller:
 
     def _sample(self, topics: Sequence[str], last: int = SAMPLE_OFFSETS) -> None:
         """Learn the columns of topics from the last records of each partition."""
-        spools, partitions = (
-            self._session.spools,
-            [partition for partition in self._all_places if partition[0] in topics],
-        )
+        spools = self._session.spools
+        partitions = [partition for partition in self._all_places if partition[0] in topics]
         consumer = ConsoleConsumer(
             self._cluster,
             lambda batch: spools[batch.place[0]].learn(batch.rows()),
@@ -113,7 +113,8 @@ class SpoolFiller:
 
     def fill(self) -> None:
         """Read up to the bounds, or until the query's LIMIT is met."""
-        bounds, spools = self._bounds, self._session.spools
+        bounds = self._bounds
+        spools = self._session.spools
         ends = offsets_at(self._cluster, self._places, LATEST if bounds.until is None else bounds.until)
         if bounds.until_offset is not None:
             ends = {partition: min(end, bounds.until_offset) for partition, end in ends.items()}
@@ -136,7 +137,8 @@ class SpoolFiller:
 
     def follow(self, printer: ResultPrinter) -> None:
         """Answer the query for the records of each poll, until its LIMIT is met."""
-        session, limit = self._session, self._session.statement.limit
+        session = self._session
+        limit = self._session.statement.limit
         ((topic, spool),) = session.spools.items()
         starts = self._starts(EARLIEST if self._bounds.has_start else LATEST)
         self._sample([topic])

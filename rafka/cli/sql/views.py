@@ -103,14 +103,14 @@ def _defined(
     statement: ViewStatement,
     cluster: ConnectionPool,
     choices: TableChoices,
-    known: dict[str, ViewDefinition],
+    definitions: dict[str, ViewDefinition],
     keep_ms: int | None,
 ) -> ViewDefinition:
     """Build the definition of a new continuous query, with column types sampled from its topics."""
     from rafka.sql.views.planner import definition_of
     from rafka.sql.views.syntax import refuse
 
-    views = {name: definition for name, definition in known.items() if definition.is_view}
+    views = {name: definition for name, definition in definitions.items() if definition.is_view}
     with sql_session(statement.query, THREAD_BYTES) as session:
         session.choose_topics(list(cluster.topics), choices, views)
         if files := [path for path in session.statement.tables if path[0].lower() not in session.tables]:

@@ -190,7 +190,8 @@ def _load(target: str, name: str | None) -> "tuple[StreamTopology, str]":
         from rafka.streams.runtime.loading import default_name, load_topology
     except ModuleNotFoundError as error:
         raise RafkaError(str(error)) from error
-    topology, name = load_topology(target), name or default_name(target)
+    topology = load_topology(target)
+    name = name or default_name(target)
     try:
         topology.plan(name)
     except TopologyError as error:

@@ -113,9 +113,8 @@ def create(
     """Create the tenant NAME. Clients reach it as one of its users, or by a listener in tenant.listeners."""
     steps = configs.steps_of({**_read_settings(pairs, ()), **ttl, "id": NEW_ID}) + _additions(users, admins)
     is_new = _alter(bootstrap, name, steps, ErrorCode.DUPLICATE_RESOURCE if if_not_exists else None)
-    with ConnectionPool(
-        bootstrap, []
-    ) as cluster:  # a broker that has yet to learn of it would refuse its clients
+    # A broker that has not yet learned of the tenant would refuse its clients.
+    with ConnectionPool(bootstrap, []) as cluster:
         cluster.await_brokers(lambda node: _knows(cluster.node(node), name))
     _report("created", [name] if is_new else [], as_json=as_json)
 
@@ -187,7 +186,8 @@ def list_tenants(*, bootstrap: str, as_json: bool) -> None:
 def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
     """Show the tenant NAME. Requests and bytes are counted since each broker started."""
     (description,) = _describe(bootstrap, [name])
-    settings, usage = description.tenant, {key: description.usage[key] for key in LIMITED + TOTALS}
+    settings = description.tenant
+    usage = {key: description.usage[key] for key in LIMITED + TOTALS}
     facts = {"name": name, "prefix": settings.prefix, "expires": iso(settings.expires_at_ms) or None}
     if settings.encryption_key:
         facts["encryption_key"] = settings.encryption_key
@@ -281,8 +281,8 @@ def _alter(
     return not code
 
 
-def _knows(wire: BrokerConnection, name: str) -> bool:
-    (result,) = wire.call(describe_request([name]), DescribeConfigsResponse).results
+def _knows(connection: BrokerConnection, name: str) -> bool:
+    (result,) = connection.call(describe_request([name]), DescribeConfigsResponse).results
     return result.error_code != ErrorCode.RESOURCE_NOT_FOUND
 
 

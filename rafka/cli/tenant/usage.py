@@ -95,7 +95,8 @@ def _read(bootstrap: str, period: ReportPeriod, *, is_daily: bool) -> tuple["Usa
 
     with admin_of(bootstrap) as admin:
         history = TopicHistory(admin, USAGE_TOPIC, NEVER_WRITTEN)
-        first, offset = history.first_offset, history.offset_at(period.start_ms - HOUR_MS)
+        first = history.first_offset
+        offset = history.offset_at(period.start_ms - HOUR_MS)
         ledger = read(offset)
         if not ledger.is_certain and offset > first:
             ledger = read(first)

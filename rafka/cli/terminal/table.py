@@ -46,7 +46,8 @@ class Column:
 
     def lines(self, row: int, width: int) -> list[str]:
         """Return the lines of one cell."""
-        text, width = self.cells[row], max(width, self.least)
+        text = self.cells[row]
+        width = max(width, self.least)
         if self.is_id or width_of(text) <= width:
             return [shortened(text, width)]
         return wrapped((WORD_BREAKS if width >= self.snug else NAME_BREAKS).split(text), width)

@@ -16,7 +16,11 @@ def width_of(text: str) -> int:
     """Return the number of cells that a text takes."""
     if text.isascii():
         return len(text)
-    return sum(1 + (east_asian_width(c) in "WF") for c in text if category(c) not in ("Mn", "Me", "Cf"))
+    return sum(
+        2 if east_asian_width(char) in "WF" else 1
+        for char in text
+        if category(char) not in ("Mn", "Me", "Cf")
+    )
 
 
 def padded(text: str, width: int, *, right: bool = False) -> str:
@@ -32,7 +36,8 @@ def printable(text: str) -> str:
 
 def wrapped(pieces: Iterable[str], width: int) -> list[str]:
     """Join pieces to lines of at most a width. A piece is never divided, even if it is wider."""
-    lines, used = [""], 0
+    lines = [""]
+    used = 0
     for piece in pieces:
         if used and used + width_of(piece.rstrip()) > width:
             lines.append("")

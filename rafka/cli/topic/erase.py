@@ -86,7 +86,8 @@ def erase(  # noqa: PLR0913 – one parameter for each option
     reported on standard error. The brokers continue erasing if the command ends. The exit code is 0 if every copy is
     done, and 3 while one is pending.
     """
-    if bool(keys) + is_status + is_export + (saved is not None) != 1:
+    chosen_modes = [bool(keys), is_status, is_export, saved is not None]
+    if chosen_modes.count(True) != 1:
         raise click.UsageError("give exactly one of --key, --status, --export and --import")
     wanted = [_decoded(key) if is_base64 else os.fsencode(key) for key in keys]
     listed = None if saved is None else read_list(saved)
@@ -97,7 +98,8 @@ def erase(  # noqa: PLR0913 – one parameter for each option
             topic_id, erasures = perform(cluster, list_erasures, topic)
             click.echo(json_of({"topic": topic, "topic_id": topic_id.hex(), "erasures": erasures}))
             return
-        count, accepted = 0, None
+        count = 0
+        accepted = None
         if listed is not None:
             count = perform(cluster, adopt_erasures, topic, *listed)
         elif wanted:
@@ -119,7 +121,8 @@ def _decoded(key: str) -> bytes:
 def _await_copies(
     cluster: ConnectionPool, topic: str, count: int, wait_ms: int
 ) -> tuple[int, list[ErasedCopy]]:
-    deadline, pause_s = time.monotonic() + wait_ms / 1000, 0.05
+    deadline = time.monotonic() + wait_ms / 1000
+    pause_s = 0.05
     while True:
         count, copies = perform(cluster, erasure_status, topic, count)
         if not any(copy.pending for copy in copies) or time.monotonic() >= deadline:

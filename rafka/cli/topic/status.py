@@ -49,10 +49,8 @@ def show_topic(wire: BrokerConnection, name: str, *, as_json: bool) -> None:
     _warn(status.errors)
     rows = []
     for partition in status.topic.partitions:
-        unhealthy, usage = (
-            status.unhealthy.get(partition.partition),
-            status.usage.partitions[partition.partition],
-        )
+        unhealthy = status.unhealthy.get(partition.partition)
+        usage = status.usage.partitions[partition.partition]
         rows.append(
             {
                 "partition": partition.partition,

@@ -62,7 +62,7 @@ def _with_module(command: F) -> F:
 
 
 def _definition(
-    file: Path, known: dict[str, Any], given: dict[str, Any]
+    file: Path, base: dict[str, Any], given: dict[str, Any]
 ) -> "tuple[TransformDefinition, bytes]":
     """Return a transform's definition and its module's code, after checking that the module starts.
 
@@ -73,8 +73,8 @@ def _definition(
     from rafka.wasm.sandbox import WasmSandbox
     from rafka.wasm.settings import UnusableModule, WasmSettings
 
-    variables = known.get("env", {}) | dict(read_pairs(given["env"], "--var"))
-    fields = known | {name: option for name, option in given.items() if option not in (None, ())}
+    variables = base.get("env", {}) | dict(read_pairs(given["env"], "--var"))
+    fields = base | {name: option for name, option in given.items() if option not in (None, ())}
     fields["env"] = {name: text for name, text in variables.items() if text}
     definition = TransformDefinition(**fields)
     try:
@@ -216,7 +216,8 @@ def _rows(catalog: "TransformCatalog") -> list[dict[str, object]]:
     """Return a row for each transform, with the sums of the instances that run it."""
     import time
 
-    statuses, now_ms = catalog.statuses(), time.time_ns() // 1_000_000
+    statuses = catalog.statuses()
+    now_ms = time.time_ns() // 1_000_000
     rows: list[dict[str, object]] = []
     for name, definition in catalog.definitions.items():
         instances = [status for status in statuses if status.pipeline == definition.pipeline]

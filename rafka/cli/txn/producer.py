@@ -57,7 +57,8 @@ class ConsoleTransaction:
             self._coordinator.perform(partial(self.requests.add_partitions, new))
 
     def _commit(self, node: int) -> Steps[None]:
-        was_in_doubt, self._is_in_doubt = self._is_in_doubt, True
+        was_in_doubt = self._is_in_doubt
+        self._is_in_doubt = True
         try:
             yield from self.requests.end(node, commits=True)
         except BrokerError as error:

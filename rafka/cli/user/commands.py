@@ -206,7 +206,8 @@ def _set_password(
 
     `wanted` has the mechanisms with their default iterations, and `done` is the message to print afterwards.
     """
-    output, file = options["output"], options["password_file"]
+    output = options["output"]
+    file = options["password_file"]
     at_most_one({"--password-file": file is not None, "--generate": options["generate"]})
     if output is None:
         refuse_idle(click.get_current_context(), ("file_format",), "--output")
@@ -216,9 +217,8 @@ def _set_password(
     with ExitStack() as stack:
         if output is not None:
             login = {MECHANISM: preferred, USERNAME: name, PASSWORD: secret}
-            stack.enter_context(private_file(output))(
-                settings_text(login, options["bootstrap"], options["file_format"])
-            )
+            write = stack.enter_context(private_file(output))
+            write(settings_text(login, options["bootstrap"], options["file_format"]))
         # The command's own mechanism is last, so that it can reconnect while it changes its own password.
         for mechanism in sorted(wanted, key=preferred.__eq__):
             iterations = options["iterations"] or wanted[mechanism]

@@ -60,9 +60,9 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
         click.echo(f"{'forgot the revocation of' if forget else 'revoked'} {printable(name)}")
 
 
-def _run(wire: BrokerConnection, script: Steps[T]) -> T:
+def _run(connection: BrokerConnection, script: Steps[T]) -> T:
     try:
-        return run(wire, lambda _: script)
+        return run(connection, lambda _: script)
     except RafkaError as error:  # it names the user
         raise type(error)(printable(str(error))) from error
 

@@ -89,7 +89,8 @@ def create(
         max_lifetime_ms=lifetime or -1,
     )
     if owner is not None:
-        request.owner_principal_type, request.owner_principal_name = "User", owner.removeprefix("User:")
+        request.owner_principal_type = "User"
+        request.owner_principal_name = owner.removeprefix("User:")
     with ConnectionPool(bootstrap, []) as cluster, ExitStack() as stack:
         write = None
         if output is not None:

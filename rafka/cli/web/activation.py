@@ -91,7 +91,8 @@ class ConsoleActivator:
             self._notes(Note("info", name, {"url": f"{scheme}://{address}"}))
 
     def _serve(self, bootstrap: str) -> None:
-        waiting, sockets = select.poll(), {sock.fileno(): sock for sock in self._sockets.values()}
+        waiting = select.poll()
+        sockets = {sock.fileno(): sock for sock in self._sockets.values()}
         for descriptor in sockets:
             waiting.register(descriptor, select.POLLIN)
         while waiting.poll():

@@ -94,7 +94,8 @@ def http(
         from rafka.web.rest.app import rest_app
         from rafka.web.serving import serve
 
-    access, schemas = options.cluster_access(bootstrap), options.registry_client(registry_url, registry_ca)
+    access = options.cluster_access(bootstrap)
+    schemas = options.registry_client(registry_url, registry_ca)
     check_subject_acls(access, is_on=subject_acls)
     site = listener.site(
         rest_app(

@@ -84,7 +84,9 @@ class ConsoleOptions(NamedTuple):
         from rafka.web.console.app import console_app
 
         self.check(sockets, needs_login=self.needs_login(access))
-        sites, url, forwards = {}, self.registry_url, self.forward_login
+        sites = {}
+        url = self.registry_url
+        forwards = self.forward_login
         registry: Callable[[], RegistryClient | None] = partial(
             options.registry_client, url, self.registry_ca
         )
@@ -96,7 +98,8 @@ class ConsoleOptions(NamedTuple):
                 sock,
             )
             if url is None and self.registry_ca is None:
-                url, forwards = sites[options.REGISTRY].url, True
+                url = sites[options.REGISTRY].url
+                forwards = True
                 registry = partial(self.listener.own_registry, sites[options.REGISTRY])
         if sock := sockets.get(options.HTTP_API):
             from rafka.web.rest.app import rest_app
@@ -331,4 +334,6 @@ def _last_lines(path: str) -> list[str]:
             lines = file.read(LOG_BYTES).splitlines()
     except OSError as error:
         raise RafkaError(f"cannot read {path}: {error.strerror}") from error
-    return [line.decode(errors="replace") for line in lines[bool(start) :]]
+    if start:  # the first line may be incomplete
+        lines = lines[1:]
+    return [line.decode(errors="replace") for line in lines]

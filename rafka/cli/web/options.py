@@ -71,8 +71,12 @@ def _https_of(listener: HttpListener) -> "HttpsContext":
 
 def listen_address(text: str, option: str | None = None) -> tuple[str, int]:
     """Read HOST:PORT, :PORT for all addresses, or a port of 127.0.0.1. Raises a usage error."""
+    if text.isdecimal():
+        text = f"127.0.0.1:{text}"
+    elif text.startswith(":"):
+        text = f"*{text}"
     try:
-        return split_address(f"127.0.0.1:{text}" if text.isdecimal() else "*" * text.startswith(":") + text)
+        return split_address(text)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint=option) from error
 
