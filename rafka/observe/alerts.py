@@ -30,7 +30,7 @@ ALERTS: Final = (
     AlertRule(
         "RafkaDown", "up{JOB} == 0", "1m", "critical",
         f"{_NODE} cannot be scraped.",
-        "Check that the process runs, and read the end of its log output.",
+        "Check that the process runs, and read the end of its logs.",
     ),
     AlertRule(
         "RafkaNotReady", "avg_over_time(rafka_ready{JOB}[5m]) < 0.5", "1m", "critical",
@@ -92,7 +92,7 @@ ALERTS: Final = (
     AlertRule(
         "RafkaStoredRecordsUnreadable", "rate(rafka_remote_damaged_reads_total{JOB}[5m]) > 0", "1m", "critical",
         f"{_NODE} has met an object that is missing or damaged, or lacks its key.",
-        "Its log output names the object and the offsets. Restore the object, or add the key.",
+        "Its logs name the object and the offsets. Restore the object, or add the key.",
     ),
     AlertRule(
         "RafkaDisklessStalled", "rafka_diskless_wait_seconds{JOB} > 3", "1m", "critical",
@@ -113,7 +113,7 @@ ALERTS: Final = (
     AlertRule(
         "RafkaConnectionsRefused", "rate(rafka_connections_refused_total{JOB}[5m]) > 0", "10m", "warning",
         f"{_NODE} refuses connections.",
-        "The log output names the limit. Raise it, or find the client that leaks connections.",
+        "The logs name the limit. Raise it, or find the client that leaks connections.",
     ),
     AlertRule(
         "RafkaFileDescriptorsLow", "process_open_fds{JOB} / process_max_fds{JOB} > 0.8", "5m", "warning",
@@ -123,7 +123,7 @@ ALERTS: Final = (
     AlertRule(
         "RafkaLoginsFailing", 'rate(rafka_sasl_logins_total{JOB,result="failed"}[5m]) > 0', "10m", "warning",
         "Logins keep failing at listener {{ $labels.listener }} of " + _NODE + ".",
-        "The log output has the addresses of the clients.",
+        "The logs have the addresses of the clients.",
     ),
     AlertRule(
         "RafkaCertificateExpiring", "rafka_tls_certificate_expiry_days{JOB} < 14", "5m", "warning",
@@ -158,7 +158,7 @@ _BURNS = (
     "{{ if $labels.tenant }}Tenant {{ $labels.tenant }}{{ else }}The cluster{{ end }}"
     " burns its {{ $labels.objective }} budget"
 )
-_SEE_REPORT = "`rafka slo report` shows what is left, and the probe's log output has the reasons."
+_SEE_REPORT = "`rafka slo report` shows what is left, and the probe's logs have the reasons."
 
 SLO_ALERTS: Final = (
     AlertRule("RafkaBudgetBurningFast", _FAST, "2m", "critical", f"{_BURNS} fast.", _SEE_REPORT),
@@ -173,7 +173,7 @@ SLO_ALERTS: Final = (
     AlertRule(
         "RafkaProbeNotRecording", "rafka_slo_unrecorded_seconds{JOB} > 900", "1m", "warning",
         "The probe " + _NODE + " has stored no measurement for {{ $value | humanizeDuration }}.",
-        "Its log output says why. Do not restart it during an outage: its measurements wait in memory.",
+        "Its logs say why. Do not restart it during an outage: its measurements wait in memory.",
     ),
     AlertRule(  # service discovery drops a target that has gone, so RafkaDown does not see it
         "RafkaProbeGone",

@@ -307,14 +307,14 @@ def test_a_broker_that_cannot_be_asked_about_receipts_is_healthy(cluster):
 
 def test_a_disk_that_has_failed_under_a_broker_that_runs(cluster):
     cluster.offline = {("orders", 0): [2]}
-    said = "broker 2 cannot use the disk of 1 replica (orders-0): see its log output\n"
+    said = "broker 2 cannot use the disk of 1 replica (orders-0): see its logs\n"
     assert cluster.ask(code=1) == said
 
 
 def test_an_offline_replica_without_a_leader_may_be_on_a_new_disk(cluster):
     cluster.partitions, cluster.eligible = [("a", 0, -1, [])], {("a", 0): []}
     cluster.offline = {("a", 0): [2]}
-    assert "(a-0): see its log output, unless the disk is new" in cluster.ask(code=1)
+    assert "(a-0): see its logs, unless the disk is new" in cluster.ask(code=1)
 
 
 def test_a_replica_on_a_full_disk_is_not_waited_for(cluster):

@@ -82,7 +82,7 @@ def notices(found: ClusterHealth) -> Iterator[str]:
     if places := _shortened(found, is_final=True):
         yield (
             f"committed records are lost ({places}), and new ones take their offsets: "
-            "see `log shortened` or `log cut` in the log output, and produce them again"
+            "see `log shortened` or `log cut` in the logs, and produce them again"
         )
     yield from _receipt_lines([incident for incident in found.receipts if incident.is_past])
     yield from _preference_lines(found)
@@ -117,9 +117,9 @@ def _offline_lines(health: ClusterHealth) -> Iterator[str]:
     for node, names in health.offline_replicas.items():
         what = f"broker {node} cannot use the disk of {_count(len(names), 'replica')} ({_some(names)})"
         if leaderless.isdisjoint(names):
-            yield f"{what}: see its log output"
+            yield f"{what}: see its logs"
         else:
-            yield f"{what}: see its log output, unless the disk is new: it then waits for a leader to copy from"
+            yield f"{what}: see its logs, unless the disk is new: it then waits for a leader to copy from"
 
 
 def _restore_voters(quorum: QuorumStatus) -> str:
@@ -168,7 +168,7 @@ def _transaction_lines(health: ClusterHealth) -> Iterator[str]:
     faults = health.faults
     if faults.loading:
         what = f"{_nodes('broker', faults.loading)} still loading transactions, so their producers wait"
-        yield f"{what}: wait, or see the log output if it lasts"
+        yield f"{what}: wait, or see the logs if it lasts"
     if faults.stuck:
         names = _some(
             f"{transaction.transactional_id!r} in {transaction.state}" for transaction in faults.stuck
@@ -199,7 +199,7 @@ def _unstick(health: ClusterHealth) -> str:
     coordinators = _names("broker", sorted({transaction.coordinator for transaction in faults.stuck}))
     return (
         f"{_some([*sorted(places), TRANSACTION_LOG])} must take records; "
-        f"mend what is named above, or see the log output of {coordinators}"
+        f"repair what is named above, or see the logs of {coordinators}"
     )
 
 
@@ -272,13 +272,13 @@ SPACE_REMEDY = (
     "free space with `rafka topic delete` (at once) or `rafka topic trim` (within minutes)"
 )
 UNSERVED_REMEDY = (
-    "see the log output; a diskless partition waits for the object store, and a node that was rolled back to a version "
+    "see the logs; a diskless partition waits for the object store, and a node that was rolled back to a version "
     "without transactions must be upgraded again"
 )
-_FAILED = "see the log output for the file and the error, mend the disk, and restart the broker"
+_FAILED = "see the logs for the file and the error, repair the disk, and restart the broker"
 REFUSALS = {
     NO_SPACE: ("writes for lack of space or inodes", SPACE_REMEDY),
-    NO_KEY: ("records for lack of an encryption key", "restart with the key that the log output names"),
+    NO_KEY: ("records for lack of an encryption key", "restart with the key that the logs name"),
     NO_STORE: (
         "diskless writes",
         "restore the object store and its keys, or the leader and the in-sync replicas of __remote_extents",
