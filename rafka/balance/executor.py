@@ -41,17 +41,23 @@ PlanStep: TypeAlias = Callable[[NetworkClient], Steps[None]]
 
 
 class PlanExecutor:
-    """The progress of a plan. waiting: moves not yet started, those without copying last; begun: running moves."""
+    """Runs the moves of a plan in batches, and tracks their progress."""
 
     def __init__(self, moves: Iterable[Move], begun: Mapping[Place, Move]) -> None:
         self.begun = dict(begun)
-        self.waiting = {(one.topic, one.index): one for one in sorted(moves, key=lambda one: not one.adding)}
+        """The moves that the controller is executing."""
+        self.waiting = {
+            (move.topic, move.index): move for move in sorted(moves, key=lambda move: not move.adding)
+        }
+        """The moves that have not started. Moves that copy no data come last."""
         self.copied_bytes = 0
-        """The total of all moves at the last poll."""
+        """The bytes that all moves had copied at the last poll."""
         self._done_bytes = 0
-        """The total of completed moves."""
+        """The bytes that the completed moves have copied."""
         self._lost_polls = 0
+        """The number of consecutive polls in which a running move had an unexpected target."""
         self._left_to_others: list[Move] = []
+        """The moves that were skipped, because another client reassigned their partition first."""
         self._is_throttled = False
 
     @property
@@ -62,9 +68,10 @@ class PlanExecutor:
     def acts(self, rate: int) -> Iterator[PlanStep]:
         """Yield the steps in order: the moves, then a preferred leader election.
 
-        rate: bytes per second that each broker may copy; 0: unlimited. The last executor to finish removes
-        the throttle.
-        Raises: ClientError, after all other moves, if another client has reassigned a partition of the plan.
+        `rate` is the number of bytes per second that each broker may copy, or 0 for no limit. The last executor to
+        finish removes the throttle.
+
+        Raises ClientError, after all other moves, if another client has reassigned a partition of the plan.
         """
         self._is_throttled = bool(rate and self.left)
         if self._is_throttled:
@@ -82,45 +89,45 @@ class PlanExecutor:
     def step(self, cluster: NetworkClient) -> Steps[None]:
         """Start moves up to AT_ONCE, poll their progress, and pause."""
         metadata = yield from described(cluster)
-        goals, moving = yield from targets(metadata)
-        self._finish(goals, moving)
+        target_replicas, moving = yield from targets(metadata)
+        self._finish(target_replicas, moving)
         if not self._lost_polls:
-            yield from self._begin(goals)
-        copying = {node for one in self.begun.values() for node in one.adding}
-        copying &= {one.node_id for one in metadata.brokers}
+            yield from self._begin(target_replicas)
+        copying = {node for move in self.begun.values() for node in move.adding}
+        copying &= {move.node_id for move in metadata.brokers}
         sizes, _ = yield from disks(copying, self.begun, must_answer=False)
         self.copied_bytes = self._done_bytes + copied_bytes(self.begun.values(), sizes)
         yield Sleep(PAUSE_MS)
 
     def _finish(self, goals: Mapping[Place, ReplicaIds], moving: Mapping[Place, ReplicaIds]) -> None:
         lost: list[Move] = []
-        for place, one in list(self.begun.items()):
-            if place in moving and goals[place] == one.after:
+        for partition, move in list(self.begun.items()):
+            if partition in moving and goals[partition] == move.after:
                 continue
-            if goals.get(place, one.after) == one.after:  # complete, or the topic was deleted
-                self._done_bytes += one.copied_bytes
-                del self.begun[place]
+            if goals.get(partition, move.after) == move.after:  # complete, or the topic was deleted
+                self._done_bytes += move.copied_bytes
+                del self.begun[partition]
             else:
-                lost.append(one)
+                lost.append(move)
         self._lost_polls = self._lost_polls + 1 if lost else 0
         if self._lost_polls > POLLS_MAX:
             raise moved_elsewhere(lost[0])
 
     def _begin(self, goals: Mapping[Place, ReplicaIds]) -> Steps[None]:
-        for place, one in list(self.waiting.items()):
-            if goals.get(place, one.before) not in (one.before, one.after):
-                self._left_to_others.append(self.waiting.pop(place))
+        for partition, move in list(self.waiting.items()):
+            if goals.get(partition, move.before) not in (move.before, move.after):
+                self._left_to_others.append(self.waiting.pop(partition))
         room = AT_ONCE - len(self.begun)
-        copying = [place for place, one in self.waiting.items() if one.adding]
+        copying = [partition for partition, move in self.waiting.items() if move.adding]
         chosen = copying[: max(0, room)] if copying else list(self.waiting)
         if not chosen:
             return
         if self._is_throttled:
-            yield from throttle(self.waiting[place] for place in chosen)
-        wanted = {place: self.waiting[place].after for place in chosen}
+            yield from throttle(self.waiting[partition] for partition in chosen)
+        wanted = {partition: self.waiting[partition].after for partition in chosen}
         yield from reassign(wanted, [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION])  # deleted meanwhile
-        for place in chosen:
-            self.begun[place] = self.waiting.pop(place)
+        for partition in chosen:
+            self.begun[partition] = self.waiting.pop(partition)
 
 
 def moved_elsewhere(move: Move) -> ClientError:

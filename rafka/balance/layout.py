@@ -13,28 +13,30 @@ from rafka.core.shape import value
 
 @value
 class PlanBroker:
-    """A broker as input to a plan. is_open: whether it may get replicas; a closed broker keeps its replicas."""
+    """A broker, as input to a plan."""
 
     node_id: int
     rack: str | None = None
     is_open: bool = True
+    """Whether the broker may get new replicas. A closed broker keeps the replicas that it has."""
 
 
 @value
 class PlanPartition:
-    """One partition. replicas: node ids, the preferred leader first; size_bytes: of one replica."""
+    """A partition, as input to a plan."""
 
     topic: str
     index: int
     replicas: tuple[int, ...]
+    """The node ids of the replicas, with the preferred leader first."""
     size_bytes: int = 0
+    """The size of one replica."""
 
 
 class ReplicaLayout:
-    """The planned replicas of each partition. A partition's `place` is its index in `partitions`.
+    """The planned replicas of each partition, and the load that they put on each broker.
 
-    open: brokers that may get replicas. By broker: held: its partitions; led: the partitions whose preferred
-    leader it is; size_bytes: the size of its replicas.
+    Methods identify a partition by its `place`, which is its index in `partitions`.
     """
 
     def __init__(
@@ -42,12 +44,18 @@ class ReplicaLayout:
     ) -> None:
         leaving = frozenset(drained)
         self.partitions = partitions
-        self.replicas = [list(one.replicas) for one in partitions]
-        self.open = sorted(one.node_id for one in brokers if one.is_open and one.node_id not in leaving)
-        self._racks: dict[int, str | int] = {one.node_id: one.rack or "" for one in brokers}
+        self.replicas = [list(partition.replicas) for partition in partitions]
+        self.open = sorted(
+            broker.node_id for broker in brokers if broker.is_open and broker.node_id not in leaving
+        )
+        """The ids of the brokers that may get new replicas."""
+        self._racks: dict[int, str | int] = {broker.node_id: broker.rack or "" for broker in brokers}
         self.held: dict[int, dict[int, None]] = {node: {} for node in self._racks}
+        """For each broker, the partitions of which it has a replica. The inner dict is an ordered set."""
         self.led: dict[int, dict[int, None]] = {node: {} for node in self._racks}
+        """For each broker, the partitions whose preferred leader it is."""
         self.size_bytes: Counter[int] = Counter()
+        """The total size of each broker's replicas."""
         self._of_topic: Counter[tuple[int, str]] = Counter()
         self._led_of_topic: Counter[tuple[int, str]] = Counter()
         for place, replicas in enumerate(self.replicas):
@@ -124,10 +132,10 @@ class ReplicaLayout:
         """Make `node` the preferred leader by swapping it with the first replica."""
         replicas = self.replicas[place]
         self._count_leader(place, -1)
-        other = replicas.index(node)
+        position = replicas.index(node)
         racks = self._racks_of[place]
-        replicas[0], replicas[other] = node, replicas[0]
-        racks[0], racks[other] = racks[other], racks[0]
+        replicas[0], replicas[position] = node, replicas[0]
+        racks[0], racks[position] = racks[position], racks[0]
         self._count_leader(place, 1)
 
     def _count(self, place: int, node: int, by: int) -> None:

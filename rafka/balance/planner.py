@@ -31,18 +31,19 @@ NEIGHBOURS: Final = 8
 COPIED_MAX: Final = 10
 """The most bytes to copy for each byte of balance gained between two brokers."""
 NO_PARTITION: Final = (0, 0, -1)
-"""The placeholder for the return partition of a one-way exchange."""
+"""Stands for "no partition" in an exchange that moves a replica in only one direction."""
 
 
 @value
 class Move:
-    """The reassignment of one partition. size_bytes: the size of one replica."""
+    """The reassignment of one partition."""
 
     topic: str
     index: int
     before: tuple[int, ...]
     after: tuple[int, ...]
     size_bytes: int
+    """The size of one replica."""
 
     @property
     def adding(self) -> tuple[int, ...]:
@@ -56,22 +57,23 @@ class Move:
 
 
 class TooFewBrokers(RafkaError):
-    """A drain would leave a replica without a place. problem: the message without the advice for `rafka balance`."""
+    """Draining brokers would leave too few brokers for the replicas of a partition."""
 
     def __init__(self, problem: str, advice: str) -> None:
         super().__init__(f"{problem}: {advice}")
         self.problem = problem
+        """The message without the advice, which applies only to `rafka balance`."""
 
 
 def busiest_bytes(moves: Iterable[Move]) -> int:
     """Return the most bytes that any broker sends or receives, which determines the duration of the moves."""
-    into: Counter[int] = Counter()
-    out_of: Counter[int] = Counter()
-    for one in moves:
-        out_of[one.before[0]] += one.copied_bytes
-        for node in one.adding:
-            into[node] += one.size_bytes
-    return max([*into.values(), *out_of.values()], default=0)
+    received_bytes: Counter[int] = Counter()
+    sent_bytes: Counter[int] = Counter()
+    for move in moves:
+        sent_bytes[move.before[0]] += move.copied_bytes
+        for node in move.adding:
+            received_bytes[node] += move.size_bytes
+    return max([*received_bytes.values(), *sent_bytes.values()], default=0)
 
 
 def plan(
@@ -84,25 +86,27 @@ def plan(
 ) -> list[Move]:
     """Return the moves of the plan, sorted by topic and index.
 
-    drained: brokers to empty; replicas_min: raise the replication factor to this, for `topics` only if given.
-    Raises: RafkaError if too few brokers would be left for the replicas of a partition.
+    `drained` names the brokers to empty. The replication factor is raised to `replicas_min`: for `topics` if any
+    are given, and otherwise for all topics.
+
+    Raises RafkaError if too few brokers would be left for the replicas of a partition.
     """
-    known = sorted(brokers, key=lambda one: one.node_id)
-    before = sorted(partitions, key=lambda one: (one.topic, one.index))
+    sorted_brokers = sorted(brokers, key=lambda broker: broker.node_id)
+    before = sorted(partitions, key=lambda partition: (partition.topic, partition.index))
     after, changed = before, True
     while changed:
-        layout = ReplicaLayout(known, after, drained)
+        layout = ReplicaLayout(sorted_brokers, after, drained)
         _drain(layout, drained)
         fill_up(layout, replicas_min, topics)
         _spread(layout)
         _even_replicas(layout)
         _even_bytes(layout, slack_bytes)
         _even_leaders(layout)
-        found = [
-            PlanPartition(one.topic, one.index, tuple(replicas), one.size_bytes)
-            for one, replicas in zip(after, layout.replicas, strict=True)
+        planned = [
+            PlanPartition(partition.topic, partition.index, tuple(replicas), partition.size_bytes)
+            for partition, replicas in zip(after, layout.replicas, strict=True)
         ]
-        changed, after = found != after, found
+        changed, after = planned != after, planned
     return [
         Move(old.topic, old.index, old.replicas, new.replicas, old.size_bytes)
         for old, new in zip(before, after, strict=True)
@@ -116,12 +120,12 @@ def plan(
 def _drain(layout: ReplicaLayout, drained: Collection[int]) -> None:
     for source in sorted(drained):
         held = layout.held.get(source, {})
-        for place in sorted(held, key=lambda one: (-layout.partitions[one].size_bytes, one)):
+        for place in sorted(held, key=lambda place: (-layout.partitions[place].size_bytes, place)):
             target = _best_target(layout, place, source)
             if target is None:
-                one = layout.partitions[place]
+                partition = layout.partitions[place]
                 raise TooFewBrokers(
-                    f"{one.topic}-{one.index} has {len(one.replicas)} replicas, and without the drained brokers "
+                    f"{partition.topic}-{partition.index} has {len(partition.replicas)} replicas, and without the drained brokers "
                     f"there are {len(layout.open)} brokers that may have one",
                     _drain_hint(layout),
                 )
@@ -142,9 +146,9 @@ def fill_up(layout: ReplicaLayout, replicas_min: int, topics: Collection[str]) -
         while len(replicas) < replicas_min:
             target = _best_target(layout, place)
             if target is None:
-                one = layout.partitions[place]
+                partition = layout.partitions[place]
                 raise RafkaError(
-                    f"{one.topic}-{one.index} cannot have {replicas_min} replicas: there are {len(layout.open)} "
+                    f"{partition.topic}-{partition.index} cannot have {replicas_min} replicas: there are {len(layout.open)} "
                     "brokers that may have one: add a broker first"
                 )
             layout.add(place, target)
@@ -168,10 +172,10 @@ def _best_target(layout: ReplicaLayout, place: int, source: int | None = None) -
 
 def _spread(layout: ReplicaLayout) -> None:
     """Move replicas to racks that hold fewer replicas of their partition."""
-    givers = frozenset(layout.open)
+    open_brokers = frozenset(layout.open)
     for place in range(len(layout.partitions)):
         while True:
-            sources = [node for node in layout.replicas[place] if node in givers]
+            sources = [node for node in layout.replicas[place] if node in open_brokers]
             if not sources:
                 break
             source = max(
@@ -194,7 +198,10 @@ def _even_replicas(layout: ReplicaLayout) -> None:
 
 
 def _shift_somewhere(layout: ReplicaLayout, stuck: set[tuple[int, int]]) -> bool:
-    """Shift replicas between one pair of brokers. stuck: pairs without a legal move, which are skipped."""
+    """Shift replicas between one pair of brokers, and return whether any moved.
+
+    `stuck` collects the pairs that have no legal move, so that later calls skip them.
+    """
     nodes = sorted(layout.open, key=lambda node: (len(layout.held[node]), node))
     for source in reversed(nodes):
         for target in nodes:
@@ -214,27 +221,32 @@ def _shift(layout: ReplicaLayout, source: int, target: int) -> bool:
     total = sum(len(held[node]) for node in layout.open)
     least, most = total // len(layout.open), -(-total // len(layout.open))
     count = max(1, min(len(held[source]) - most, least - len(held[target])))
-    going = _movable(layout, source, target)
-    if not going:
+    movable = _movable(layout, source, target)
+    if not movable:
         return False
-    for _ in range(min(count, len(going))):
+    for _ in range(min(count, len(movable))):
         gap = max(0, size_bytes[source] - size_bytes[target])
-        fair = gap // (len(held[source]) - len(held[target]))
+        ideal_bytes = gap // (len(held[source]) - len(held[target]))
         _, _, chosen = min(
             (
-                not layout.is_rarer(one[-1], source, target),
-                abs(one[0] - fair) + layout.copied_bytes(one[-1], source, target) - one[0],
-                one,
+                not layout.is_rarer(candidate[-1], source, target),
+                abs(candidate[0] - ideal_bytes)
+                + layout.copied_bytes(candidate[-1], source, target)
+                - candidate[0],
+                candidate,
             )
-            for one in _near(going, fair)
+            for candidate in _near(movable, ideal_bytes)
         )
-        going.remove(chosen)
+        movable.remove(chosen)
         layout.move(chosen[-1], source, target)
     return True
 
 
 Sized = tuple[int, int, int]
-"""Size, index and place of a partition. In this order, neighbours of equal size belong to different topics."""
+"""A partition as (size in bytes, partition index, place).
+
+Sorting by the partition index before the place makes neighbours of equal size belong to different topics.
+"""
 
 
 def _movable(layout: ReplicaLayout, source: int, target: int) -> list[Sized]:
@@ -277,25 +289,26 @@ def _exchange_somewhere(layout: ReplicaLayout, least: int, most: int) -> bool:
 def _exchange(layout: ReplicaLayout, source: int, target: int) -> bool:
     """Swap a replica for a smaller one, or for none if the target has fewer. False: no swap is worth its cost."""
     gap = layout.size_bytes[source] - layout.size_bytes[target]
-    going = _movable(layout, source, target)
-    returns = _movable(layout, target, source)[:NEIGHBOURS]
+    movable = _movable(layout, source, target)
+    returnable = _movable(layout, target, source)[:NEIGHBOURS]
     if len(layout.held[source]) > len(layout.held[target]):
-        returns.append(NO_PARTITION)
+        returnable.append(NO_PARTITION)
     best: tuple[int, int, int] | None = None
-    for back_bytes, _, back in returns:
-        copied = layout.copied_bytes(back, target, source) if back >= 0 else 0
-        for size_bytes, _, place in _near(going, back_bytes + gap // 2):
-            given = size_bytes - back_bytes
-            if min(given, gap - given) * COPIED_MAX <= size_bytes + back_bytes:
+    for back_bytes, _, back_place in returnable:
+        copied = layout.copied_bytes(back_place, target, source) if back_place >= 0 else 0
+        for size_bytes, _, place in _near(movable, back_bytes + gap // 2):
+            net_bytes = size_bytes - back_bytes
+            # Skip a swap that gains too little balance for the bytes that it copies.
+            if min(net_bytes, gap - net_bytes) * COPIED_MAX <= size_bytes + back_bytes:
                 continue
-            cost = copied + layout.copied_bytes(place, source, target) + abs(gap - 2 * given)
-            best = min(best or (cost, place, back), (cost, place, back))
+            cost = copied + layout.copied_bytes(place, source, target) + abs(gap - 2 * net_bytes)
+            best = min(best or (cost, place, back_place), (cost, place, back_place))
     if best is None:
         return False
-    _, place, back = best
+    _, place, back_place = best
     layout.move(place, source, target)
-    if back >= 0:
-        layout.move(back, target, source)
+    if back_place >= 0:
+        layout.move(back_place, target, source)
     return True
 
 
@@ -304,8 +317,8 @@ def _exchange(layout: ReplicaLayout, source: int, target: int) -> bool:
 
 def _even_leaders(layout: ReplicaLayout) -> None:
     """Shift preferred leaders along shortest augmenting paths, which ends at an optimal distribution."""
-    while way := _leader_path(layout):
-        for place, node in way:
+    while path := _leader_path(layout):
+        for place, node in path:
             layout.lead(place, node)
 
 
@@ -316,36 +329,43 @@ def _leader_path(layout: ReplicaLayout) -> list[tuple[int, int]]:
     for start in sorted(layout.open, key=lambda node: (-len(led[node]), node)):
         if len(led[start]) < fewest + 2:
             break
-        came: dict[int, tuple[int, int]] = {start: (-1, -1)}
-        line = [start]
-        for node in line:
-            steps = _successors(layout, node)
-            few = [one for one in steps if one not in came and len(led[one]) <= len(led[start]) - 2]
-            for one in steps:
-                if one not in came:
-                    came[one] = node, steps[one]
-                    line.append(one)
-            if few:
-                return _trace_path(came, min(few, key=lambda one: (len(led[one]), one)))
+        # A breadth-first search. Each reached broker maps to its predecessor and the partition that it takes over.
+        predecessors: dict[int, tuple[int, int]] = {start: (-1, -1)}
+        queue = [start]
+        for node in queue:
+            successors = _successors(layout, node)
+            less_busy = [
+                successor
+                for successor in successors
+                if successor not in predecessors and len(led[successor]) <= len(led[start]) - 2
+            ]
+            for successor in successors:
+                if successor not in predecessors:
+                    predecessors[successor] = node, successors[successor]
+                    queue.append(successor)
+            if less_busy:
+                return _trace_path(
+                    predecessors, min(less_busy, key=lambda successor: (len(led[successor]), successor))
+                )
     return []
 
 
 def _successors(layout: ReplicaLayout, node: int) -> dict[int, int]:
     """Return the brokers that could take over a leadership of `node`, each with a partition."""
-    found: dict[int, tuple[bool, int]] = {}
+    best_ranks: dict[int, tuple[bool, int]] = {}
     for place in layout.led[node]:
         for other in layout.replicas[place][1:]:
             if other in layout.open:
                 rank = not layout.is_rarer_leader(place, node, other), place
-                found[other] = min(found.get(other, rank), rank)
-    return {other: found[other][1] for other in sorted(found)}
+                best_ranks[other] = min(best_ranks.get(other, rank), rank)
+    return {other: best_ranks[other][1] for other in sorted(best_ranks)}
 
 
 def _trace_path(came: dict[int, tuple[int, int]], node: int) -> list[tuple[int, int]]:
     """Return the path to `node`, from its end to its start."""
-    way: list[tuple[int, int]] = []
+    path: list[tuple[int, int]] = []
     while came[node][0] >= 0:
         before, place = came[node]
-        way.append((place, node))
+        path.append((place, node))
         node = before
-    return way
+    return path

@@ -42,30 +42,30 @@ PREFERRED = 0
 ADD_PARTITIONS_TO_TXN = 24
 """The API key that identifies a broker with all of Apache Kafka's coordinators."""
 Place = tuple[str, int]
-"""A topic's name and a partition."""
+"""A partition, as its topic's name and its index."""
 Sizes = dict[tuple[Place, int], int]
 """Replica sizes in bytes, by partition and broker."""
 
 
 @value
 class ClusterPlacement:
-    """The brokers and partitions of a cluster, as input to a plan.
-
-    absent: registered brokers that are down; moving: running reassignments; leaders: by partition, -1 if
-    there is no leader to copy from; in_sync: the ISRs; misled: the number of partitions whose preferred
-    leader is in sync but does not lead; unfit: brokers that cannot replicate the topics of coordinators that
-    they lack.
-    """
+    """The brokers and partitions of a cluster, as input to a plan."""
 
     brokers: list[PlanBroker]
     absent: list[PlanBroker]
+    """The registered brokers that are down."""
     partitions: list[PlanPartition]
     moving: dict[Place, Move]
+    """The reassignments that are running."""
     sizes: Sizes
     leaders: dict[Place, int]
+    """The leader of each partition; -1 if there is no leader to copy from."""
     in_sync: dict[Place, ReplicaIds]
+    """The ISR of each partition."""
     misled: int
+    """The number of partitions whose preferred leader is in sync but does not lead."""
     unfit: Collection[int] = ()
+    """The brokers that lack the transaction and share coordinators, and so cannot replicate their topics."""
 
 
 def described(cluster: NetworkClient) -> Steps[MetadataResponse]:
@@ -80,7 +80,7 @@ def described(cluster: NetworkClient) -> Steps[MetadataResponse]:
 def standing(cluster: NetworkClient) -> Steps[ClusterPlacement]:
     """Read the current placement from the cluster."""
     metadata = yield from described(cluster)
-    sizes, cordoned = yield from disks([one.node_id for one in metadata.brokers], None)
+    sizes, cordoned = yield from disks([broker.node_id for broker in metadata.brokers], None)
     largest: dict[Place, int] = defaultdict(int)
     for (place, _), size_bytes in sizes.items():
         largest[place] = max(largest[place], size_bytes)
@@ -93,14 +93,24 @@ def standing(cluster: NetworkClient) -> Steps[ClusterPlacement]:
     in_sync: dict[Place, ReplicaIds] = {}
     misled = 0
     for topic in metadata.topics:
-        for one in topic.partitions:
-            place, first = (topic.name or "", one.partition_index), one.replica_nodes[0]
-            leaders[place], in_sync[place] = one.leader_id, tuple(one.isr_nodes)
-            if one.leader_id not in (-1, first) and first in one.isr_nodes and place not in moving:
+        for partition in topic.partitions:
+            place, preferred_leader = (
+                (topic.name or "", partition.partition_index),
+                partition.replica_nodes[0],
+            )
+            leaders[place], in_sync[place] = partition.leader_id, tuple(partition.isr_nodes)
+            if (
+                partition.leader_id not in (-1, preferred_leader)
+                and preferred_leader in partition.isr_nodes
+                and place not in moving
+            ):
                 misled += 1
     return ClusterPlacement(
-        brokers=[PlanBroker(one.node_id, one.rack, one.node_id not in cordoned) for one in metadata.brokers],
-        absent=(yield from absent({one.node_id for one in metadata.brokers})),
+        brokers=[
+            PlanBroker(broker.node_id, broker.rack, broker.node_id not in cordoned)
+            for broker in metadata.brokers
+        ],
+        absent=(yield from absent({broker.node_id for broker in metadata.brokers})),
         partitions=[PlanPartition(*place, replicas, largest[place]) for place, replicas in goals.items()],
         moving=moving,
         sizes=sizes,
@@ -119,11 +129,11 @@ def _settled(
     The first response still listed both the old and the new replicas. later: newer metadata.
     """
     return {
-        place: tuple(one.replica_nodes)
+        place: tuple(partition.replica_nodes)
         for topic in later.topics
-        for one in topic.partitions
-        if (place := (topic.name or "", one.partition_index)) not in moving
-        and len(one.replica_nodes) < len(goals.get(place, ()))
+        for partition in topic.partitions
+        if (place := (topic.name or "", partition.partition_index)) not in moving
+        and len(partition.replica_nodes) < len(goals.get(place, ()))
     }
 
 
@@ -139,9 +149,9 @@ def absent(present: Collection[int]) -> Steps[list[PlanBroker]]:
         return []
     check(answer.error_code, "the brokers", answer.error_message)
     return [
-        PlanBroker(one.broker_id, one.rack, is_open=False)
-        for one in answer.brokers
-        if one.broker_id not in present
+        PlanBroker(broker.broker_id, broker.rack, is_open=False)
+        for broker in answer.brokers
+        if broker.broker_id not in present
     ]
 
 
@@ -153,15 +163,15 @@ def unfit(metadata: MetadataResponse) -> Steps[list[int]]:
     if not any(topic.name in OTHER_INTERNAL for topic in metadata.topics):
         return []
     request = versions_request("1")
-    nodes = sorted(one.node_id for one in metadata.brokers)
-    found: list[int] = []
+    nodes = sorted(broker.node_id for broker in metadata.brokers)
+    unfit_nodes: list[int] = []
     for node, reply in zip(nodes, (yield [RequestStep(request, node) for node in nodes]), strict=True):
         if isinstance(reply, ClientError):
             raise reply
         assert isinstance(reply, ApiVersionsResponse)
-        if all(one.api_key != ADD_PARTITIONS_TO_TXN for one in reply.api_keys):
-            found.append(node)
-    return found
+        if all(api.api_key != ADD_PARTITIONS_TO_TXN for api in reply.api_keys):
+            unfit_nodes.append(node)
+    return unfit_nodes
 
 
 def disks(
@@ -169,7 +179,7 @@ def disks(
 ) -> Steps[tuple[Sizes, list[int]]]:
     """Return the sizes of the replicas of `places` (None: all partitions), and the cordoned brokers.
 
-    must_answer: raise if a broker does not respond, instead of skipping it.
+    A broker that does not respond causes an error if `must_answer` is set, and is skipped otherwise.
     """
     topics: dict[str, DescribableLogDirTopic] = {}
     for name, index in places or ():
@@ -186,16 +196,19 @@ def disks(
             continue
         assert isinstance(reply, DescribeLogDirsResponse)
         # One directory of several may have failed: its replicas are elsewhere, or to be moved.
-        well = [one for one in reply.results if one.error_code != ErrorCode.KAFKA_STORAGE_ERROR]
-        results = well or reply.results
-        for found in results:
-            if found.error_code:  # not retriable
-                raise ClientError(f"the disk of broker {node}: {ErrorCode(found.error_code).name}")
-            for topic in found.topics:
+        healthy = [
+            log_dir for log_dir in reply.results if log_dir.error_code != ErrorCode.KAFKA_STORAGE_ERROR
+        ]
+        results = healthy or reply.results
+        for log_dir in results:
+            if log_dir.error_code:  # not retriable
+                raise ClientError(f"the disk of broker {node}: {ErrorCode(log_dir.error_code).name}")
+            for topic in log_dir.topics:
                 sizes |= {
-                    ((topic.name, one.partition_index), node): one.partition_size for one in topic.partitions
+                    ((topic.name, partition.partition_index), node): partition.partition_size
+                    for partition in topic.partitions
                 }
-        if results and all(found.is_cordoned for found in results):
+        if results and all(log_dir.is_cordoned for log_dir in results):
             cordoned.append(node)
     return sizes, cordoned
 
@@ -203,9 +216,9 @@ def disks(
 def copied_bytes(moves: Iterable[Move], sizes: Sizes) -> int:
     """Return how much of these moves has been copied."""
     return sum(
-        min(sizes.get(((one.topic, one.index), node), 0), one.size_bytes)
-        for one in moves
-        for node in one.adding
+        min(sizes.get(((move.topic, move.index), node), 0), move.size_bytes)
+        for move in moves
+        for node in move.adding
     )
 
 
@@ -213,15 +226,15 @@ def targets(metadata: MetadataResponse) -> Steps[tuple[dict[Place, ReplicaIds], 
     """Return the target replicas of all partitions, and the original replicas of moving partitions."""
     goals: dict[Place, ReplicaIds] = {}
     for topic in metadata.topics:
-        for one in topic.partitions:
-            goals[topic.name or "", one.partition_index] = tuple(one.replica_nodes)
+        for partition in topic.partitions:
+            goals[topic.name or "", partition.partition_index] = tuple(partition.replica_nodes)
     moving: dict[Place, ReplicaIds] = {}
     request = ListPartitionReassignmentsRequest(topics=None, timeout_ms=TIMEOUT_MS)
     answer = yield from call(request, ListPartitionReassignmentsResponse)
     check(answer.error_code, "the moves under way", answer.error_message)
-    for told in answer.topics:
-        for move in told.partitions:
-            place = told.name, move.partition_index
+    for moving_topic in answer.topics:
+        for move in moving_topic.partitions:
+            place = moving_topic.name, move.partition_index
             goals[place] = tuple(node for node in move.replicas if node not in move.removing_replicas)
             moving[place] = tuple(node for node in move.replicas if node not in move.adding_replicas)
     return goals, moving
@@ -230,9 +243,10 @@ def targets(metadata: MetadataResponse) -> Steps[tuple[dict[Place, ReplicaIds], 
 def reassign(
     wanted: Mapping[Place, ReplicaIds | None], fine: Collection[int], *, may_resize: bool = True
 ) -> Steps[None]:
-    """Start reassignments; a target of None cancels one. fine: error codes that count as success.
+    """Start reassignments. A target of None cancels the partition's reassignment.
 
-    may_resize: False has the controller refuse a target with another number of replicas.
+    The error codes in `fine` count as success. If `may_resize` is False, the controller refuses a target with a
+    different number of replicas.
     """
     for error in (yield from _alter(wanted, may_resize=may_resize)).values():
         if error.code not in fine:
@@ -244,40 +258,43 @@ def _alter(
 ) -> Steps[dict[Place, BrokerError]]:
     topics: dict[str, ReassignableTopic] = {}
     for (name, index), replicas in wanted.items():
-        one = ReassignablePartition(
+        partition = ReassignablePartition(
             partition_index=index, replicas=None if replicas is None else list(replicas)
         )
-        topics.setdefault(name, ReassignableTopic(name=name)).partitions.append(one)
+        topics.setdefault(name, ReassignableTopic(name=name)).partitions.append(partition)
     request = AlterPartitionReassignmentsRequest(
         topics=list(topics.values()), timeout_ms=TIMEOUT_MS, allow_replication_factor_change=may_resize
     )
     answer = yield from call(request, AlterPartitionReassignmentsResponse)
     check(answer.error_code, "the moves", answer.error_message)
     return {
-        (topic.name, told.partition_index): BrokerError(
-            told.error_code, f"{topic.name}-{told.partition_index}", told.error_message
+        (topic.name, result.partition_index): BrokerError(
+            result.error_code, f"{topic.name}-{result.partition_index}", result.error_message
         )
         for topic in answer.responses
-        for told in topic.partitions
-        if told.error_code
+        for result in topic.partitions
+        if result.error_code
     }
 
 
 @value
 class Cancellation:
-    """weakened: the cancelled partitions that lose a complete replica, while an original one is not in sync."""
+    """The outcome of cancelling all running reassignments."""
 
     cancelled: list[Place]
     weakened: list[Place]
+    """The cancelled partitions that lose a complete new replica while one of their original replicas is out of
+    sync.
+    """
     refused: dict[Place, BrokerError]
 
 
 def cancel(cluster: NetworkClient) -> Steps[list[Place]]:
     """Cancel all running reassignments and return their partitions. Raises the first refusal."""
-    done = yield from cancel_each(cluster)
-    for error in done.refused.values():
+    cancellation = yield from cancel_each(cluster)
+    for error in cancellation.refused.values():
         raise error
-    return done.cancelled
+    return cancellation.cancelled
 
 
 def cancel_each(cluster: NetworkClient) -> Steps[Cancellation]:
@@ -285,16 +302,18 @@ def cancel_each(cluster: NetworkClient) -> Steps[Cancellation]:
     metadata = yield from described(cluster)
     _, moving = yield from targets(metadata)
     in_sync = {
-        (topic.name or "", one.partition_index): set(one.isr_nodes)
+        (topic.name or "", partition.partition_index): set(partition.isr_nodes)
         for topic in metadata.topics
-        for one in topic.partitions
+        for partition in topic.partitions
     }
-    short = [place for place in moving if place in in_sync and not in_sync[place].issuperset(moving[place])]
-    eligible = yield from eligible_leaders(sorted({topic for topic, _ in short}))
+    under_replicated = [
+        place for place in moving if place in in_sync and not in_sync[place].issuperset(moving[place])
+    ]
+    eligible = yield from eligible_leaders(sorted({topic for topic, _ in under_replicated}))
     errors = (yield from _alter(dict.fromkeys(moving))) if moving else {}
     weakened = [
         place
-        for place in short
+        for place in under_replicated
         if place not in errors
         and in_sync[place].union(eligible.get(TopicPartition(*place), ())).difference(moving[place])
     ]

@@ -1,8 +1,8 @@
 """Chooses the replicas to remove when the replication factor is lowered.
 
-ReplicaIds on drained brokers go first, then replicas on brokers that are down, then lagging replicas, which
-keeps the ISR as large as possible. Among the rest the leader goes last. Ties go to the rack with the most
-replicas of the partition, then to the broker with the most replicas.
+Replicas on drained brokers go first, then replicas on brokers that are down, then lagging replicas, which keeps the
+ISR as large as possible. Among the rest the leader goes last. Ties go to the rack with the most replicas of the
+partition, then to the broker with the most replicas.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -24,10 +24,10 @@ def trim(
     """Return the partitions with at most `replicas_max` replicas each."""
     assert replicas_max >= 1
     layout = ReplicaLayout(brokers, partitions, drained)
-    up = {one.node_id for one in found.brokers}
-    for number, one in enumerate(partitions):
-        place = one.topic, one.index
-        in_sync, leader = found.in_sync.get(place, one.replicas), found.leaders.get(place)
+    up = {broker.node_id for broker in found.brokers}
+    for number, partition in enumerate(partitions):
+        place = partition.topic, partition.index
+        in_sync, leader = found.in_sync.get(place, partition.replicas), found.leaders.get(place)
         while len(replicas := layout.replicas[number]) > replicas_max:
             ranks = {
                 node: (
@@ -44,8 +44,8 @@ def trim(
             }
             layout.remove(number, max(replicas, key=ranks.__getitem__))
     return [
-        PlanPartition(one.topic, one.index, tuple(replicas), one.size_bytes)
-        for one, replicas in zip(partitions, layout.replicas, strict=True)
+        PlanPartition(partition.topic, partition.index, tuple(replicas), partition.size_bytes)
+        for partition, replicas in zip(partitions, layout.replicas, strict=True)
     ]
 
 
@@ -63,13 +63,13 @@ def check_in_sync(
     moves: Iterable[Move], in_sync: Mapping[Place, ReplicaIds], least: Mapping[str, int]
 ) -> None:
     """Raise RafkaError if removing replicas would shrink an ISR below min.insync.replicas."""
-    for one in moves:
-        now = in_sync.get((one.topic, one.index), one.before)
-        needed = min(least.get(one.topic, 1), len(now))
-        left = len(one.adding) + sum(node in now for node in one.after)
-        if len(one.after) < len(one.before) and left < needed:
-            lagging = ", ".join(str(node) for node in one.after if node not in now)
+    for move in moves:
+        isr = in_sync.get((move.topic, move.index), move.before)
+        needed = min(least.get(move.topic, 1), len(isr))
+        isr_size_after = len(move.adding) + sum(node in isr for node in move.after)
+        if len(move.after) < len(move.before) and isr_size_after < needed:
+            lagging = ", ".join(str(node) for node in move.after if node not in isr)
             raise RafkaError(
-                f"{one.topic}-{one.index} would have {left} replicas in sync, and needs {needed} "
+                f"{move.topic}-{move.index} would have {isr_size_after} replicas in sync, and needs {needed} "
                 f"(min.insync.replicas): wait until it is in sync on {lagging}, or start that broker"
             )

@@ -21,6 +21,7 @@ BROKER: Final = 4
 EVERY_BROKER, EVERY_BROKER_SAID = "", "the settings of all brokers"
 SET, DELETE, APPEND = 0, 1, 2
 SettingsResource: TypeAlias = tuple[int, str]
+"""A resource that has settings, as its `ConfigResource.Type` and its name."""
 
 
 def settings_of(
@@ -34,25 +35,25 @@ def settings_of(
         ]
     )
     values: dict[SettingsResource, dict[str, str]] = {}
-    for found in (yield from call(request, DescribeConfigsResponse)).results:
-        if found.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            check(found.error_code, found.resource_name or EVERY_BROKER_SAID, found.error_message)
-            own = {one.name: one.value for one in found.configs if one.value}
-            values[found.resource_type, found.resource_name] = own
+    for result in (yield from call(request, DescribeConfigsResponse)).results:
+        if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            check(result.error_code, result.resource_name or EVERY_BROKER_SAID, result.error_message)
+            settings = {config.name: config.value for config in result.configs if config.value}
+            values[result.resource_type, result.resource_name] = settings
     return values
 
 
 def alter(
     wanted: Mapping[SettingsResource, Mapping[str, str | None]], *, is_more: bool = False
 ) -> Steps[None]:
-    """Alter settings; None deletes one. is_more: append to lists instead of replacing them."""
-    given = APPEND if is_more else SET
+    """Alter settings. A value of None deletes the setting. With `is_more`, values are appended to list settings."""
+    operation = APPEND if is_more else SET
     resources = [
         AlterConfigsResource(
             resource_type=kind,
             resource_name=resource,
             configs=[
-                AlterableConfig(name=name, config_operation=DELETE if text is None else given, value=text)
+                AlterableConfig(name=name, config_operation=DELETE if text is None else operation, value=text)
                 for name, text in pairs.items()
             ],
         )

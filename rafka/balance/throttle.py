@@ -29,8 +29,8 @@ LISTS = LEADER_REPLICAS, FOLLOWER_REPLICAS
 
 def rate_of() -> Steps[int | None]:
     """Return the cluster-wide rate in bytes per second; None if unset."""
-    found = yield from settings_of([(BROKER, EVERY_BROKER)], RATES)
-    rates = [int(text) for text in found[BROKER, EVERY_BROKER].values()]
+    settings = yield from settings_of([(BROKER, EVERY_BROKER)], RATES)
+    rates = [int(text) for text in settings[BROKER, EVERY_BROKER].values()]
     return min(rates, default=None)
 
 
@@ -42,28 +42,29 @@ def set_rate(rate: int) -> Steps[None]:
 def throttle(moves: Iterable[Move]) -> Steps[None]:
     """Add the new replicas of these moves, and their sources, to the throttled lists."""
     lists: dict[str, tuple[list[str], list[str]]] = defaultdict(lambda: ([], []))
-    for one in moves:
-        if one.adding:
-            given, taken = lists[one.topic]
-            given += [f"{one.index}:{node}" for node in one.before]
-            taken += [f"{one.index}:{node}" for node in one.adding]
+    for move in moves:
+        if move.adding:
+            leader_replicas, follower_replicas = lists[move.topic]
+            leader_replicas += [f"{move.index}:{node}" for node in move.before]
+            follower_replicas += [f"{move.index}:{node}" for node in move.adding]
     if not lists:
         return
     wanted: dict[SettingsResource, dict[str, str | None]] = {}
-    found = yield from settings_of([(TOPIC, name) for name in lists], LISTS)
-    for (kind, topic), own in found.items():
+    current = yield from settings_of([(TOPIC, name) for name in lists], LISTS)
+    for (kind, topic), topic_settings in current.items():
         pairs = zip(LISTS, map(",".join, lists[topic]), strict=True)
-        wanted[kind, topic] = {name: text for name, text in pairs if own.get(name) != ALL}
+        wanted[kind, topic] = {name: text for name, text in pairs if topic_settings.get(name) != ALL}
     yield from alter(wanted, is_more=True)
 
 
 def release(cluster: NetworkClient) -> Steps[None]:
     """Remove the throttle."""
     topics = (yield from described(cluster)).topics
-    resources = [(BROKER, EVERY_BROKER), *((TOPIC, one.name or "") for one in topics)]
-    found = yield from settings_of(resources, (*RATES, *LISTS))
+    resources = [(BROKER, EVERY_BROKER), *((TOPIC, topic.name or "") for topic in topics)]
+    current = yield from settings_of(resources, (*RATES, *LISTS))
     unwanted: dict[SettingsResource, dict[str, str | None]] = {
-        resource: {name: None for name, text in own.items() if text != ALL} for resource, own in found.items()
+        resource: {name: None for name, text in settings.items() if text != ALL}
+        for resource, settings in current.items()
     }
     yield from alter(unwanted)
 

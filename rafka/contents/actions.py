@@ -1,4 +1,8 @@
-"""A plan for a cluster's contents: actions with their reasons, and the differences that it leaves."""
+"""The types that make up a plan for a cluster's contents (see `state.py`).
+
+An action is one change, with its reason for the user and an edit, which holds the data for the request. A problem
+is a difference between the wanted and the observed state that no action can remove.
+"""
 
 from collections.abc import Mapping
 from typing import Literal, TypeAlias
@@ -12,7 +16,7 @@ from rafka.core.shape import field, value
 from rafka.core.types import Uuid
 
 ContentsVerb: TypeAlias = Literal["create", "change", "remove", "delete"]
-"""`remove` takes a part from something that stays; `delete` takes the whole."""
+"""What an action does. `remove` takes a part from a resource that stays; `delete` takes the whole resource."""
 
 
 @value
@@ -27,28 +31,34 @@ class TopicDeletion:
 
 @value
 class PartitionGrowth:
+    """Raises a topic's number of partitions to `count`."""
+
     count: int
 
 
 @value
 class ReplicaChange:
+    """Changes a topic's replication factor."""
+
     factor: int
 
 
 @value
 class SettingsEdit:
-    """Of the cluster, a tenant or a topic. None removes a setting."""
+    """Changes settings of the cluster, a tenant or a topic. A value of None removes the setting."""
 
     changes: Mapping[str, str | None]
 
 
 @value
 class CredentialEdit:
-    """password: None removes the credential. salt: by default a random one."""
+    """Sets or removes a user's SCRAM credential for one mechanism."""
 
     mechanism: str
     password: Secret | None
+    """The new password; None removes the credential."""
     salt: bytes = b""
+    """The salt to use; if it is empty, a random one is drawn."""
 
 
 @value
@@ -69,7 +79,11 @@ class QuotaEdit:
 
 @value
 class SubjectEdit:
-    """By the verb: register the schema, set the compatibility, remove that, or delete the subject."""
+    """Changes a subject in the schema registry.
+
+    The action's verb decides how: register the schema, set or remove the compatibility level, or delete the
+    subject.
+    """
 
     schema: SubjectSchema | None = None
     compatibility: str | None = None
@@ -77,7 +91,7 @@ class SubjectEdit:
 
 @value
 class MirrorEdit:
-    """None removes a setting."""
+    """Creates, alters, pauses, resumes or deletes a mirror. In `changes`, a value of None removes the setting."""
 
     action: MirrorAction
     changes: Mapping[str, str | Secret | None] = field(factory=dict)
@@ -100,33 +114,39 @@ ContentsEdit: TypeAlias = (
 
 @value
 class ContentsAction:
-    """name: of an ACL, its principal. reason: the difference, in words that hold no secret."""
+    """One change to one resource."""
 
     verb: ContentsVerb
     kind: ContentKind
     name: str
+    """The resource's name; for an ACL, its principal."""
     reason: str
+    """The difference that the action removes, as text for the user. It never contains a secret."""
     edit: ContentsEdit
 
     @property
     def is_pruning(self) -> bool:
+        """Whether the action takes away something that is not declared."""
         return self.verb in ("remove", "delete")
 
 
 @value
 class ContentsProblem:
-    """A difference that is not mended. is_temporary: it will be, once the cluster has caught up."""
+    """A difference between the wanted and the observed state that the plan cannot remove."""
 
     kind: ContentKind
     name: str
     reason: str
     is_temporary: bool = False
+    """Whether a later plan can remove the difference, once the cluster has caught up."""
 
 
 @value
 class ContentsPlan:
-    """actions: in the order in which to perform them. kept: the actions that pruning would add."""
+    """The result of comparing the wanted contents with the observed ones."""
 
     actions: list[ContentsAction]
+    """The actions, in the order in which to perform them."""
     problems: list[ContentsProblem]
     kept: list[ContentsAction]
+    """The pruning actions that were left out, because pruning was not requested."""

@@ -1,4 +1,7 @@
-"""The checks that all readers of contents share. Each raises SettingError for the path that it is given."""
+"""Validation that is shared by all readers of declared contents, such as files and Kubernetes resources.
+
+Each check raises SettingError with the path of the offending field.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -29,7 +32,7 @@ def check_count(path: SettingPath, count: int | None, bits: int = 31) -> None:
 
 
 def check_quota(path: SettingPath, key: str, quota: float, keys: Sequence[str]) -> None:
-    """Refuse a quota that a broker would refuse. keys: those that the entity can set."""
+    """Refuse a quota that a broker would refuse. `keys` lists the quotas that this kind of entity can have."""
     if why := wrong_quota(key, quota, keys):
         raise SettingError(path, why)
 
@@ -37,7 +40,7 @@ def check_quota(path: SettingPath, key: str, quota: float, keys: Sequence[str]) 
 def checked_mirror(
     name: str, settings: Mapping[str, str], secrets: Mapping[str, Secret | None], paused: bool | None
 ) -> WantedMirror:
-    """Return a mirror whose settings a broker would take. Their paths begin with "settings"."""
+    """Validate a mirror's settings as a broker would, and return the mirror. Error paths begin with "settings"."""
     canonical: dict[str, str] = {}
     for key in (*settings, *secrets):
         if (setting := MIRROR_SETTINGS.get(key)) is None:
@@ -50,13 +53,16 @@ def checked_mirror(
             canonical |= {key: setting.parse(settings[key])} if key in settings else {}
         except ConfigError as error:
             raise SettingError(("settings", key), error.why) from None
-    if wrong := wrong_with_mirror(name) or wrong_with_source(canonical | dict.fromkeys(secrets, HIDDEN)):
-        raise SettingError((), wrong)
+    if problem := wrong_with_mirror(name) or wrong_with_source(canonical | dict.fromkeys(secrets, HIDDEN)):
+        raise SettingError((), problem)
     return WantedMirror(canonical, secrets, paused)
 
 
 def setting_text(path: SettingPath, content: object) -> str:
-    """Return a setting's value as a broker takes it. Helm writes 604800000 as 6.048e+08, and rounds 2^63 - 1 up."""
+    """Convert a setting's value to the text that a broker expects.
+
+    Whole floats become integers, because Helm writes 604800000 as 6.048e+08, and rounds 2^63 - 1 up.
+    """
     match content:
         case bool():
             return str(content).lower()
@@ -64,7 +70,7 @@ def setting_text(path: SettingPath, content: object) -> str:
             return str(INT64_MAX if content == float(INT64_MAX) else int(content))
         case str() | int() | float():
             return str(content)
-        case list() if not any(isinstance(one, list) for one in content):
-            return ",".join(setting_text(path, one) for one in content)
+        case list() if not any(isinstance(element, list) for element in content):
+            return ",".join(setting_text(path, element) for element in content)
         case _:
             raise SettingError(path, "expected text, a number, true, false or a list of these")

@@ -1,4 +1,4 @@
-"""The client script that observes a cluster's contents, of Rafka or of Apache Kafka."""
+"""The client script that reads a cluster's contents (see `state.py`). It works with Rafka and with Apache Kafka."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -42,7 +42,7 @@ from rafka.core.tenant.names import prefix_of
 
 T = TypeVar("T")
 BATCH: Final = 200
-"""The resources in one request."""
+"""The most resources in one request."""
 SET_ON_TOPIC, SET_ON_CLUSTER = 1, 3
 """Kafka's numbers for the source of a setting."""
 _LACKING: Final = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.SECURITY_DISABLED)
@@ -54,15 +54,21 @@ _RAFKAS_OWN: Final = {
 def observe_contents(
     cluster: NetworkClient, wanted: WantedContents, *, is_whole: bool = False
 ) -> Steps[ObservedContents]:
-    """Read what a plan for `wanted` needs. is_whole: also the replicas that all topics will have after their moves.
+    """Read the parts of the cluster's contents that a plan for `wanted` needs.
 
-    A kind that the cluster lacks, or refuses to show, is noted as unreadable. What belongs to a tenant is seen only
-    by that tenant's clients.
+    With `is_whole`, running reassignments are always read, so that every topic has the replica counts that it will
+    have after its moves.
+
+    A kind of resource that the cluster lacks, or refuses to show, is recorded as unreadable. A tenant's resources
+    are visible only to that tenant's clients.
     """
     unreadable: dict[ContentKind, str] = {}
     lacking: set[ContentKind] = set()
 
     def read(kind: ContentKind, declared: object, steps: Steps[T], nothing: T) -> Steps[T]:
+        """Run `steps` if this kind is declared or may be pruned. Return `nothing` if it is neither, or is
+        unreadable.
+        """
         try:
             return (yield from steps) if declared or kind in wanted.prefixes else nothing
         except ClientError as error:
@@ -79,7 +85,7 @@ def observe_contents(
     metadata = yield from fetch_metadata(None, cluster.topology)
     salts: dict[tuple[str, str], bytes] = {}
     return ObservedContents(
-        brokers=tuple(sorted(one.node_id for one in metadata.brokers)),
+        brokers=tuple(sorted(broker.node_id for broker in metadata.brokers)),
         cluster=(yield from read("cluster", wanted.cluster, _cluster(), {})),
         tenants=(yield from read("tenant", wanted.tenants, _tenants(), {})),
         topics=(yield from read("topic", wanted.topics, _topics(metadata, wanted, is_whole), {})),
@@ -94,7 +100,7 @@ def observe_contents(
 
 
 def at_broker(node: int, steps: Steps[T]) -> Steps[T]:
-    """Run a script, with the requests that any broker could answer sent to this one."""
+    """Run a script, but send to `node` every request that does not name a broker."""
     reply: object = None
     while True:
         try:
@@ -118,17 +124,18 @@ def _described(kind: int, names: Sequence[str]) -> Steps[list[DescribeConfigsRes
     if not resources:
         return []
     answer = yield from call(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
-    results = [one for one in answer.results if one.error_code != ErrorCode.RESOURCE_NOT_FOUND]
-    for one in results:
-        check(one.error_code, one.resource_name or "the cluster's settings", one.error_message)
+    results = [result for result in answer.results if result.error_code != ErrorCode.RESOURCE_NOT_FOUND]
+    for result in results:
+        check(result.error_code, result.resource_name or "the cluster's settings", result.error_message)
     return results
 
 
 def _own(result: DescribeConfigsResult, source: int) -> OwnSettings:
+    """Return the settings whose values come from `source`, which leaves out the inherited ones."""
     return {
-        one.name: HIDDEN if one.is_sensitive else one.value or ""
-        for one in result.configs
-        if one.config_source == source
+        config.name: HIDDEN if config.is_sensitive else config.value or ""
+        for config in result.configs
+        if config.config_source == source
     }
 
 
@@ -140,10 +147,10 @@ def _cluster() -> Steps[OwnSettings]:
 def _tenants() -> Steps[Mapping[str, OwnSettings]]:
     results = yield from _described(TENANT, (yield from tenant_names()))
     return {
-        found.resource_name: {
-            one.name: one.value or "" for one in found.configs if one.name in TENANT_SETTINGS
+        result.resource_name: {
+            config.name: config.value or "" for config in result.configs if config.name in TENANT_SETTINGS
         }
-        for found in results
+        for result in results
     }
 
 
@@ -151,40 +158,43 @@ def _topics(
     metadata: MetadataResponse, wanted: WantedContents, is_whole: bool
 ) -> Steps[Mapping[str, ObservedTopic]]:
     def matters(name: str) -> bool:
-        is_others = name in BROKERS_TOPICS or prefix_of(name)
-        return name in wanted.topics or (wanted.covers("topic", name) and not is_others)
+        is_internal_or_tenants = name in BROKERS_TOPICS or prefix_of(name)
+        return name in wanted.topics or (wanted.covers("topic", name) and not is_internal_or_tenants)
 
-    reported = {one.name: one for one in metadata.topics if one.name and matters(one.name)}
-    for name, one in reported.items():
-        check(one.error_code, name)
-    counts = {name: {len(part.replica_nodes) for part in one.partitions} for name, one in reported.items()}
+    reported = {topic.name: topic for topic in metadata.topics if topic.name and matters(topic.name)}
+    for name, topic in reported.items():
+        check(topic.error_code, name)
+    counts = {
+        name: {len(partition.replica_nodes) for partition in topic.partitions}
+        for name, topic in reported.items()
+    }
     if is_whole or _has_other_factor(wanted, counts):
         with suppress(NotAuthorized):
             counts |= _counted((yield from targets(metadata))[0].items())
     names = list(reported)
     settings: dict[str, OwnSettings] = {}
-    least: dict[str, int] = {}
+    min_isr: dict[str, int] = {}
     for start in range(0, len(names), BATCH):
         for result in (yield from _described(TOPIC, names[start : start + BATCH])):
             settings[result.resource_name] = _own(result, SET_ON_TOPIC)
-            text = next((one.value for one in result.configs if one.name == MIN_IN_SYNC), None)
-            least[result.resource_name] = int(text or 1)
+            text = next((config.value for config in result.configs if config.name == MIN_IN_SYNC), None)
+            min_isr[result.resource_name] = int(text or 1)
     return {
         name: ObservedTopic(
-            topic_id=one.topic_id,
-            partitions=len(one.partitions),
+            topic_id=topic.topic_id,
+            partitions=len(topic.partitions),
             replica_counts=frozenset(counts[name]),
-            in_sync=min((len(part.isr_nodes) for part in one.partitions), default=0),
-            min_in_sync=least.get(name, 1),
+            in_sync=min((len(partition.isr_nodes) for partition in topic.partitions), default=0),
+            min_in_sync=min_isr.get(name, 1),
             settings={key: text for key, text in settings.get(name, {}).items() if key not in MIRROR_MARKS},
             is_mirrored=settings.get(name, {}).get(MIRROR_STATE, STOPPED) != STOPPED,
         )
-        for name, one in reported.items()
+        for name, topic in reported.items()
     }
 
 
 def _has_other_factor(wanted: WantedContents, counts: Mapping[str, set[int]]) -> bool:
-    factors = {name: one.replication_factor for name, one in wanted.topics.items() if name in counts}
+    factors = {name: topic.replication_factor for name, topic in wanted.topics.items() if name in counts}
     return any(factor is not None and counts[name] != {factor} for name, factor in factors.items())
 
 
@@ -196,30 +206,38 @@ def _counted(goals: Iterable[tuple[tuple[str, int], Sequence[int]]]) -> dict[str
 
 
 def _mirrors(cluster: NetworkClient) -> Steps[Mapping[str, ObservedMirror]]:
-    found = yield from describe_mirrors(cluster.topology)
-    return {one.name: ObservedMirror(one.state, one.settings) for one in found if one.revision >= 0}
+    mirrors = yield from describe_mirrors(cluster.topology)
+    return {
+        mirror.name: ObservedMirror(mirror.state, mirror.settings)
+        for mirror in mirrors
+        if mirror.revision >= 0
+    }
 
 
 def _users(
     wanted: WantedContents, salts: dict[tuple[str, str], bytes]
 ) -> Steps[Mapping[str, tuple[str, ...]]]:
     """Return each user's mechanisms, and fill `salts` if a wanted user has one."""
-    with_salts = any(one.salt for one in wanted.users.values())
+    with_salts = any(user.salt for user in wanted.users.values())
     request = DescribeUserScramCredentialsRequest(users=None, with_salts=with_salts)
     answer = yield from call(request, DescribeUserScramCredentialsResponse)
     check(answer.error_code, "users", answer.error_message)
-    found = credentials_by_user(answer)
-    salts |= {(name, mechanism): one.salt for name, own in found.items() for mechanism, one in own.items()}
-    return {name: tuple(sorted(own)) for name, own in found.items()}
+    by_user = credentials_by_user(answer)
+    salts |= {
+        (name, mechanism): credential.salt
+        for name, credentials in by_user.items()
+        for mechanism, credential in credentials.items()
+    }
+    return {name: tuple(sorted(credentials)) for name, credentials in by_user.items()}
 
 
 def _acls() -> Steps[frozenset[Acl]]:
-    return frozenset(one for one in (yield from describe_acls(AclFilter())) if not prefix_of(one.name))
+    return frozenset(acl for acl in (yield from describe_acls(AclFilter())) if not prefix_of(acl.name))
 
 
 def _quotas() -> Steps[Mapping[QuotaEntity, Mapping[str, float]]]:
     return {
-        entity_of(one.entity.items()): one.values
-        for one in (yield from list_quotas({}))
-        if not any(prefix_of(name or "") for name in one.entity.values())
+        entity_of(quota.entity.items()): quota.values
+        for quota in (yield from list_quotas({}))
+        if not any(prefix_of(name or "") for name in quota.entity.values())
     }

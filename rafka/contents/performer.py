@@ -1,4 +1,7 @@
-"""The client script that performs a plan's actions. Each may be repeated, so a lost answer does no harm."""
+"""The client script that performs the actions of a plan (see `planner.py`).
+
+Every action is idempotent, so it can be retried when its response is lost.
+"""
 
 from collections.abc import Iterator, Sequence
 from itertools import groupby
@@ -58,12 +61,15 @@ RETRY_MS: Final = 20_000
 """How long one batch may hold up the others."""
 _RESOURCES: Final = {"cluster": BROKER, "tenant": TENANT, "topic": TOPIC}
 _BATCHED: Final = (TopicCreation, TopicDeletion, PartitionGrowth, SettingsEdit, AclAddition, ReplicaChange)
+"""The edits of which several fit in one request."""
 _VALIDATED: Final = (TopicCreation, PartitionGrowth, SettingsEdit, QuotaEdit, MirrorEdit)
+"""The edits that a broker can validate without applying them."""
 _DONE_ALREADY: Final = {
     "create": (ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.DUPLICATE_RESOURCE),
     "delete": (ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.RESOURCE_NOT_FOUND),
     "remove": (ErrorCode.RESOURCE_NOT_FOUND,),
 }
+"""For each verb, the errors that mean that an earlier attempt has succeeded."""
 
 
 @value
@@ -73,8 +79,10 @@ class FailedAction:
 
 
 def batches_of(actions: Sequence[ContentsAction]) -> Iterator[Sequence[ContentsAction]]:
-    """Yield the runs of actions that fit one request. A tenant is changed by a request of its own."""
-    for (edit, kind, _), run in groupby(actions, lambda one: (type(one.edit), one.kind, one.is_pruning)):
+    """Yield batches of consecutive actions that fit in one request. Each tenant needs a request of its own."""
+    for (edit, kind, _), run in groupby(
+        actions, lambda action: (type(action.edit), action.kind, action.is_pruning)
+    ):
         alike, size = list(run), BATCH if edit in _BATCHED and kind != "tenant" else 1
         yield from (alike[start : start + size] for start in range(0, len(alike), size))
 
@@ -86,9 +94,12 @@ def perform_actions(
     *,
     validate_only: bool = False,
 ) -> Steps[list[FailedAction]]:
-    """Perform actions, but for those of schemas. A failure stops no other. Replicas are copied after the end.
+    """Perform all actions except those on schemas, and return the failed ones. A failure does not stop other
+    actions.
 
-    validate_only: change nothing, and ask about the actions for which the protocol has a way.
+    A change of the replication factor is only started: the brokers copy the replicas after this script has ended.
+
+    With `validate_only` nothing changes, and only the actions that Kafka's protocol can validate are sent.
     """
     failed: list[FailedAction] = []
     for batch in batches_of(actions):
@@ -100,14 +111,15 @@ def perform_actions(
 def _perform_batch(
     cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only: bool
 ) -> Steps[list[FailedAction]]:
+    """Send one batch. Actions that fail with a retriable error are sent again for up to RETRY_MS."""
     failed: list[FailedAction] = []
 
     def once() -> Steps[None]:
         nonlocal batch
         errors = yield from _send_in_parts(cluster, batch, entropy, validate_only)
-        failures = [(one, error) for one, error in zip(batch, errors, strict=True) if error]
-        failed.extend(FailedAction(one, error) for one, error in failures if not is_retriable(error))
-        batch = [one for one, error in failures if is_retriable(error)]
+        failures = [(action, error) for action, error in zip(batch, errors, strict=True) if error]
+        failed.extend(FailedAction(action, error) for action, error in failures if not is_retriable(error))
+        batch = [action for action, error in failures if is_retriable(error)]
         for _, error in failures:
             if is_retriable(error):
                 raise error
@@ -115,14 +127,14 @@ def _perform_batch(
     try:
         yield from persist(once, limit_ms=RETRY_MS)
     except ClientError as error:
-        failed += [FailedAction(one, error) for one in batch]
+        failed += [FailedAction(action, error) for action in batch]
     return failed
 
 
 def _send_in_parts(cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only: bool) -> _Outcomes:
-    """A controller refuses all of a request that needs over 10,000 records, so such a batch is halved."""
+    """Send a batch, and halve it if it is too large: a controller refuses a request that needs over 10,000 records."""
     errors = yield from _send(cluster, batch, entropy, validate_only)
-    if len(batch) == 1 or any(getattr(one, "code", None) != ErrorCode.POLICY_VIOLATION for one in errors):
+    if len(batch) == 1 or any(getattr(error, "code", None) != ErrorCode.POLICY_VIOLATION for error in errors):
         return errors
     half = len(batch) // 2
     first = yield from _send_in_parts(cluster, batch[:half], entropy, validate_only)
@@ -149,10 +161,12 @@ def _send(cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only
         case SettingsEdit():
             return (yield from _alter_settings(batch, validate_only))
         case AclAddition():
-            request = acls.creation(*(one.edit.acl for one in batch if isinstance(one.edit, AclAddition)))
+            request = acls.creation(
+                *(action.edit.acl for action in batch if isinstance(action.edit, AclAddition))
+            )
             results = (yield from call(request, CreateAclsResponse)).results
             pairs = zip(batch, results, strict=True)
-            return [_outcome(one, told.error_code, told.error_message) for one, told in pairs]
+            return [_outcome(action, result.error_code, result.error_message) for action, result in pairs]
         case CredentialEdit(mechanism=mechanism, password=password, salt=salt):
             change = (
                 users.deletion(first.name, mechanism)
@@ -175,57 +189,70 @@ def _send(cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only
 def _create_topics(batch: _Batch, validate_only: bool) -> _Outcomes:
     topics = [
         CreatableTopic(
-            name=one.name,
-            num_partitions=one.edit.topic.partitions or -1,
-            replication_factor=one.edit.topic.replication_factor or -1,
-            configs=[CreatableTopicConfig(name=k, value=text) for k, text in one.edit.topic.settings.items()],
+            name=action.name,
+            num_partitions=action.edit.topic.partitions or -1,
+            replication_factor=action.edit.topic.replication_factor or -1,
+            configs=[
+                CreatableTopicConfig(name=k, value=text) for k, text in action.edit.topic.settings.items()
+            ],
         )
-        for one in batch
-        if isinstance(one.edit, TopicCreation)
+        for action in batch
+        if isinstance(action.edit, TopicCreation)
     ]
     request = CreateTopicsRequest(topics=topics, timeout_ms=REQUEST_MS, validate_only=validate_only)
-    results = {one.name: one for one in (yield from call(request, CreateTopicsResponse)).topics}
-    return [_outcome(one, results[one.name].error_code, results[one.name].error_message) for one in batch]
+    results = {result.name: result for result in (yield from call(request, CreateTopicsResponse)).topics}
+    return [
+        _outcome(action, results[action.name].error_code, results[action.name].error_message)
+        for action in batch
+    ]
 
 
 def _delete_topics(batch: _Batch) -> _Outcomes:
     """Delete by id: a topic that has been created under the same name since the plan stays."""
-    ids = [one.edit.topic_id for one in batch if isinstance(one.edit, TopicDeletion)]
-    topics = [DeleteTopicState(name=None, topic_id=one) for one in ids]
+    ids = [action.edit.topic_id for action in batch if isinstance(action.edit, TopicDeletion)]
+    topics = [DeleteTopicState(name=None, topic_id=topic_id) for topic_id in ids]
     answer = yield from call(DeleteTopicsRequest(topics=topics, timeout_ms=REQUEST_MS), DeleteTopicsResponse)
-    results = {one.topic_id: (one.error_code, one.error_message) for one in answer.responses}
+    results = {result.topic_id: (result.error_code, result.error_message) for result in answer.responses}
     too_old = ErrorCode.UNSUPPORTED_VERSION, "this cluster cannot delete a topic by its id"
-    return [_outcome(one, *results.get(key, too_old)) for one, key in zip(batch, ids, strict=True)]
+    return [
+        _outcome(action, *results.get(topic_id, too_old)) for action, topic_id in zip(batch, ids, strict=True)
+    ]
 
 
 def _create_partitions(batch: _Batch, validate_only: bool) -> _Outcomes:
     topics = [
-        CreatePartitionsTopic(name=one.name, count=one.edit.count, assignments=None)
-        for one in batch
-        if isinstance(one.edit, PartitionGrowth)
+        CreatePartitionsTopic(name=action.name, count=action.edit.count, assignments=None)
+        for action in batch
+        if isinstance(action.edit, PartitionGrowth)
     ]
     request = CreatePartitionsRequest(topics=topics, timeout_ms=REQUEST_MS, validate_only=validate_only)
-    results = {one.name: one for one in (yield from call(request, CreatePartitionsResponse)).results}
-    return [_outcome(one, results[one.name].error_code, results[one.name].error_message) for one in batch]
+    results = {result.name: result for result in (yield from call(request, CreatePartitionsResponse)).results}
+    return [
+        _outcome(action, results[action.name].error_code, results[action.name].error_message)
+        for action in batch
+    ]
 
 
 def _alter_settings(batch: _Batch, validate_only: bool) -> _Outcomes:
     resources = [
         AlterConfigsResource(
-            resource_type=_RESOURCES[one.kind],
-            resource_name=one.name,
+            resource_type=_RESOURCES[action.kind],
+            resource_name=action.name,
             configs=[
                 AlterableConfig(name=key, config_operation=DELETE if text is None else SET, value=text)
-                for key, text in one.edit.changes.items()
+                for key, text in action.edit.changes.items()
             ],
         )
-        for one in batch
-        if isinstance(one.edit, SettingsEdit)
+        for action in batch
+        if isinstance(action.edit, SettingsEdit)
     ]
     request = IncrementalAlterConfigsRequest(resources=resources, validate_only=validate_only)
     answer = yield from call(request, IncrementalAlterConfigsResponse)
-    results = {one.resource_name: one for one in answer.responses}
-    return [_outcome(one, results[one.name].error_code, results[one.name].error_message) for one in batch]
+    results = {result.resource_name: result for result in answer.responses}
+    return [
+        _outcome(action, results[action.name].error_code, results[action.name].error_message)
+        for action in batch
+    ]
 
 
 def _alter_mirror(
@@ -233,12 +260,13 @@ def _alter_mirror(
 ) -> Steps[ClientError | None]:
     assert isinstance(action.edit, MirrorEdit)
     if action.verb == "delete":
-        found = yield from describe_mirrors(cluster.topology, action.name)
-        for topic in (topic for one in found for topic in one.topics if topic.state != STOPPED):
+        mirrors = yield from describe_mirrors(cluster.topology, action.name)
+        for topic in (topic for mirror in mirrors for topic in mirror.topics if topic.state != STOPPED):
             return ClientError(f"{topic.name} still follows it: use `rafka mirror promote` or `delete`")
     if not validate_only:
         changes = {
-            k: one.reveal() if isinstance(one, Secret) else one for k, one in action.edit.changes.items()
+            key: content.reveal() if isinstance(content, Secret) else content
+            for key, content in action.edit.changes.items()
         }
         try:
             yield from alter_mirror(cluster.topology, action.name, action.edit.action, changes)
@@ -250,15 +278,15 @@ def _alter_mirror(
 
 def _change_replicas(cluster: NetworkClient, batch: _Batch) -> _Outcomes:
     placement = yield from standing(cluster)
-    settings = yield from settings_of([(TOPIC, one.name) for one in batch], [MIN_IN_SYNC])
-    least = {name: int(own.get(MIN_IN_SYNC, 1)) for (_, name), own in settings.items()}
+    settings = yield from settings_of([(TOPIC, action.name) for action in batch], [MIN_IN_SYNC])
+    min_isr = {name: int(configs.get(MIN_IN_SYNC, 1)) for (_, name), configs in settings.items()}
     layout = ReplicaLayout([*placement.brokers, *placement.absent], placement.partitions, ())
     errors: list[ClientError | None] = []
-    for one in batch:
-        assert isinstance(one.edit, ReplicaChange)
+    for action in batch:
+        assert isinstance(action.edit, ReplicaChange)
         try:
-            moves = _moves(placement, layout, one.name, one.edit.factor)
-            check_in_sync(moves, placement.in_sync, least)
+            moves = _moves(placement, layout, action.name, action.edit.factor)
+            check_in_sync(moves, placement.in_sync, min_isr)
             if moves:
                 yield from reassign({(move.topic, move.index): move.after for move in moves}, ())
             errors.append(None)
@@ -270,8 +298,12 @@ def _change_replicas(cluster: NetworkClient, batch: _Batch) -> _Outcomes:
 def _moves(placement: ClusterPlacement, layout: ReplicaLayout, topic: str, factor: int) -> list[Move]:
     """Return the moves that add or remove replicas of a topic, and move none. Raises RafkaError."""
     fill_up(layout, factor, [topic])
-    before = [(place, one) for place, one in enumerate(placement.partitions) if one.topic == topic]
-    filled = [PlanPartition(topic, one.index, tuple(layout.replicas[place])) for place, one in before]
+    before = [
+        (place, partition) for place, partition in enumerate(placement.partitions) if partition.topic == topic
+    ]
+    filled = [
+        PlanPartition(topic, partition.index, tuple(layout.replicas[place])) for place, partition in before
+    ]
     after = trim([*placement.brokers, *placement.absent], filled, factor, (), placement)
     return [
         Move(topic, old.index, old.replicas, new.replicas, old.size_bytes)

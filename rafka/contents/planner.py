@@ -1,7 +1,8 @@
-"""The plan that takes a cluster's contents from the observed state to the wanted one: a pure function.
+"""Compares a cluster's wanted contents with the observed ones (see `state.py`), and plans the changes.
 
-No plan recreates a topic. Only pruning takes anything away: the undeclared parts of what is declared, and what is
-undeclared within a prefix. So without prefixes it never deletes a topic or a tenant.
+The planner is a pure function, and never recreates a topic. Only pruning takes anything away. It removes the
+undeclared parts of declared resources, such as a topic's extra settings, and the undeclared resources whose names
+have one of the wanted prefixes. So a plan without prefixes never deletes a topic or a tenant.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -55,10 +56,11 @@ from rafka.formats.units import counted
 V = TypeVar("V", str, float)
 Differences: TypeAlias = Iterator[ContentsAction | ContentsProblem]
 RECORDED_STATE: Final = frozenset((*LISTS, *RATES, RACK_LIMIT, KEY_IDS))
-"""The settings in which a reassignment, the loss of a rack and the controller keep state. No export has them."""
+"""The settings in which reassignments, the loss of a rack and the controller keep state. Exports leave them out."""
 _SAFEGUARDS: Final = frozenset((READ_ONLY, LEGAL_HOLD, ENCRYPTION_KEY, IS_TIERED))
-"""A promotion, a lawyer, a fork or the controller sets these on a topic, whoever keeps its file."""
+"""Topic settings that are never pruned: a promotion, a legal hold, a fork or the controller sets them."""
 _SOURCE: Final = frozenset((SERVERS, *LOGIN_SETTINGS))
+"""A mirror's settings that say where its source cluster is, and how to log in there."""
 _ORDER: Final = (
     SettingsEdit,
     TopicCreation,
@@ -72,36 +74,37 @@ _ORDER: Final = (
     AclRemoval,
     TopicDeletion,
 )
+"""The order in which the kinds of edits are performed."""
 
 
 def plan_contents(wanted: WantedContents, observed: ObservedContents, *, prune: bool = False) -> ContentsPlan:
-    """Return the actions, with those that take something away last, and the differences that none can mend."""
+    """Return the actions, with the pruning ones last, and the differences that no action can remove."""
     parts: list[tuple[ContentKind, Iterable[str], Callable[[WantedContents, ObservedContents], Differences]]]
     parts = [
         ("cluster", [""] if wanted.cluster else [], _cluster),
         ("tenant", wanted.tenants, _tenants),
         ("topic", wanted.topics, _topics),
-        ("user", (name for name, one in wanted.users.items() if one.mechanisms != ()), _users),
-        ("acl", {one.principal for one in wanted.acls}, _acls),
+        ("user", (name for name, user in wanted.users.items() if user.mechanisms != ()), _users),
+        ("acl", {acl.principal for acl in wanted.acls}, _acls),
         ("quota", map(entity_text, wanted.quotas), _quotas),
         ("schema", wanted.schemas, _schemas),
         ("mirror", wanted.mirrors, _mirrors),
     ]
-    found: list[ContentsAction | ContentsProblem] = []
+    all_differences: list[ContentsAction | ContentsProblem] = []
     for kind, names, differences in parts:
         if (why := observed.unreadable.get(kind)) is None:
-            found += differences(wanted, observed)
+            all_differences += differences(wanted, observed)
         else:
             affected = sorted(names) or (
                 [""] if prune and kind in wanted.prefixes.keys() - observed.lacking else []
             )
-            found += [ContentsProblem(kind, name, why) for name in affected]
-    actions = [one for one in found if isinstance(one, ContentsAction)]
-    actions.sort(key=lambda one: (one.is_pruning, _ORDER.index(type(one.edit))))
+            all_differences += [ContentsProblem(kind, name, why) for name in affected]
+    actions = [difference for difference in all_differences if isinstance(difference, ContentsAction)]
+    actions.sort(key=lambda action: (action.is_pruning, _ORDER.index(type(action.edit))))
     return ContentsPlan(
-        actions=[one for one in actions if prune or not one.is_pruning],
-        problems=[one for one in found if isinstance(one, ContentsProblem)],
-        kept=[one for one in actions if one.is_pruning and not prune],
+        actions=[action for action in actions if prune or not action.is_pruning],
+        problems=[difference for difference in all_differences if isinstance(difference, ContentsProblem)],
+        kept=[action for action in actions if action.is_pruning and not prune],
     )
 
 
@@ -109,7 +112,7 @@ def plan_contents(wanted: WantedContents, observed: ObservedContents, *, prune: 
 
 
 def _meaning(key: str, given: str | float) -> object:
-    """Return what is equal for all spellings of a value: a broker describes 1 as 1.0, and "a, b" as "a,b"."""
+    """Normalize a setting's value for comparison: a broker reports 1 as 1.0, and "a, b" as "a,b"."""
     text = str(given).strip()
     if key in ("users", "admins", "cleanup.policy"):
         return frozenset(entries(text))
@@ -127,7 +130,7 @@ def _shown(given: str | float | None) -> str:
 
 
 def _listed(settings: Mapping[str, V]) -> list[str]:
-    return [f"{key}={_shown(one)}" for key, one in sorted(settings.items())]
+    return [f"{key}={_shown(content)}" for key, content in sorted(settings.items())]
 
 
 def _edits(
@@ -140,17 +143,19 @@ def _edits(
 ) -> Differences:
     """Yield the change of the settings that differ, and the removal of the others that are not `spared`."""
     changed = {}
-    for key, one in sorted(wanted.items()):
+    for key, content in sorted(wanted.items()):
         if own.get(key) == HIDDEN:
             yield ContentsProblem(
                 kind, name, f"{key} cannot be compared: the cluster hides it as secret or unknown"
             )
-        elif key not in own or _meaning(key, own[key]) != _meaning(key, one):
-            changed[key] = one
+        elif key not in own or _meaning(key, own[key]) != _meaning(key, content):
+            changed[key] = content
     if changed:
-        reason = ", ".join(f"{key} {_shown(own.get(key))} -> {_shown(one)}" for key, one in changed.items())
+        reason = ", ".join(
+            f"{key} {_shown(own.get(key))} -> {_shown(content)}" for key, content in changed.items()
+        )
         yield ContentsAction("change", kind, name, reason, edit(changed))
-    if extra := {key: one for key, one in own.items() if key not in wanted and key not in spared}:
+    if extra := {key: content for key, content in own.items() if key not in wanted and key not in spared}:
         reason = f"{', '.join(_listed(extra))} is not declared"
         yield ContentsAction("remove", kind, name, reason, edit(dict.fromkeys(sorted(extra))))
 
@@ -187,26 +192,29 @@ def _undeclared(
 
 def _topics(wanted: WantedContents, observed: ObservedContents) -> Differences:
     for name, topic in sorted(wanted.topics.items()):
-        found = observed.topics.get(name)
-        if why := _contradiction(topic, found):
+        existing = observed.topics.get(name)
+        if why := _contradiction(topic, existing):
             yield ContentsProblem("topic", name, why)
-        elif found is None:
-            facts = [counted(topic.partitions, "partition")] if topic.partitions else []
-            facts += [counted(topic.replication_factor, "replica")] if topic.replication_factor else []
-            reason = ", ".join(facts + _listed(topic.settings))
+        elif existing is None:
+            details = [counted(topic.partitions, "partition")] if topic.partitions else []
+            details += [counted(topic.replication_factor, "replica")] if topic.replication_factor else []
+            reason = ", ".join(details + _listed(topic.settings))
             yield ContentsAction("create", "topic", name, reason, TopicCreation(topic))
         else:
-            yield from _topic_settings(name, topic, found)
-            yield from _partitions(name, topic, found)
-            yield from _replicas(name, topic, found, len(observed.brokers))
-    own = (name for name, one in observed.topics.items() if not one.is_mirrored)
-    for name in _undeclared(wanted, "topic", own, wanted.topics):
+            yield from _topic_settings(name, topic, existing)
+            yield from _partitions(name, topic, existing)
+            yield from _replicas(name, topic, existing, len(observed.brokers))
+    unmirrored = (name for name, candidate in observed.topics.items() if not candidate.is_mirrored)
+    for name in _undeclared(wanted, "topic", unmirrored, wanted.topics):
         reason = "it is not declared; all its records go with it"
         yield ContentsAction("delete", "topic", name, reason, TopicDeletion(observed.topics[name].topic_id))
 
 
 def _contradiction(topic: WantedTopic, found: ObservedTopic | None) -> str | None:
-    """Brokers take a min.insync.replicas above the replicas, and do not keep it. A topic that has one may stay so."""
+    """Return an error text if the wanted min.insync.replicas exceeds the wanted replication factor.
+
+    Brokers accept such a value but do not enforce it. A topic that already has the value may keep it.
+    """
     factor, text = topic.replication_factor, topic.settings.get(MIN_IN_SYNC, "").strip()
     if factor is None or not text.isdecimal() or int(text) <= factor:
         return None
@@ -222,10 +230,10 @@ def _min_in_sync(topic: WantedTopic, found: ObservedTopic) -> int:
 
 def _topic_settings(name: str, topic: WantedTopic, found: ObservedTopic) -> Differences:
     settings = {key: text for key, text in topic.settings.items() if key != FORK_OF}  # only a creation has it
-    least, factor = _min_in_sync(topic, found), topic.replication_factor or min(found.replica_counts)
-    if found.min_in_sync < least and found.in_sync < least <= factor:
+    min_isr, factor = _min_in_sync(topic, found), topic.replication_factor or min(found.replica_counts)
+    if found.min_in_sync < min_isr and found.in_sync < min_isr <= factor:
         settings = {key: text for key, text in settings.items() if key != MIN_IN_SYNC}
-        why = f"{MIN_IN_SYNC}={least} waits until each partition has {least} replicas in sync"
+        why = f"{MIN_IN_SYNC}={min_isr} waits until each partition has {min_isr} replicas in sync"
         yield ContentsProblem("topic", name, why, is_temporary=True)
     inherits = found.is_mirrored or FORK_OF in topic.settings
     spared = found.settings if inherits else {*RECORDED_STATE, *_SAFEGUARDS, *topic.settings}
@@ -243,14 +251,14 @@ def _partitions(name: str, topic: WantedTopic, found: ObservedTopic) -> Differen
 
 
 def _replicas(name: str, topic: WantedTopic, found: ObservedTopic, brokers: int) -> Differences:
-    factor, least = topic.replication_factor, _min_in_sync(topic, found)
+    factor, min_isr = topic.replication_factor, _min_in_sync(topic, found)
     if factor is None or found.replica_counts == {factor}:
         return
     if factor > max(brokers, min(found.replica_counts)):
         why = f"{factor} replicas need {factor} brokers, and {brokers} can be reached"
         yield ContentsProblem("topic", name, why)
-    elif factor < min(least, max(found.replica_counts)):
-        why = f"{counted(factor, 'replica')} would be fewer than {MIN_IN_SYNC}={least}: lower that too"
+    elif factor < min(min_isr, max(found.replica_counts)):
+        why = f"{counted(factor, 'replica')} would be fewer than {MIN_IN_SYNC}={min_isr}: lower that too"
         yield ContentsProblem("topic", name, why)
     else:
         reason = f"replicas {' or '.join(map(str, sorted(found.replica_counts)))} -> {factor}"
@@ -262,33 +270,42 @@ def _replicas(name: str, topic: WantedTopic, found: ObservedTopic, brokers: int)
 
 def _users(wanted: WantedContents, observed: ObservedContents) -> Differences:
     for name, user in sorted(wanted.users.items()):
-        own = observed.users.get(name, ())
-        mechanisms = (own or tuple(SCRAM_MECHANISMS)) if user.mechanisms is None else user.mechanisms
-        due = [
-            one
-            for one in mechanisms
-            if one not in own
+        current = observed.users.get(name, ())
+        mechanisms = (current or tuple(SCRAM_MECHANISMS)) if user.mechanisms is None else user.mechanisms
+        to_set = [
+            mechanism
+            for mechanism in mechanisms
+            if mechanism not in current
             or name in observed.stale_passwords
-            or user.salt not in (b"", observed.salts.get((name, one)))
+            or user.salt not in (b"", observed.salts.get((name, mechanism)))
         ]
         if user.password is not None:
-            for one in due:
-                reason = f"the password for {one}"
-                edit = CredentialEdit(one, user.password, user.salt)
-                yield ContentsAction("change" if one in own else "create", "user", name, reason, edit)
-        elif due:
-            yield ContentsProblem("user", name, f"it needs a password for {' and '.join(due)}")
-    for name, own in sorted(observed.users.items()):
+            for mechanism in to_set:
+                reason = f"the password for {mechanism}"
+                edit = CredentialEdit(mechanism, user.password, user.salt)
+                yield ContentsAction(
+                    "change" if mechanism in current else "create", "user", name, reason, edit
+                )
+        elif to_set:
+            yield ContentsProblem("user", name, f"it needs a password for {' and '.join(to_set)}")
+    for name, current in sorted(observed.users.items()):
         if name != observed.login and (name in wanted.users or wanted.covers("user", name)):
-            stays = wanted.users[name].mechanisms if name in wanted.users else ()
-            for one in own:
-                if stays is not None and one not in stays:
-                    reason, edit = f"its credential for {one} is not declared", CredentialEdit(one, None)
-                    yield ContentsAction("remove" if stays else "delete", "user", name, reason, edit)
+            kept = wanted.users[name].mechanisms if name in wanted.users else ()
+            for mechanism in current:
+                if kept is not None and mechanism not in kept:
+                    reason, edit = (
+                        f"its credential for {mechanism} is not declared",
+                        CredentialEdit(mechanism, None),
+                    )
+                    yield ContentsAction("remove" if kept else "delete", "user", name, reason, edit)
 
 
 def is_own_acl(wanted: WantedContents, acl: Acl) -> bool:
-    """Whether an ACL may be pruned. It belongs to its principal: other teams' files may open the same resource."""
+    """Whether an ACL may be pruned.
+
+    An ACL belongs to its principal and not to its resource, because other teams may grant access to the same
+    resource.
+    """
     name = acl.principal.removeprefix("User:")
     return name in wanted.users or wanted.covers("acl", name)
 
@@ -310,10 +327,12 @@ def is_own_quota(wanted: WantedContents, entity: QuotaEntity) -> bool:
 
 def _quotas(wanted: WantedContents, observed: ObservedContents) -> Differences:
     def differences(entity: QuotaEntity) -> Differences:
-        quotas, own = wanted.quotas.get(entity, {}), observed.quotas.get(entity, {})
-        return _edits("quota", entity_text(entity), quotas, own, lambda changes: QuotaEdit(entity, changes))
+        quotas, current = wanted.quotas.get(entity, {}), observed.quotas.get(entity, {})
+        return _edits(
+            "quota", entity_text(entity), quotas, current, lambda changes: QuotaEdit(entity, changes)
+        )
 
-    owned = (one for one in observed.quotas if is_own_quota(wanted, one))
+    owned = (entity for entity in observed.quotas if is_own_quota(wanted, entity))
     for entity in sorted({*wanted.quotas, *owned}, key=entity_text):
         yield from differences(entity)
 
@@ -322,13 +341,17 @@ def _quotas(wanted: WantedContents, observed: ObservedContents) -> Differences:
 
 
 def _mirrors(wanted: WantedContents, observed: ObservedContents) -> Differences:
-    """No plan undoes a failover."""
+    """Yield the differences of the mirrors. Only a running or paused mirror changes state, so no failover is
+    undone.
+    """
     for name, mirror in sorted(wanted.mirrors.items()):
-        if (found := observed.mirrors.get(name)) is None:
+        if (existing := observed.mirrors.get(name)) is None:
             yield _with_source("create", name, ", ".join(_listed(mirror.settings)), mirror, mirror.settings)
         else:
-            yield from _mirror_settings(name, mirror, found.settings, is_stale=name in observed.stale_mirrors)
-        state = MIRRORING if found is None else found.state
+            yield from _mirror_settings(
+                name, mirror, existing.settings, is_stale=name in observed.stale_mirrors
+            )
+        state = MIRRORING if existing is None else existing.state
         if (state, mirror.paused) in ((MIRRORING, True), (PAUSED, False)):
             edit = MirrorEdit(MirrorAction.PAUSE if mirror.paused else MirrorAction.RESUME)
             yield ContentsAction("change", "mirror", name, "pause it" if mirror.paused else "resume it", edit)
@@ -340,7 +363,7 @@ def _mirrors(wanted: WantedContents, observed: ObservedContents) -> Differences:
 def _with_source(
     verb: ContentsVerb, name: str, reason: str, mirror: WantedMirror, changes: Mapping[str, str | None]
 ) -> ContentsAction | ContentsProblem:
-    """A broker takes no other address or login without the secrets."""
+    """Return an action that includes the mirror's secrets: a broker accepts no new address or login without them."""
     if missing := [key for key, secret in mirror.secrets.items() if secret is None]:
         return ContentsProblem("mirror", name, f"it needs {' and '.join(missing)}")
     action = MirrorAction.CREATE if verb == "create" else MirrorAction.ALTER
@@ -362,8 +385,8 @@ def _mirror_settings(name: str, mirror: WantedMirror, own: OwnSettings, *, is_st
     renewed = [key for key in mirror.secrets if is_stale or key not in own]
     if changed or renewed:  # a login is one whole: a protocol refuses the settings of another
         changes: dict[str, str | None] = {**changed, **(extra if changed else {})}
-        words = [f"{key} {_shown(own.get(key))} -> {_shown(text)}" for key, text in changes.items()]
-        yield _with_source("change", name, ", ".join(words + renewed), mirror, changes)
+        descriptions = [f"{key} {_shown(own.get(key))} -> {_shown(text)}" for key, text in changes.items()]
+        yield _with_source("change", name, ", ".join(descriptions + renewed), mirror, changes)
     if extra and not changed:
         yield _with_source("remove", name, f"{', '.join(extra)} is not declared", mirror, extra)
 
@@ -373,17 +396,17 @@ def _mirror_settings(name: str, mirror: WantedMirror, own: OwnSettings, *, is_st
 
 def _schemas(wanted: WantedContents, observed: ObservedContents) -> Differences:
     for name, schema in wanted.schemas.items():
-        found = observed.schemas.get(name)
-        level = None if found is None else found.compatibility
+        existing = observed.schemas.get(name)
+        level = None if existing is None else existing.compatibility
         if schema.compatibility not in (None, level):
             reason = f"compatibility {_shown(level)} -> {schema.compatibility}"
             yield ContentsAction("change", "schema", name, reason, SubjectEdit(None, schema.compatibility))
         elif schema.compatibility != level:
             reason = f"compatibility={level} is not declared"
             yield ContentsAction("remove", "schema", name, reason, SubjectEdit())
-        if found is None or not found.has_versions:
+        if existing is None or not existing.has_versions:
             yield ContentsAction("create", "schema", name, schema.format, SubjectEdit(schema))
-        elif not found.has_wanted:
+        elif not existing.has_wanted:
             yield ContentsAction("change", "schema", name, "a new version", SubjectEdit(schema))
     for name in _undeclared(wanted, "schema", observed.schemas, wanted.schemas):
         reason = "it is not declared; records that use it stay readable"

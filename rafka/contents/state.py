@@ -1,4 +1,9 @@
-"""A cluster's contents as they are wanted, and as they were observed."""
+"""The contents of a cluster, as the user declares them and as they were observed.
+
+"Contents" are the resources inside a cluster: its settings, tenants, topics, users, ACLs, quotas, schemas and
+mirrors. `observer.py` reads them, `planner.py` compares them with the wanted ones, and `performer.py` applies the
+plan. To "prune" is to remove what exists but is not declared.
+"""
 
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
@@ -18,7 +23,9 @@ MIN_IN_SYNC: Final = "min.insync.replicas"
 
 @value
 class WantedTopic:
-    """None: the broker's default for a new topic, and whatever an existing one has."""
+    """A declared topic. A count of None means the broker's default for a new topic, and no change for an existing
+    one.
+    """
 
     partitions: int | None = None
     replication_factor: int | None = None
@@ -27,45 +34,48 @@ class WantedTopic:
 
 @value
 class WantedUser:
-    """password: None leaves it as it is.
-
-    mechanisms: empty for a user of certificates or tokens; None for those that it has, and both for a new user.
-    salt: one that belongs to this password alone. A credential with another is set again.
-    """
+    """A declared user."""
 
     password: Secret | None = None
+    """The password; None leaves it as it is."""
     mechanisms: tuple[str, ...] | None = None
+    """The SCRAM mechanisms. Empty for a user who logs in with a certificate or token.
+
+    None means the mechanisms that the user already has, and both mechanisms for a new user.
+    """
     salt: bytes = b""
+    """If not empty, a salt that identifies this password. A credential with another salt is set again."""
 
 
 @value
 class SubjectSchema:
-    """A version of a subject. compatibility: None for the registry's.
-
-    references: name, subject and version, which is None for the subject's wanted schema, or else its latest.
-    """
+    """A declared schema: one version of a subject in the schema registry."""
 
     text: str
     format: str = "AVRO"
     references: tuple[tuple[str, str, int | None], ...] = ()
+    """The name, subject and version of each reference.
+
+    A version of None means the declared schema of that subject, or its latest version if none is declared.
+    """
     compatibility: str | None = None
+    """The subject's compatibility level; None for the registry's default."""
 
 
 @value
 class WantedMirror:
-    """secrets: the settings that no cluster shows; None for one that is not at hand. paused: None for either."""
+    """A declared mirror, which copies topics from another cluster."""
 
     settings: OwnSettings
     secrets: Mapping[str, Secret | None] = field(factory=dict)
+    """The secret settings, which a cluster never shows. A value is None if the secret is not available."""
     paused: bool | None = None
+    """Whether the mirror should be paused; None leaves it as it is."""
 
 
 @value
 class WantedContents:
-    """prefixes: by kind; what has a name that begins with one, and is not wanted, may be pruned.
-
-    unmanaged, ignored: the exceptions, as names and as a shell's patterns.
-    """
+    """Everything that is declared for one cluster, and the scope of pruning."""
 
     cluster: OwnSettings = field(factory=dict)
     tenants: Mapping[str, OwnSettings] = field(factory=dict)
@@ -76,39 +86,48 @@ class WantedContents:
     schemas: Mapping[str, SubjectSchema] = field(factory=dict)
     mirrors: Mapping[str, WantedMirror] = field(factory=dict)
     prefixes: Mapping[ContentKind, tuple[str, ...]] = field(factory=dict)
+    """Name prefixes for each kind. An undeclared resource may be pruned if its name begins with one of them."""
     unmanaged: frozenset[tuple[ContentKind, str]] = frozenset()
+    """The kinds and names of resources that no prefix covers."""
     ignored: tuple[str, ...] = ()
+    """Shell patterns for names that no prefix covers."""
 
     def covers(self, kind: ContentKind, name: str) -> bool:
-        """Whether a name is within a prefix. Tools name their own topics with an underscore, which "" leaves out."""
-        if (kind, name) in self.unmanaged or any(fnmatchcase(name, one) for one in self.ignored):
+        """Whether a name is covered by a prefix, and so may be pruned.
+
+        The empty prefix does not cover names that begin with an underscore, because tools name their own topics
+        that way.
+        """
+        if (kind, name) in self.unmanaged or any(fnmatchcase(name, pattern) for pattern in self.ignored):
             return False
         return any(
-            name.startswith(one) and (one or not name.startswith("_")) for one in self.prefixes.get(kind, ())
+            name.startswith(prefix) and (prefix or not name.startswith("_"))
+            for prefix in self.prefixes.get(kind, ())
         )
 
 
 @value
 class ObservedTopic:
-    """replica_counts: those that occur, once running moves are done. in_sync: the size of the smallest ISR.
-
-    is_mirrored: whether it still follows another cluster.
-    """
+    """A topic as it exists in the cluster."""
 
     topic_id: Uuid
     partitions: int
     replica_counts: frozenset[int]
+    """The distinct numbers of replicas that the partitions have, once running reassignments are done."""
     in_sync: int
+    """The size of the smallest ISR."""
     min_in_sync: int = 1
     settings: OwnSettings = field(factory=dict)
     is_mirrored: bool = False
+    """Whether a mirror still copies the topic from another cluster."""
 
 
 @value
 class ObservedSubject:
-    """has_wanted: whether some version is the wanted schema."""
+    """A subject as it exists in the schema registry."""
 
     has_wanted: bool = False
+    """Whether one of its versions is the declared schema."""
     compatibility: str | None = None
     has_versions: bool = True
 
@@ -121,11 +140,9 @@ class ObservedMirror:
 
 @value
 class ObservedContents:
-    """What matters to one `WantedContents`. users: their SCRAM mechanisms. unreadable: kinds, with the reason.
+    """The part of a cluster's contents that matters to one `WantedContents`.
 
-    lacking: those of them that the cluster does not have at all. salts: by user and mechanism; only Rafka shows them.
-    No request tells the last four, so the caller adds them: the registry's subjects, the users and the mirrors whose
-    secrets are not the wanted ones, and the user as whom the caller has logged in.
+    No Kafka request returns the last four fields, so the caller fills them in.
     """
 
     brokers: tuple[int, ...] = ()
@@ -133,13 +150,20 @@ class ObservedContents:
     tenants: Mapping[str, OwnSettings] = field(factory=dict)
     topics: Mapping[str, ObservedTopic] = field(factory=dict)
     users: Mapping[str, tuple[str, ...]] = field(factory=dict)
+    """The SCRAM mechanisms of each user."""
     acls: frozenset[Acl] = frozenset()
     quotas: Mapping[QuotaEntity, Mapping[str, float]] = field(factory=dict)
     mirrors: Mapping[str, ObservedMirror] = field(factory=dict)
     unreadable: Mapping[ContentKind, str] = field(factory=dict)
+    """The kinds that could not be read, each with the reason."""
     lacking: frozenset[ContentKind] = frozenset()
+    """The unreadable kinds that the cluster does not support at all."""
     salts: Mapping[tuple[str, str], bytes] = field(factory=dict)
+    """The salt for each user and mechanism. Only Rafka reports salts."""
     schemas: Mapping[str, ObservedSubject] = field(factory=dict)
     stale_passwords: frozenset[str] = frozenset()
+    """The users whose password is not the wanted one."""
     stale_mirrors: frozenset[str] = frozenset()
+    """The mirrors whose secrets are not the wanted ones."""
     login: str | None = None
+    """The user as whom the caller has logged in. That user's credentials and ACLs are never pruned."""

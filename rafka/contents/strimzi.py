@@ -1,6 +1,8 @@
-"""Strimzi's KafkaTopic and KafkaUser as wanted contents. RafkaTopic and RafkaUser have the same `spec`.
+"""Converts Strimzi's KafkaTopic and KafkaUser resources to wanted contents (see `state.py`).
 
-A resource is the JSON of the whole object. The functions raise SettingError, whose path begins at that object.
+The operator's RafkaTopic and RafkaUser have the same `spec`. A `resource` is the JSON of the whole Kubernetes
+object. The functions raise SettingError with a path that begins at that object.
+
 Source: Strimzi's definitions of the two resources.
 """
 
@@ -29,7 +31,9 @@ from rafka.formats.settings.reader import SettingsReader, suggestion
 
 T = TypeVar("T")
 MECHANISM: Final = "SCRAM-SHA-512"
-_OPERATIONS: Final = {one.label: one for one in AclOperation if one >= AclOperation.ALL}
+_OPERATIONS: Final = {
+    operation.label: operation for operation in AclOperation if operation >= AclOperation.ALL
+}
 _RESOURCES: Final = {
     "topic": ResourceType.TOPIC,
     "group": ResourceType.GROUP,
@@ -109,20 +113,22 @@ class UserResourceSpec:
 
 @value
 class UserResource:
-    """name: as the cluster knows the user. quotas: by entity, like `WantedContents.quotas`.
-
-    password_key: the Secret and its key that the resource names, if any. Strimzi generates the password of another
-    user of SCRAM, and keeps it under `password` in a Secret of the resource's name.
-    """
+    """A KafkaUser or RafkaUser resource, converted to Kafka's terms."""
 
     name: str
+    """The user's name in the cluster."""
     uses_scram: bool
     password_key: tuple[str, str] | None
+    """The name of the Secret and the key that hold the password, if the resource names them.
+
+    Otherwise Strimzi generates a SCRAM user's password, and keeps it under `password` in a Secret that has the name
+    of the resource.
+    """
     acls: tuple[Acl, ...]
     quotas: Mapping[entity.QuotaEntity, Mapping[str, float]]
 
     def wanted(self, password: Secret | None) -> WantedUser:
-        """Return the user with this password, or with the one that it has."""
+        """Return the wanted user. A password of None keeps the user's current password."""
         return WantedUser(password, (MECHANISM,) if self.uses_scram else ())
 
 
@@ -133,12 +139,12 @@ def topic_of(resource: Mapping[str, Any]) -> tuple[str, WantedTopic]:
     check_topic_name(("spec", "topicName") if spec.topicName else ("metadata", "name"), name)
     check_count(("spec", "partitions"), spec.partitions)
     check_count(("spec", "replicas"), spec.replicas, bits=15)
-    settings = {key: setting_text(("spec", "config", key), one) for key, one in spec.config.items()}
+    settings = {key: setting_text(("spec", "config", key), content) for key, content in spec.config.items()}
     return name, WantedTopic(spec.partitions, spec.replicas, settings)
 
 
 def user_of(resource: Mapping[str, Any]) -> UserResource:
-    """Return a resource's user. One with a certificate has the name `CN=` and the resource's."""
+    """Return the user that a resource declares. A user with a certificate is named `CN=<name of the resource>`."""
     spec = spec_of(resource, UserResourceSpec)
     login = spec.authentication
     uses_scram = login is not None and login.type == "scram-sha-512"
@@ -169,31 +175,31 @@ def user_of(resource: Mapping[str, Any]) -> UserResource:
 
 
 def _acls_of(principal: str, rule: _Rule) -> list[Acl]:
-    kind, name = _RESOURCES[rule.resource.type], rule.resource.name
-    is_cluster = kind is ResourceType.CLUSTER
+    resource_type, name = _RESOURCES[rule.resource.type], rule.resource.name
+    is_cluster = resource_type is ResourceType.CLUSTER
     if not (name or is_cluster):
         raise SettingError(("resource", "name"), "this setting is required")
     if rule.host != WILDCARD and network_of(rule.host) is None:
         raise SettingError("host", "it would never match: give an IP address, or '*'")
     if bool(rule.operations) == (rule.operation is not None):
         raise SettingError("operations", "give either operations or operation")
-    words = rule.operations or (rule.operation or "",)
-    for index, word in enumerate(words):
-        if word not in _OPERATIONS:
-            where = ("operations", index) if rule.operations else ("operation",)
-            raise SettingError(where, f"there is no such operation; {suggestion(word, _OPERATIONS)}")
+    operations = rule.operations or (rule.operation or "",)
+    for index, operation in enumerate(operations):
+        if operation not in _OPERATIONS:
+            path = ("operations", index) if rule.operations else ("operation",)
+            raise SettingError(path, f"there is no such operation; {suggestion(operation, _OPERATIONS)}")
     is_prefix = rule.resource.patternType == "prefix" and not is_cluster
     return [
         Acl(
             principal,
-            _OPERATIONS[word],
-            kind,
+            _OPERATIONS[operation],
+            resource_type,
             name if name and not is_cluster else CLUSTER_NAME,
             PatternType.PREFIXED if is_prefix else PatternType.LITERAL,
             rule.host,
             AclPermission[rule.type.upper()],
         )
-        for word in words
+        for operation in operations
     ]
 
 
@@ -217,7 +223,7 @@ def spec_of(resource: Mapping[str, Any], kind: type[T]) -> T:
 
 
 def _without_nulls(content: Any) -> Any:
-    """Kubernetes drops a field that is null."""
+    """Remove all fields that are null, as Kubernetes does."""
     if isinstance(content, Mapping):
-        return {key: _without_nulls(one) for key, one in content.items() if one is not None}
+        return {key: _without_nulls(child) for key, child in content.items() if child is not None}
     return list(map(_without_nulls, content)) if isinstance(content, list) else content

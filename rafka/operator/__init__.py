@@ -1,1 +1,5 @@
-"""The Kubernetes operator, as pure scripts: `tasks` has its loops, and `steps` what a driver does for them."""
+"""The Kubernetes operator, which runs clusters and manages their topics, users and mirrors.
+
+The operator does no I/O itself. It consists of scripts: generators that yield the steps in `steps.py` to a driver,
+which executes them. Start reading at `tasks.py`, which has the reconciliation loops.
+"""

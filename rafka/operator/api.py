@@ -1,7 +1,8 @@
-"""Scripts that read and write the objects of one namespace.
+"""Scripts that read and write the Kubernetes objects of one namespace.
 
-Every read goes to the API server, and every write names the version that it replaces. So nothing is cached, and a
-decision from an old view changes nothing.
+Nothing is cached: every read goes to the API server. Every write names the version that it replaces, so a decision
+based on stale data changes nothing.
+
 Source: Kubernetes' "API concepts" and "API-initiated eviction".
 """
 
@@ -40,7 +41,7 @@ class ApiFailure(RafkaError):
 
     @property
     def is_race(self) -> bool:
-        """Whether another look mends it: the object has changed, or a disruption budget is not open yet."""
+        """Whether a later attempt may succeed: the object has changed, or a disruption budget refuses for now."""
         return self.status in (HTTPStatus.CONFLICT, HTTPStatus.GONE, HTTPStatus.TOO_MANY_REQUESTS)
 
 
@@ -65,7 +66,10 @@ def secret_text(secret: ApiObject | None, key: str) -> str | None:
 
 
 def send(request: ApiRequest) -> OperatorSteps[ApiObject]:
-    """Return the body of a response. Raises ApiFailure. Only a read is repeated: a write needs a new decision."""
+    """Send a request and return the body of its response. Raises ApiFailure.
+
+    Only a read is retried, after a server error or no answer. A failed write needs a new decision.
+    """
     response: ApiResponse = yield request
     for _ in range(READ_REPETITIONS if request.method == "GET" else 0):
         if response.status // 100 in (0, 5):
@@ -77,7 +81,7 @@ def send(request: ApiRequest) -> OperatorSteps[ApiObject]:
 
 @value
 class NamespaceApi:
-    """The scripts raise ApiFailure."""
+    """The Kubernetes API for one namespace. Its scripts raise ApiFailure."""
 
     namespace: str
 
@@ -87,8 +91,10 @@ class NamespaceApi:
         path = (
             f"/{'apis' if '/' in version else 'api'}/{version}/namespaces/{self.namespace}/{plural_of(kind)}"
         )
-        asked = urlencode({key: one for key, one in query.items() if one})
-        return path + (f"/{quote(name, safe='')}" if name else "") + (f"?{asked}" if asked else "")
+        query_string = urlencode({key: argument for key, argument in query.items() if argument})
+        return (
+            path + (f"/{quote(name, safe='')}" if name else "") + (f"?{query_string}" if query_string else "")
+        )
 
     def read(self, kind: str, name: str) -> OperatorSteps[ApiObject | None]:
         """Return an object; None if there is none."""
@@ -101,21 +107,21 @@ class NamespaceApi:
 
     def read_all(self, kind: str, selector: str = "") -> OperatorSteps[list[ApiObject]]:
         """Return the objects that match a selector of labels."""
-        found: list[ApiObject] = []
-        rest = ""
+        listed: list[ApiObject] = []
+        continue_token = ""
         while True:
-            path = self.path(kind, labelSelector=selector, limit=PAGE, **{"continue": rest})
+            path = self.path(kind, labelSelector=selector, limit=PAGE, **{"continue": continue_token})
             page = yield from send(ApiRequest("GET", path))
-            for one in page["items"]:
-                one["metadata"].pop("managedFields", None)
-                found.append({**one, "apiVersion": API_VERSIONS[kind], "kind": kind})
-            if not (rest := page["metadata"].get("continue")):
-                return found
+            for entry in page["items"]:
+                entry["metadata"].pop("managedFields", None)
+                listed.append({**entry, "apiVersion": API_VERSIONS[kind], "kind": kind})
+            if not (continue_token := page["metadata"].get("continue")):
+                return listed
 
     def write(self, wanted: ApiObject) -> OperatorSteps[ApiObject]:
-        """Replace the version of an object that its metadata names, or create it if that names none.
+        """Replace an object if its metadata has a `resourceVersion`, and create it otherwise.
 
-        The server is asked to refuse a field that it does not know, which it would otherwise drop.
+        The server is asked to refuse a field that it does not know, which it would otherwise drop silently.
         """
         kind, metadata = wanted["kind"], wanted["metadata"]
         if "resourceVersion" in metadata:
@@ -125,7 +131,10 @@ class NamespaceApi:
         return send(ApiRequest("POST", self.path(kind, fieldValidation="Strict"), wanted))
 
     def write_status(self, resource: ApiObject, status: ApiObject) -> OperatorSteps[bool]:
-        """Replace a status that differs, and return whether it was written: the resource may have changed."""
+        """Write a status if it differs from the current one, and return whether it was written.
+
+        It is not written if the resource has changed or was deleted since it was read.
+        """
         if status == resource.get("status"):
             return False
         metadata = {key: resource["metadata"][key] for key in ("name", "uid", "resourceVersion")}
@@ -140,7 +149,7 @@ class NamespaceApi:
         return True
 
     def evict(self, pod: ApiObject) -> OperatorSteps[ApiObject]:
-        """End this very pod, and not its successor, if the disruption budget allows."""
+        """Evict a pod if the disruption budget allows it. The UID ensures that a newer pod of the same name stays."""
         name, uid = pod["metadata"]["name"], pod["metadata"]["uid"]
         body = {
             "apiVersion": "policy/v1",
@@ -152,6 +161,6 @@ class NamespaceApi:
 
     def delete(self, found: ApiObject) -> OperatorSteps[ApiObject]:
         """Delete an object unless anything about it has changed, such as a pod's readiness. No budget applies."""
-        seen = {key: found["metadata"][key] for key in ("uid", "resourceVersion")}
-        body = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": seen}
+        preconditions = {key: found["metadata"][key] for key in ("uid", "resourceVersion")}
+        body = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": preconditions}
         return send(ApiRequest("DELETE", self.path(found["kind"], found["metadata"]["name"]), body))

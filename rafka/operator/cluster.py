@@ -1,7 +1,7 @@
-"""A RafkaCluster: the names and settings of its nodes, and how the operator reaches them.
+"""Derives from a RafkaCluster resource the names and settings of its nodes, and the operator's client settings.
 
-Every node has both roles, whether it votes or not, and no setting depends on the number of nodes. So scaling
-restarts nothing.
+Every node has both the broker and the controller role, whether it is a voter or not. So scaling the cluster changes
+no node's roles.
 """
 
 from typing import Final
@@ -42,14 +42,16 @@ _ELSEWHERE: Final = (
     "log.dir",
     "metrics.security.protocol",
 )
-"""The pod's variables set these, or its probes rely on their defaults."""
+"""Settings that `spec.config` may not contain: the pod's environment sets them, or its probes need their defaults."""
 _SHARED: Final = (MIN_IN_SYNC, *CLUSTER_WIDE, *BACKUP_SETTINGS)
-"""Only the metadata log can set these, or it does so from the first start on."""
+"""Settings that go into the metadata log instead of the pods, because only the value in the log takes effect."""
 
 
 @value
 class ManagedCluster:
-    """A resource whose `spec` has the right form. Its `config` is checked by `settings`."""
+    """A parsed RafkaCluster resource. The form of its `spec` is valid; `settings` checks the values in
+    `spec.config`.
+    """
 
     resource: ApiObject
     namespace: str
@@ -58,7 +60,7 @@ class ManagedCluster:
 
     @property
     def domain(self) -> str:
-        """The name of the Service, below which each pod has its own."""
+        """The DNS name of the headless Service. The host names of the pods end with it."""
         return f"{self.name}.{self.namespace}.svc"
 
     @property
@@ -101,20 +103,23 @@ class ManagedCluster:
         return ",".join(f"{self.host(node)}:{PORTS[listener]}" for node in range(self.spec.voter_count))
 
     def _given(self) -> dict[str, str]:
-        return {key: setting_text(("spec", "config", key), one) for key, one in self.spec.config.items()}
+        """Return `spec.config` with all values as text."""
+        return {
+            key: setting_text(("spec", "config", key), content) for key, content in self.spec.config.items()
+        }
 
     def shared_settings(self) -> dict[str, str]:
         """Return the settings that belong into the metadata log. Raises SettingError."""
-        given = {key: text for key, text in self._given().items() if key in _SHARED}
-        return {MIN_IN_SYNC: str(min(2, self.spec.nodes))} | given
+        configured = {key: text for key, text in self._given().items() if key in _SHARED}
+        return {MIN_IN_SYNC: str(min(2, self.spec.nodes))} | configured
 
     def settings(self) -> dict[str, str]:
         """Return the settings of the pods. Raises SettingError for one with which no node would start."""
-        own, copies = self._own_settings(), min(3, self.spec.nodes)
-        given = {key: text for key, text in self._given().items() if key not in _SHARED}
-        for key, text in given.items():
+        managed, replication_factor = self._own_settings(), min(3, self.spec.nodes)
+        configured = {key: text for key, text in self._given().items() if key not in _SHARED}
+        for key, text in configured.items():
             path, setting = ("spec", "config", key), setting_of(key)
-            if ALIASES.get(key, key) in (*own, *_PROVIDERS, *_ELSEWHERE):
+            if ALIASES.get(key, key) in (*managed, *_PROVIDERS, *_ELSEWHERE):
                 raise SettingError(path, "the operator sets this; leave it out")
             if key.endswith("replication.factor") and text.isdecimal() and int(text) > self.spec.nodes:
                 raise SettingError(path, f"there are only {self.spec.nodes} node(s)")
@@ -125,21 +130,22 @@ class ManagedCluster:
                     path, "a secret: write ${env:NAME}, and name its Secret in pod.envFromSecrets"
                 )
         defaults = {
-            "default.replication.factor": str(copies),
-            "offsets.topic.replication.factor": str(copies),
-            MIN_IN_SYNC: str(min(2, copies)),
+            "default.replication.factor": str(replication_factor),
+            "offsets.topic.replication.factor": str(replication_factor),
+            MIN_IN_SYNC: str(min(2, replication_factor)),
         }
+        # Validate the settings as node 0 would see them. References such as ${env:NAME} have no value here.
         one_node = {
             "node.id": "0",
             "advertised.listeners": self.advertised(f"{self.name}-0"),
             "controller.quorum.bootstrap.servers": self.addresses("CONTROLLER"),
         }
-        known = {key: text for key, text in given.items() if "${" not in text or _is_text(key)}
+        checkable = {key: text for key, text in configured.items() if "${" not in text or _is_text(key)}
         try:
-            Settings.from_pairs(defaults | known | own | one_node)
+            Settings.from_pairs(defaults | checkable | managed | one_node)
         except ConfigError as error:
             raise SettingError(("spec", "config"), str(error)) from None
-        return defaults | given | own | _PROVIDERS
+        return defaults | configured | managed | _PROVIDERS
 
     def advertised(self, pod: str) -> str:
         """Return a pod's `advertised.listeners`."""
@@ -170,7 +176,8 @@ class ManagedCluster:
         return [f"--source={restore.source}", f"--at={iso(at_ms)}", *store]
 
     def _own_settings(self) -> dict[str, str]:
-        own = {
+        """Return the settings that the operator controls, and that `spec.config` may not contain."""
+        settings = {
             "process.roles": "broker,controller",
             "listeners": ",".join(f"{name}://:{port}" for name, port in self.ports.items()),
             "listener.security.protocol.map": ",".join(f"{name}:{self.protocol}" for name in self.ports),
@@ -181,7 +188,7 @@ class ManagedCluster:
         }
         if self.spec.tlsSecret:
             files = {"key": "tls.key", "certificate": "tls.crt", "truststore": "ca.crt"}
-            own |= {f"ssl.{what}.location": f"{CERTIFICATES}/{file}" for what, file in files.items()}
+            settings |= {f"ssl.{what}.location": f"{CERTIFICATES}/{file}" for what, file in files.items()}
         if self.spec.logins:
             password = f'"${{env:{PASSWORD_VARIABLE}}}"'
             login = (
@@ -189,11 +196,11 @@ class ManagedCluster:
                 f'username="{NODE_USER}" password={password} user_{NODE_USER}={password};'
             )
             for listener in ("internal", "controller"):
-                own[f"listener.name.{listener}.sasl.enabled.mechanisms"] = "PLAIN"
-                own[f"listener.name.{listener}.plain.sasl.jaas.config"] = login
-            own["authorizer.class.name"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-            own["super.users"] = ";".join(f"User:{one}" for one in (NODE_USER, *self.spec.superUsers))
-        return own
+                settings[f"listener.name.{listener}.sasl.enabled.mechanisms"] = "PLAIN"
+                settings[f"listener.name.{listener}.plain.sasl.jaas.config"] = login
+            settings["authorizer.class.name"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+            settings["super.users"] = ";".join(f"User:{user}" for user in (NODE_USER, *self.spec.superUsers))
+        return settings
 
 
 def _is_text(key: str) -> bool:

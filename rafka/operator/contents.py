@@ -1,7 +1,8 @@
-"""One pass over the topics, users and mirrors of a cluster, by the planner and the performer of `rafka apply`.
+"""Reconciles the RafkaTopic, RafkaUser and RafkaMirror resources of one cluster.
 
-A resource owns all of what it declares, so undeclared settings, ACLs and quotas are pruned. A whole topic, user or
-mirror goes only if its resource has the annotation for that.
+It uses the same planner and performer as `rafka apply` (see `rafka/contents`). A resource owns everything about the
+thing that it declares, so undeclared settings, ACLs and quotas are removed. A whole topic, user or mirror is
+deleted only if its resource has the `rafka.io/delete` annotation.
 """
 
 from collections import defaultdict
@@ -41,6 +42,7 @@ from rafka.operator.resources import (
 from rafka.operator.steps import ApiObject, ClusterScript, OperatorSteps, TaskNote
 
 _Subject: TypeAlias = tuple[ContentKind, str]
+"""A thing in the cluster, as its kind and name."""
 _UNREACHED = "the mirror has not caught up with its settings yet"
 BATCH = 200
 """The resources of one plan, which bounds the memory that it needs."""
@@ -48,42 +50,47 @@ BATCH = 200
 
 @value
 class ContentsOutcome:
-    """troubles: by the kind and name of a declaration; without one it is in line.
-
-    halts: why a mirror that is in line does not copy.
-    """
+    """The result of applying a batch of declarations to the cluster."""
 
     done: Sequence[ContentsAction]
     troubles: Mapping[_Subject, tuple[StatusReason, str]]
+    """The status reason and message of each declaration that could not be applied completely."""
     halts: Mapping[_Subject, str]
+    """For each mirror that is not copying although it should be, the reason."""
 
 
 @attrs.define
 class ContentsPass:
-    """is_settled: after `run`, whether no resource waits for anything."""
+    """One reconciliation pass over the topics, users and mirrors of a cluster."""
 
     api: NamespaceApi
     cluster: ManagedCluster
     entropy: Entropy
     is_settled: bool = True
+    """After `run`: whether no resource needs another attempt."""
 
     def run(self, *, is_whole: bool) -> OperatorSteps[None]:
         """Apply the resources that are new, changed or waiting; if `is_whole`, all. Raises ApiFailure."""
         for kind in CONTENT_KINDS:
             resources = yield from self.api.read_all(kind, f"{CLUSTER_LABEL}={self.cluster.name}")
             resources.sort(key=_seniority)
-            first = {name_in_cluster(one): one for one in reversed(resources)}
-            passed = ("Deleted", "Paused") if is_whole else ("Deleted", "Paused", "Ready", "Invalid")
-            due = [one for one in resources if reason_of(one) not in passed]
-            due.sort(key=lambda one: reason_of(one) == "Ready")
+            owner_by_name = {name_in_cluster(resource): resource for resource in reversed(resources)}
+            skipped_reasons = ("Deleted", "Paused") if is_whole else ("Deleted", "Paused", "Ready", "Invalid")
+            due = [resource for resource in resources if reason_of(resource) not in skipped_reasons]
+            due.sort(key=lambda resource: reason_of(resource) == "Ready")
             for start in range(0, len(due), BATCH):
                 declared = []
-                for one in due[start : start + BATCH]:
-                    declared.append((yield from self._declare(one, first[name_in_cluster(one)])))  # noqa: PERF401
-                yield from self._apply([one for one in declared if one is not None])
+                for resource in due[start : start + BATCH]:
+                    declared.append(
+                        (yield from self._declare(resource, owner_by_name[name_in_cluster(resource)]))
+                    )  # noqa: PERF401
+                yield from self._apply([declaration for declaration in declared if declaration is not None])
 
     def _declare(self, resource: ApiObject, owner: ApiObject) -> OperatorSteps[Declaration | None]:
-        """Return what a resource wants, or write into its status why it can have nothing."""
+        """Return what a resource declares, or write into its status why it is not applied and return None.
+
+        `owner` is the oldest resource that declares the same name in the cluster.
+        """
         try:
             if is_marked(resource, PAUSE):
                 yield from self._report(resource, "Paused", f"the annotation {PAUSE} is set")
@@ -110,26 +117,32 @@ class ContentsPass:
             outcome = error
         if not isinstance(outcome, ContentsOutcome):
             self.is_settled = False
-            for one in declared:  # an outage is the cluster's news, and not that of each of its topics
-                if reason_of(one.resource) != "Ready":
+            for (
+                declaration
+            ) in declared:  # an outage is the cluster's news, and not that of each of its topics
+                if reason_of(declaration.resource) != "Ready":
                     why = f"the cluster {self.cluster.name} does not answer: {outcome}"
-                    yield from self._report(one.resource, "Waiting", why)
+                    yield from self._report(declaration.resource, "Waiting", why)
             return
         for action in outcome.done:
             what = f"{action.verb} {action.kind} {action.name}"
             yield TaskNote(": ".join(filter(None, (self.cluster.name, what, action.reason))))
-        for one in declared:
-            if trouble := outcome.troubles.get((one.kind, one.name)):
-                yield from self._report(one.resource, *trouble)
-            elif is_marked(one.resource, DELETE):
+        for declaration in declared:
+            if trouble := outcome.troubles.get((declaration.kind, declaration.name)):
+                yield from self._report(declaration.resource, *trouble)
+            elif is_marked(declaration.resource, DELETE):
                 yield from self._report(
-                    one.resource, "Deleted", f"the {one.kind} is gone; delete this resource"
+                    declaration.resource, "Deleted", f"the {declaration.kind} is gone; delete this resource"
                 )
             else:
-                versions = {"secretVersions": one.secret_versions} if one.kind == "mirror" else {}
-                halt = outcome.halts.get((one.kind, one.name))
-                message = halt or f"the {one.kind} is as declared"
-                yield from self._report(one.resource, "Waiting" if halt else "Ready", message, **versions)
+                versions = (
+                    {"secretVersions": declaration.secret_versions} if declaration.kind == "mirror" else {}
+                )
+                halt = outcome.halts.get((declaration.kind, declaration.name))
+                message = halt or f"the {declaration.kind} is as declared"
+                yield from self._report(
+                    declaration.resource, "Waiting" if halt else "Ready", message, **versions
+                )
 
     def _report(
         self, resource: ApiObject, reason: StatusReason, message: str, **fields: str
@@ -139,7 +152,10 @@ class ContentsPass:
 
 
 def _seniority(resource: ApiObject) -> tuple[str, bool, str]:
-    """Of two resources for one thing the older counts. Times are in seconds, so within one it is the one at work."""
+    """Return a sort key that puts the older of two resources first, since that one owns a name that both declare.
+
+    Creation times have whole seconds. Within one second, a resource that is already in use comes first.
+    """
     (ready,) = at(resource, "status", "conditions") or [{"reason": "Invalid"}]
     return (
         resource["metadata"]["creationTimestamp"],
@@ -155,53 +171,74 @@ def _converged(
 
 
 def converge(declared: Sequence[Declaration], client: NetworkClient) -> Steps[ContentsOutcome]:
-    """Plan and perform. As in `rafka apply`, pruning comes last, and spares a resource for which anything failed."""
-    owners = {subject: (one.kind, one.name) for one in declared for subject in one.subjects}
-    wanted = _sum([one.wanted for one in declared])
-    renewed = frozenset(one.name for one in declared if one.has_new_secrets)
+    """Plan and perform the changes. As in `rafka apply`, pruning comes last, and skips a resource that had a
+    failure.
+    """
+    owners = {
+        subject: (declaration.kind, declaration.name)
+        for declaration in declared
+        for subject in declaration.subjects
+    }
+    wanted = _sum([declaration.wanted for declaration in declared])
+    renewed = frozenset(declaration.name for declaration in declared if declaration.has_new_secrets)
     observed = yield from observe_contents(client, wanted)
     plan = plan_contents(wanted, evolve(observed, stale_mirrors=renewed), prune=True)
     troubles: dict[_Subject, tuple[StatusReason, str]] = {}
     for problem in plan.problems:
-        whose = [owners[problem.kind, problem.name]] if problem.name else owners.values()
-        troubles |= dict.fromkeys(whose, ("Waiting" if problem.is_temporary else "Refused", problem.reason))
-    for one in declared:
-        if is_marked(one.resource, DELETE) and (kept := observed.topics.get(one.name)) and kept.is_mirrored:
-            troubles[one.kind, one.name] = "Refused", "the topic follows a mirror: promote it first"
+        affected = [owners[problem.kind, problem.name]] if problem.name else owners.values()
+        troubles |= dict.fromkeys(
+            affected, ("Waiting" if problem.is_temporary else "Refused", problem.reason)
+        )
+    for declaration in declared:
+        if (
+            is_marked(declaration.resource, DELETE)
+            and (kept := observed.topics.get(declaration.name))
+            and kept.is_mirrored
+        ):
+            troubles[declaration.kind, declaration.name] = (
+                "Refused",
+                "the topic follows a mirror: promote it first",
+            )
     # A deletion's prefix also covers longer names, which no resource has asked for.
-    actions = [one for one in plan.actions if (one.kind, one.name) in owners]
+    actions = [action for action in plan.actions if (action.kind, action.name) in owners]
     done: list[ContentsAction] = []
     for is_pruning in (False, True):
-        due = [one for one in actions if one.is_pruning == is_pruning]
-        due = [one for one in due if not (is_pruning and owners[one.kind, one.name] in troubles)]
+        due = [action for action in actions if action.is_pruning == is_pruning]
+        due = [action for action in due if not (is_pruning and owners[action.kind, action.name] in troubles)]
         failures = yield from perform_actions(client, due, client.entropy)
         for failure in failures:
-            is_passing = isinstance(failure.error, ClientError) and is_retriable(failure.error)
+            is_temporary = isinstance(failure.error, ClientError) and is_retriable(failure.error)
             owner = owners[failure.action.kind, failure.action.name]
-            troubles[owner] = "Waiting" if is_passing else "Refused", str(failure.error)
-        failed = [one.action for one in failures]
-        done += [one for one in due if one not in failed]
+            troubles[owner] = "Waiting" if is_temporary else "Refused", str(failure.error)
+        failed = [failure.action for failure in failures]
+        done += [action for action in due if action not in failed]
     mirrors = (yield from describe_mirrors(client.topology)) if wanted.mirrors else []
-    halts: dict[_Subject, str] = {("mirror", one.name): halt for one in mirrors if (halt := _halt(one))}
-    halts |= {("mirror", one.name): _UNREACHED for one in done if one.kind == "mirror"}  # not tried yet
+    halts: dict[_Subject, str] = {
+        ("mirror", mirror.name): halt for mirror in mirrors if (halt := _halt(mirror))
+    }
+    halts |= {
+        ("mirror", action.name): _UNREACHED for action in done if action.kind == "mirror"
+    }  # not tried yet
     return ContentsOutcome(done, troubles, halts)
 
 
 def _halt(mirror: MirrorStatus) -> str | None:
+    """Return why a mirror that should be copying is not, or None."""
     if mirror.state != MIRRORING:
         return None
     return next(iter(mirror.problems), _UNREACHED if mirror.synced_revision < mirror.revision else None)
 
 
 def _sum(parts: Sequence[WantedContents]) -> WantedContents:
+    """Merge the wanted contents of several resources."""
     prefixes = defaultdict[ContentKind, tuple[str, ...]](tuple)
     for kind, names in (pair for part in parts for pair in part.prefixes.items()):
         prefixes[kind] += names
     return WantedContents(
-        topics={name: one for part in parts for name, one in part.topics.items()},
-        users={name: one for part in parts for name, one in part.users.items()},
-        acls=frozenset(one for part in parts for one in part.acls),
-        quotas={name: one for part in parts for name, one in part.quotas.items()},
-        mirrors={name: one for part in parts for name, one in part.mirrors.items()},
+        topics={name: topic for part in parts for name, topic in part.topics.items()},
+        users={name: user for part in parts for name, user in part.users.items()},
+        acls=frozenset(acl for part in parts for acl in part.acls),
+        quotas={name: quotas for part in parts for name, quotas in part.quotas.items()},
+        mirrors={name: mirror for part in parts for name, mirror in part.mirrors.items()},
         prefixes=dict(prefixes),
     )

@@ -1,4 +1,7 @@
-"""What one RafkaTopic, RafkaUser or RafkaMirror wants of its cluster, with the Secrets that it needs."""
+"""Converts one RafkaTopic, RafkaUser or RafkaMirror resource into wanted contents (see `rafka/contents/state.py`).
+
+It reads the Secrets that the resource refers to, and generates the Secret of a user who names none.
+"""
 
 import json
 from base64 import b64encode
@@ -33,12 +36,14 @@ CONTENT_KINDS: Final[dict[str, ContentKind]] = {
 
 @value
 class Declaration:
-    """name: as the cluster knows the thing. secret_versions: changes with a mirror's Secrets."""
+    """A resource, together with the contents that it wants in the cluster."""
 
     resource: ApiObject
     name: str
+    """The name of the topic, user or mirror in the cluster."""
     wanted: WantedContents
     secret_versions: str = ""
+    """For a mirror, a digest that changes whenever one of its Secrets does."""
 
     @property
     def kind(self) -> ContentKind:
@@ -46,7 +51,7 @@ class Declaration:
 
     @property
     def subjects(self) -> list[tuple[ContentKind, str]]:
-        """The kinds and names by which a plan speaks of it."""
+        """The kinds and names under which this declaration's actions and problems appear in a plan."""
         if self.kind != "user":
             return [(self.kind, self.name)]
         quotas = entity.entity_text(entity.entity_of([(entity.USER, self.name)]))
@@ -54,7 +59,9 @@ class Declaration:
 
     @property
     def has_new_secrets(self) -> bool:
-        """Whether the cluster may have others than these. No cluster shows them."""
+        """Whether the Secrets have changed since the status was written. The cluster never shows secrets to
+        compare.
+        """
         return self.secret_versions != (at(self.resource, "status", "secretVersions") or "")
 
 
@@ -124,7 +131,7 @@ def _password(secret: ApiObject | None, name: str, key: str) -> Secret:
 def _own_secret(
     api: NamespaceApi, cluster: ManagedCluster, resource: ApiObject, found: ApiObject | None, entropy: Entropy
 ) -> OperatorSteps[ApiObject]:
-    """Return the Secret that a user gets. Its password stays, and its settings follow the cluster."""
+    """Create or update the Secret that the operator generates for a user. An existing password is kept."""
     name = resource["metadata"]["name"]
     if found is None:
         return (yield from api.write(_generated(cluster, resource, new_password(entropy))))
@@ -185,9 +192,13 @@ def _entry(secret: ApiObject | None, name: str, key: str) -> Secret:
 
 
 def _versions(cluster: ManagedCluster, secrets: Iterable[tuple[ApiObject | None, str]]) -> str:
-    """Return a digest of versions, not of contents: those who may read a status may not guess at a password.
+    """Return a digest of the versions of some Secrets.
 
-    Another cluster, also a restored one, may have other secrets.
+    Their contents are left out, so that a reader of the status cannot use the digest to guess a password. The
+    cluster's UID is included, because a new or restored cluster may hold other secrets.
     """
-    seen = [(at(one, "metadata", "uid"), at(one, "metadata", "resourceVersion"), key) for one, key in secrets]
-    return digest([cluster.resource["metadata"]["uid"], seen]) if seen else ""
+    versions = [
+        (at(secret, "metadata", "uid"), at(secret, "metadata", "resourceVersion"), key)
+        for secret, key in secrets
+    ]
+    return digest([cluster.resource["metadata"]["uid"], versions]) if versions else ""

@@ -31,6 +31,7 @@ def _rules(*rules: tuple[str, str]) -> ApiObject:
 
 
 def _fixed(field: str) -> tuple[str, str]:
+    """Return a validation rule, with its message, that makes an optional field immutable."""
     rule = (
         f"has(self.{field}) ? has(oldSelf.{field}) && self.{field} == oldSelf.{field} : !has(oldSelf.{field})"
     )
@@ -107,7 +108,7 @@ def definitions() -> list[ApiObject]:
 
 def _definition(kind: str, spec: type) -> ApiObject:
     status = _schema(_Status, "status")
-    status["properties"] |= {name: _schema(one, name) for name, one in _STATUS_FIELDS.get(kind, {}).items()}
+    status["properties"] |= {name: _schema(hint, name) for name, hint in _STATUS_FIELDS.get(kind, {}).items()}
     schema = {"type": "object", "properties": {"spec": _schema(spec, kind), "status": status}}
     columns = {
         name: f".status.conditions[0].{key}" for name, key in (("State", "reason"), ("Message", "message"))
@@ -139,24 +140,27 @@ def _definition(kind: str, spec: type) -> ApiObject:
 
 
 def _schema(hint: Any, path: str) -> ApiObject:
+    """Return the OpenAPI schema of a type hint. `path` is the field's key in `_LIMITS`."""
     origin, arguments = get_origin(hint), get_args(hint)
-    found: ApiObject
+    schema: ApiObject
     if origin in (Union, UnionType):
-        return _schema(next(one for one in arguments if one is not NoneType), path)
+        return _schema(next(argument for argument in arguments if argument is not NoneType), path)
     if hint is Any:
-        found = dict(_ANYTHING)
+        schema = dict(_ANYTHING)
     elif origin is Literal:
-        found = {"type": "string", "enum": list(arguments)}
+        schema = {"type": "string", "enum": list(arguments)}
     elif origin is tuple:
-        found = {"type": "array", "items": _schema(arguments[0], f"{path}[]")}
+        schema = {"type": "array", "items": _schema(arguments[0], f"{path}[]")}
     elif origin is dict and arguments[1] is Any:
-        found = {"type": "object", **_ANYTHING}
+        schema = {"type": "object", **_ANYTHING}
     elif origin is dict:
-        found = {"type": "object", "additionalProperties": _schema(arguments[1], f"{path}[]")}
+        schema = {"type": "object", "additionalProperties": _schema(arguments[1], f"{path}[]")}
     elif hint in _TYPES:
-        found = {"type": _TYPES[hint]}
+        schema = {"type": _TYPES[hint]}
     else:
-        fields = {name: _schema(one, f"{path}.{name}") for name, one in get_type_hints(hint).items()}
-        required = [one.name for one in attrs.fields(hint) if one.default is attrs.NOTHING]
-        found = {"type": "object", "properties": fields, **({"required": required} if required else {})}
-    return found | _LIMITS.get(path, {})
+        fields = {
+            name: _schema(field_hint, f"{path}.{name}") for name, field_hint in get_type_hints(hint).items()
+        }
+        required = [attribute.name for attribute in attrs.fields(hint) if attribute.default is attrs.NOTHING]
+        schema = {"type": "object", "properties": fields, **({"required": required} if required else {})}
+    return schema | _LIMITS.get(path, {})

@@ -1,4 +1,8 @@
-"""Which cluster a resource's nodes form: a new one, a restored one, or that of the volumes that exist."""
+"""Decides whether a RafkaCluster's nodes form a new cluster, restore a backup, or continue on existing volumes.
+
+The decision is a `ClusterIdentity`, which is stored in a ConfigMap. A "claim" is a node's PersistentVolumeClaim.
+Each claim is annotated with a cluster id, so that the volumes of different clusters are never mixed.
+"""
 
 from collections.abc import Mapping
 from typing import Final
@@ -13,18 +17,22 @@ from rafka.operator.resources import Obstacle, is_marked
 from rafka.operator.steps import ApiObject
 
 RESTORED: Final = "restored-"
-"""How the id on the claims of a restored cluster begins. They are made before the cluster's own is known."""
+"""The prefix of the id on a restored cluster's claims, which are created before the real cluster id is known."""
 
 
 def identity_of(
     cluster: ManagedCluster, found: ApiObject | None, claims: Mapping[int, ApiObject], *, has_nodes: bool
 ) -> ClusterIdentity:
-    """Return the identity. found: the ConfigMap. A cluster is new only if nothing of it exists. Raises Obstacle."""
+    """Return the cluster's identity. Raises Obstacle.
+
+    `found` is the existing ConfigMap, and `has_nodes` says whether the StatefulSet exists. A cluster is new only if
+    nothing of it exists.
+    """
     if found is not None:
         check_managed(found)
     data, uid, restore = at(found, "data") or {}, cluster.resource["metadata"]["uid"], cluster.spec.restore
-    known = data.get("VOLUMES_ID") if has_nodes or data.get("RESOURCE_UID") == uid else None
-    volumes_id = _volumes_id(known, claims)
+    recorded_id = data.get("VOLUMES_ID") if has_nodes or data.get("RESOURCE_UID") == uid else None
+    volumes_id = _volumes_id(recorded_id, claims)
     new_id = (RESTORED if restore else "") + manifests.derived_id(uid)
     all_nodes = ",".join(map(str, range(cluster.spec.nodes))) if restore else ""
     if volumes_id is None and has_nodes:
@@ -38,7 +46,7 @@ def identity_of(
         raise Obstacle(
             "the claims are those of several nodes: delete this resource, and create it with as many"
         )
-    if not cluster.spec.logins and any(is_marked(one, LOGINS) for one in claims.values()):
+    if not cluster.spec.logins and any(is_marked(claim, LOGINS) for claim in claims.values()):
         raise Obstacle(
             f"the claims data-{cluster.name}-* hold a cluster with logins: delete this resource, and create it with "
             f"logins. To open the data to everyone, remove the claims' annotation {LOGINS}"
@@ -56,23 +64,28 @@ def identity_of(
 
 
 def _volumes_id(known: str | None, claims: Mapping[int, ApiObject]) -> str | None:
-    ids = {one["metadata"]["name"]: at(one, "metadata", "annotations", CLUSTER_ID) for one in claims.values()}
+    """Return the cluster id of the volumes, if there is one. Raises Obstacle if a claim has no id or another id."""
+    ids = {
+        claim["metadata"]["name"]: at(claim, "metadata", "annotations", CLUSTER_ID)
+        for claim in claims.values()
+    }
     volumes_id = known or next(filter(None, ids.values()), None)
-    for name, own in ids.items():
-        if not own:
+    for name, claim_id in ids.items():
+        if not claim_id:
             raise Obstacle(
                 f"the claim {name} has no annotation {CLUSTER_ID}: add its cluster's id, or delete it"
             )
-        if own != volumes_id:
-            raise Obstacle(f"the claim {name} belongs to the cluster {own}, not to {volumes_id}")
+        if claim_id != volumes_id:
+            raise Obstacle(f"the claim {name} belongs to the cluster {claim_id}, not to {volumes_id}")
     return volumes_id
 
 
 def advanced(known: ClusterIdentity, facts: ClusterFacts | str) -> ClusterIdentity:
-    """Return the identity once the nodes have told these facts.
+    """Update an identity with what the running nodes report.
 
-    After the first election, a node that has lost its volume must not return with the vote that it has forgotten. A
-    restored node counts as in sync from the beginning, so it must not start empty before it has joined once.
+    The first voters are cleared after the first election: a node that loses its volume later must not return as a
+    voter that has forgotten its vote. The restored nodes are cleared only when all have joined: a restored node
+    counts as in sync from the beginning, so it must not start empty before then.
     """
     if isinstance(facts, str) or facts.quorum is None:
         return known

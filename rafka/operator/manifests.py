@@ -1,7 +1,9 @@
-"""The objects of Kubernetes that make up a cluster.
+"""Builds the Kubernetes objects that make up a cluster.
 
-A pod's template holds its settings, so a pod is outdated exactly if it is from another template. What a node needs only
-when it starts, and what must not restart it, is in a ConfigMap. That, the claims and the nodes' Secret have no owner.
+The pod template contains the broker settings, so a pod is outdated exactly if it was created from another template.
+Values that a node needs only at start, and whose change must not restart it, are in a ConfigMap. That ConfigMap,
+the PersistentVolumeClaims ("claims") and the nodes' Secret have no owner reference, so they outlive the
+RafkaCluster.
 """
 
 import json
@@ -27,14 +29,14 @@ from rafka.operator.steps import ApiObject
 REVISION: Final = f"{GROUP}/revision"
 """An annotation: the digest of what an object or a pod's template was made from."""
 OWN_ANNOTATIONS: Final = f"{GROUP}/annotations"
-"""An annotation: the keys of those that the operator has set, and removes when they are no longer wanted."""
+"""An annotation that lists the annotations which the operator has set, so that it can remove them later."""
 SETTINGS: Final = f"{GROUP}/settings"
 CLUSTER_ID: Final = f"{GROUP}/cluster-id"
 LOGINS: Final = f"{GROUP}/logins"
-"""An annotation of a claim: its data has been behind logins."""
+"""An annotation on a claim whose cluster has required logins."""
 GENERATION: Final = f"{GROUP}/generation"
 EXTERNAL_LABEL: Final = f"{GROUP}/external"
-"""It marks the Services of a cluster's load balancers."""
+"""The label of the Services that are a cluster's load balancers."""
 MANAGED_BY: Final = {"app.kubernetes.io/managed-by": "rafka-operator"}
 OPERATOR_LABELS: Final = {"app.kubernetes.io/name": "rafka", "app.kubernetes.io/component": "operator"}
 _SETTINGS_FOLDER: Final = "/etc/rafka/settings"
@@ -57,9 +59,10 @@ case ",$RESTORED_NODES," in *",$KAFKA_NODE_ID,"*) ;; *) exit 0 ;; esac
 unset CLUSTER_ID
 [ -e {DATA}/data/meta.properties ] || exec rafka restore $config "$voters" --brokers "$RESTORED_NODES" "$@"
 """
-"""No node has ever run on an unfinished restore, and the smallest image has no `rm`.
+"""The script of the init container that restores a backup.
 
-The cluster's id follows from the restore point, so a node that has found another point cannot join.
+It deletes an unfinished restore, on which no node has ever run. It uses Python, as the smallest image has no `rm`.
+The cluster id follows from the restore point, so a node that has found another restore point cannot join.
 """
 _SERVING: Final[ApiObject] = {
     "ports": [
@@ -83,17 +86,16 @@ _SERVING: Final[ApiObject] = {
 
 @value
 class ClusterIdentity:
-    """What the ConfigMap tells a starting node.
-
-    volumes_id: that on the claims. It is the cluster's, unless that is restored: then only the nodes can tell
-    `cluster_id`, which is empty until they have. first_voters: empty once they have elected a leader.
-    restored_nodes: the ids of the nodes that get their replicas from the backup; empty once all have joined.
-    """
+    """The contents of the ConfigMap that tells a starting node which cluster it belongs to."""
 
     volumes_id: str
+    """The id in the annotation of the claims. It equals the cluster id, except in a restored cluster."""
     cluster_id: str
+    """The Kafka cluster id. For a restored cluster it is empty until the nodes have reported it."""
     first_voters: str = ""
+    """The value of `--initial-controllers`; empty once the voters have elected a leader."""
     restored_nodes: str = ""
+    """The ids of the nodes that get their replicas from the backup, with commas; empty once all have joined."""
 
 
 def digest(content: object) -> str:
@@ -102,7 +104,7 @@ def digest(content: object) -> str:
 
 
 def derived_id(text: str) -> str:
-    """Return an id of a cluster or directory that every operator derives alike. It begins with a letter."""
+    """Derive a cluster id or directory id from a text, deterministically. The id begins with a letter."""
     return uuid_text(Uuid(b"\x44" + sha256(text.encode()).digest()[:15]))
 
 
@@ -121,12 +123,13 @@ def _object(cluster: ManagedCluster, kind: str, name: str, **content: object) ->
 
 
 def _owned(cluster: ManagedCluster, kind: str, spec: ApiObject) -> ApiObject:
-    made = _object(cluster, kind, cluster.name, spec=spec)
-    made["metadata"] |= {
+    """Return an object that Kubernetes deletes together with the RafkaCluster."""
+    manifest = _object(cluster, kind, cluster.name, spec=spec)
+    manifest["metadata"] |= {
         "ownerReferences": [owner_reference(cluster.resource)],
         "annotations": {REVISION: digest(spec)},
     }
-    return made
+    return manifest
 
 
 def identity_name(cluster: ManagedCluster) -> str:
@@ -163,7 +166,10 @@ def login_secret(cluster: ManagedCluster, password: str) -> ApiObject:
 
 
 def service(cluster: ManagedCluster) -> ApiObject:
-    """Return the Service that names the pods. No node is ready before the controllers have found one another."""
+    """Return the headless Service that gives the pods their DNS names.
+
+    It includes pods that are not ready, because no node is ready before the controllers have found one another.
+    """
     ports = [{"name": "clients", "port": PORTS["CLIENT"]}, {"name": "metrics", "port": METRICS_PORT}]
     spec = {
         "clusterIP": "None",
@@ -188,14 +194,14 @@ def external_service(cluster: ManagedCluster, node: int) -> ApiObject:
     annotations = {
         "external-dns.alpha.kubernetes.io/hostname": cluster.external_host(pod)
     } | external.annotations
-    made = _owned(cluster, "Service", spec)
-    metadata = made["metadata"]
+    manifest = _owned(cluster, "Service", spec)
+    metadata = manifest["metadata"]
     metadata["name"] = f"{pod}-external"
     metadata["labels"][EXTERNAL_LABEL] = cluster.name
     metadata["annotations"] = (
         annotations | metadata["annotations"] | {OWN_ANNOTATIONS: ",".join(sorted(annotations))}
     )
-    return made
+    return manifest
 
 
 def network_policy(cluster: ManagedCluster) -> ApiObject:
@@ -233,7 +239,7 @@ def claim_template(cluster: ManagedCluster, volumes_id: str) -> ApiObject:
 
 
 def stateful_set(cluster: ManagedCluster, template: ApiObject, replicas: int, claims: ApiObject) -> ApiObject:
-    """Return the StatefulSet, which never restarts a pod by itself. claims: their template, which cannot change."""
+    """Return the StatefulSet, which never restarts a pod by itself. `claims` is the immutable claim template."""
     spec = {
         "serviceName": cluster.name,
         "replicas": replicas,
@@ -243,9 +249,9 @@ def stateful_set(cluster: ManagedCluster, template: ApiObject, replicas: int, cl
         "selector": {"matchLabels": node_labels(cluster)},
         "template": template,
     }
-    made = _owned(cluster, "StatefulSet", spec)
-    made["metadata"]["annotations"][GENERATION] = str(cluster.resource["metadata"]["generation"])
-    return made | {"spec": spec | {"volumeClaimTemplates": [claims]}}
+    manifest = _owned(cluster, "StatefulSet", spec)
+    manifest["metadata"]["annotations"][GENERATION] = str(cluster.resource["metadata"]["generation"])
+    return manifest | {"spec": spec | {"volumeClaimTemplates": [claims]}}
 
 
 def pod_template(cluster: ManagedCluster) -> ApiObject:
@@ -289,7 +295,9 @@ def pod_template(cluster: ManagedCluster) -> ApiObject:
 
 def _restorer(cluster: ManagedCluster) -> ApiObject:
     """Return the container that runs before the node. No probe limits its time."""
-    options = [one.replace("$", "$$") for one in cluster.restore_options()]  # the kubelet expands $(NAME)
+    options = [
+        option.replace("$", "$$") for option in cluster.restore_options()
+    ]  # the kubelet expands $(NAME)
     return _container(cluster, "restore", _RESTORE) | {"args": ["restore", *options]}
 
 

@@ -1,8 +1,11 @@
-"""One pass over a RafkaCluster: write its objects, observe its nodes, and take the step that `balance/nodes` gives.
+"""Reconciles the nodes of a RafkaCluster.
 
-Three things keep a restart safe although each view is old by the time of the action. The planner asks every broker.
-A running pod goes by an eviction, which the disruption budget refuses while another pod is not in sync. And the
-request names the pod's UID, so no pod restarts twice.
+One pass writes the cluster's Kubernetes objects, observes its nodes, and takes the one step that the planner in
+`balance/nodes` chooses.
+
+An observation is always stale by the time of the action. Three things keep a restart safe anyway. The planner asks
+every broker. A running pod is removed by an eviction, which the disruption budget refuses while another pod is not
+in sync. And the request names the pod's UID, so no pod restarts twice.
 """
 
 import re
@@ -51,75 +54,82 @@ _ADVICE: Final = {
 
 @attrs.define
 class NodesPass:
-    """fields: those of the status that the pass has found, also if it fails later."""
+    """One reconciliation pass over the nodes of a cluster."""
 
     api: NamespaceApi
     cluster: ManagedCluster
     entropy: Entropy
     fields: dict[str, object]
+    """The status fields that the pass has determined so far. The caller writes them even if the pass fails later."""
 
     def run(self) -> OperatorSteps[tuple[StatusReason, str] | None]:
-        """Return the state; None if the resource was outdated. Raises SettingError, Obstacle and ApiFailure."""
+        """Run the pass, and return the reason and message for the status; None if the resource was outdated.
+
+        Raises SettingError, Obstacle and ApiFailure.
+        """
         api, cluster = self.api, self.cluster
         template = manifests.pod_template(cluster)
-        found = yield from objects.read_own(api, cluster, "StatefulSet")
-        if self._is_overtaken(found):
+        existing_set = yield from objects.read_own(api, cluster, "StatefulSet")
+        if self._is_overtaken(existing_set):
             return None
-        if restarted := at(found, "spec", "template", "metadata", "annotations", RESTARTED):
+        if restarted := at(existing_set, "spec", "template", "metadata", "annotations", RESTARTED):
             template["metadata"]["annotations"][RESTARTED] = restarted
         claims = yield from objects.read_claims(api, cluster)
-        stored = yield from api.read("ConfigMap", manifests.identity_name(cluster))
-        known = identity_of(cluster, stored, claims, has_nodes=found is not None)
-        stored = yield from objects.ensure(api, manifests.identity(cluster, known), stored)
+        config_map = yield from api.read("ConfigMap", manifests.identity_name(cluster))
+        identity = identity_of(cluster, config_map, claims, has_nodes=existing_set is not None)
+        config_map = yield from objects.ensure(api, manifests.identity(cluster, identity), config_map)
         # Replicas are spread after the cluster has grown, and are otherwise left where the user has put them.
         spread = min(
             at(cluster.resource, "status", "spreadOverNodes") or cluster.spec.nodes, cluster.spec.nodes
         )
         self.fields |= {
-            "clusterId": known.cluster_id,
+            "clusterId": identity.cluster_id,
             "bootstrapServers": cluster.bootstrap,
             "externalBootstrapServers": cluster.external_bootstrap,
             "spreadOverNodes": spread,
         }
-        if found is None:
+        if existing_set is None:
             yield from objects.ensure_login(api, cluster, self.entropy)
         settings = yield from client_settings(api, cluster)
         for wanted in (manifests.network_policy(cluster), manifests.service(cluster)):
             yield from objects.ensure(
                 api, wanted, (yield from objects.read_own(api, cluster, wanted["kind"]))
             )
-        nodes = yield from self._ensure_nodes(template, found, known.volumes_id, claims)
+        stateful_set = yield from self._ensure_nodes(template, existing_set, identity.volumes_id, claims)
         yield from objects.mark_claims(api, cluster, claims)
         pending = yield from objects.grow_claims(api, cluster, claims)
-        pending += yield from objects.ensure_balancers(api, cluster, nodes["spec"]["replicas"])
-        facts, pods = yield from self._observe(settings, known.cluster_id)
-        known = advanced(known, facts)
-        yield from objects.ensure(api, manifests.identity(cluster, known), stored)
-        self.fields["clusterId"] = known.cluster_id
-        goal = goal_of(cluster, nodes, pods, claims, spreads=spread < cluster.spec.nodes)
+        pending += yield from objects.ensure_balancers(api, cluster, stateful_set["spec"]["replicas"])
+        facts, pods = yield from self._observe(settings, identity.cluster_id)
+        identity = advanced(identity, facts)
+        yield from objects.ensure(api, manifests.identity(cluster, identity), config_map)
+        self.fields["clusterId"] = identity.cluster_id
+        goal = goal_of(cluster, stateful_set, pods, claims, spreads=spread < cluster.spec.nodes)
         step, is_open = next_step(goal, facts), disruption_refusal(goal, facts) is None
         budget = yield from objects.read_own(api, cluster, "PodDisruptionBudget")
         # A pod that has crashed uses up an open budget, so Kubernetes then lets only that pod go.
         may_evict = is_open or any(is_only_trouble(goal, facts, node) for node in _crashed(pods))
-        may_evict &= not _is_shrinking(step, nodes, pods)
+        may_evict &= not _is_shrinking(step, stateful_set, pods)
         yield from objects.ensure(api, manifests.disruption_budget(cluster, is_open=may_evict), budget)
         if step is None:
             self.fields["spreadOverNodes"] = cluster.spec.nodes
             state = yield from self._share_settings(settings)
             return state or (("Waiting", pending[0]) if pending else ("Ready", _summary(goal, facts)))
         if step.action is NodeAction.WAIT:
-            troubles = _troubles(cluster, nodes, pods)
+            troubles = _troubles(cluster, stateful_set, pods)
             if isinstance(facts, ClusterFacts) and (troubles or step.remedy is WaitRemedy.MORE_REPLICAS):
                 # This wait may last, and a setting may be its remedy.
                 state = yield from self._share_settings(settings)
                 troubles += [state[1]] if state else []
             return "Waiting", "; ".join([_advised(step), *troubles])
         if step.action is NodeAction.RESTART:
-            return (yield from self._restart(step, nodes, pods[step.node], is_open=is_open))
-        return (yield from self._take(step, template, nodes, settings))
+            return (yield from self._restart(step, stateful_set, pods[step.node], is_open=is_open))
+        return (yield from self._take(step, template, stateful_set, settings))
 
     def _is_overtaken(self, nodes: ApiObject | None) -> bool:
-        """Whether the StatefulSet is from a newer `spec`. One without an owner was made for another resource."""
+        """Whether the StatefulSet was written for a newer `spec` than the one of this pass.
+
+        A StatefulSet without an owner was made for another resource, so its generation does not count.
+        """
         made_from = int(at(nodes, "metadata", "annotations", GENERATION) or 0)
         is_newer: bool = made_from > self.cluster.resource["metadata"]["generation"]
         return is_newer and bool(at(nodes, "metadata", "ownerReferences"))
@@ -127,9 +137,10 @@ class NodesPass:
     def _ensure_nodes(
         self, template: ApiObject, found: ApiObject | None, volumes_id: str, kept: Collection[int]
     ) -> OperatorSteps[ApiObject]:
-        """Write the StatefulSet. The number of its pods falls only by a step.
+        """Write the StatefulSet. This never lowers the number of pods: only a step of the planner does.
 
-        kept: the nodes that have claims. A new StatefulSet starts them all, since any may have a vote or replicas.
+        `kept` holds the nodes that have claims. A new StatefulSet starts them all, since any may be a voter or hold
+        replicas.
         """
         cluster = self.cluster
         former = found["spec"]["replicas"] if found else next(node for node in count() if node not in kept)
@@ -142,17 +153,17 @@ class NodesPass:
         return objects.ensure(self.api, manifests.stateful_set(cluster, template, replicas, claims), found)
 
     def _pods(self) -> OperatorSteps[dict[int, ApiObject]]:
-        selector = ",".join(f"{key}={one}" for key, one in manifests.node_labels(self.cluster).items())
+        selector = ",".join(f"{key}={label}" for key, label in manifests.node_labels(self.cluster).items())
         pods = yield from self.api.read_all("Pod", selector)
-        names = ((one["metadata"]["name"].removeprefix(f"{self.cluster.name}-"), one) for one in pods)
-        return {int(number): one for number, one in names if number.isdecimal()}
+        names = ((pod["metadata"]["name"].removeprefix(f"{self.cluster.name}-"), pod) for pod in pods)
+        return {int(number): pod for number, pod in names if number.isdecimal()}
 
     def _observe(
         self, settings: ClientSettings, cluster_id: str
     ) -> OperatorSteps[tuple[ClusterFacts | str, dict[int, ApiObject]]]:
         """Return the facts and the pods. The pods are read last, so they show each restart that the facts miss."""
         pods = yield from self._pods()
-        if all(state_of(one) is NodeProcessState.DOWN for one in pods.values()):
+        if all(state_of(pod) is NodeProcessState.DOWN for pod in pods.values()):
             return "no node runs", pods
         facts = yield ClusterScript(settings, _observed, "observing the cluster")
         if isinstance(facts, ClientError):
@@ -164,6 +175,7 @@ class NodesPass:
         return facts, (yield from self._pods())
 
     def _share_settings(self, settings: ClientSettings) -> OperatorSteps[tuple[StatusReason, str] | None]:
+        """Apply the cluster-wide settings, and return a status unless they are all in effect already."""
         script = partial(_shared, self.cluster.shared_settings(), list(self.cluster.spec.config))
         step = ClusterScript(settings, script, "applying the settings")
         state: tuple[StatusReason, str] | ClientError | None = yield step
@@ -176,7 +188,11 @@ class NodesPass:
     def _restart(
         self, step: NodeStep, nodes: ApiObject, pod: ApiObject, *, is_open: bool
     ) -> OperatorSteps[tuple[StatusReason, str]]:
-        """Not is_open: the pod itself is the trouble, or only other pods cannot be spared."""
+        """Restart a pod: by an eviction if the disruption budget `is_open`, and otherwise by deleting the pod.
+
+        The planner restarts a pod despite a closed budget if this pod is the problem, or if only other pods cannot
+        be spared.
+        """
         if at(nodes, "status", "observedGeneration") != nodes["metadata"]["generation"]:
             return "Working", "the StatefulSet's controller has not seen the new template yet"
         try:
@@ -190,6 +206,7 @@ class NodesPass:
     def _take(
         self, step: NodeStep, template: ApiObject, nodes: ApiObject, settings: ClientSettings
     ) -> OperatorSteps[tuple[StatusReason, str]]:
+        """Execute a step other than a restart or a wait. START and STOP change the StatefulSet's number of pods."""
         if step.action in (NodeAction.START, NodeAction.STOP):
             replicas = step.node + (step.action is NodeAction.START)
             claims = nodes["spec"]["volumeClaimTemplates"][0]
@@ -236,23 +253,29 @@ def state_of(pod: ApiObject) -> NodeProcessState:
     if at(pod, "metadata", "deletionTimestamp"):
         return NodeProcessState.STOPPING
     if any(
-        (one["type"], one["status"]) == ("Ready", "True") for one in at(pod, "status", "conditions") or ()
+        (condition["type"], condition["status"]) == ("Ready", "True")
+        for condition in at(pod, "status", "conditions") or ()
     ):
         return NodeProcessState.READY
     states = [
-        one.get("state", {}) for one in at(pod, "status", "containerStatuses") or () if one["name"] == "rafka"
+        container.get("state", {})
+        for container in at(pod, "status", "containerStatuses") or ()
+        if container["name"] == "rafka"
     ]
-    return NodeProcessState.UNREADY if any("running" in one for one in states) else NodeProcessState.DOWN
+    return NodeProcessState.UNREADY if any("running" in state for state in states) else NodeProcessState.DOWN
 
 
 def _crashed(pods: Mapping[int, ApiObject]) -> list[int]:
     """Return the nodes that are down although their pods have started. No budget holds back a pending pod."""
-    started = {node: one for node, one in pods.items() if at(one, "status", "phase") == "Running"}
-    return [node for node, one in started.items() if state_of(one) is NodeProcessState.DOWN]
+    started = {node: pod for node, pod in pods.items() if at(pod, "status", "phase") == "Running"}
+    return [node for node, pod in started.items() if state_of(pod) is NodeProcessState.DOWN]
 
 
 def _is_shrinking(step: NodeStep | None, nodes: ApiObject, pods: Iterable[int]) -> bool:
-    """Whether a pod is, or will be, beyond the StatefulSet's number. A budget would count it in place of another."""
+    """Whether a pod is, or soon will be, beyond the StatefulSet's number of replicas.
+
+    The disruption budget would count such a pod as available, in place of another one.
+    """
     is_stop = step is not None and step.action is NodeAction.STOP
     return is_stop or any(node >= nodes["spec"]["replicas"] for node in pods)
 
@@ -265,7 +288,10 @@ def goal_of(
     *,
     spreads: bool,
 ) -> NodeGoal:
-    """Return the goal. nodes: the StatefulSet. A node that has left is known by its claim, which stays."""
+    """Return the goal for the node planner. `nodes` is the StatefulSet.
+
+    A node that has left is still known by its claim, which is never deleted.
+    """
     spec, replicas = cluster.spec, nodes["spec"]["replicas"]
     annotations = at(nodes, "spec", "template", "metadata", "annotations") or {}
     current = {key: text for key, text in annotations.items() if key in (REVISION, RESTARTED)}
@@ -307,14 +333,18 @@ def _troubles(cluster: ManagedCluster, nodes: ApiObject, pods: Mapping[int, ApiO
             return [
                 f"the pod {name} does not exist; if that lasts, see `kubectl describe statefulset {cluster.name}`"
             ]
-        told = [one for one in at(status, "conditions") or () if one.get("reason") == "Unschedulable"]
-        for one in (*(at(status, "initContainerStatuses") or ()), *(at(status, "containerStatuses") or ())):
-            if one["name"] == "restore" and "running" in one.get("state", {}):
-                told.append({"reason": "restoring the backup"})
-            elif (waiting := at(one, "state", "waiting")) is not None:
-                log = (at(one, "lastState", "terminated", "message") or "").strip()
+        causes = [
+            condition
+            for condition in at(status, "conditions") or ()
+            if condition.get("reason") == "Unschedulable"
+        ]
+        for entry in (*(at(status, "initContainerStatuses") or ()), *(at(status, "containerStatuses") or ())):
+            if entry["name"] == "restore" and "running" in entry.get("state", {}):
+                causes.append({"reason": "restoring the backup"})
+            elif (waiting := at(entry, "state", "waiting")) is not None:
+                log = (at(entry, "lastState", "terminated", "message") or "").strip()
                 is_crash = log and waiting.get("reason") == "CrashLoopBackOff"
-                told.append(waiting | ({"message": log.splitlines()[-1]} if is_crash else {}))
-        for one in filter(None, told):
-            return [": ".join(filter(None, (f"pod {name}", one.get("reason"), one.get("message"))))]
+                causes.append(waiting | ({"message": log.splitlines()[-1]} if is_crash else {}))
+        for entry in filter(None, causes):
+            return [": ".join(filter(None, (f"pod {name}", entry.get("reason"), entry.get("message"))))]
     return []

@@ -1,4 +1,7 @@
-"""Brings a cluster's objects in line with its resource, but for what needs a decision about the nodes."""
+"""Creates and updates a cluster's Kubernetes objects: its Secret, load balancers and PersistentVolumeClaims.
+
+Changes that start or stop nodes need the planner, and are made in `nodes.py`.
+"""
 
 import re
 from collections.abc import Mapping
@@ -26,16 +29,17 @@ def new_password(entropy: Entropy) -> str:
 
 def read_own(api: NamespaceApi, cluster: ManagedCluster, kind: str) -> OperatorSteps[ApiObject | None]:
     """Return the object of a cluster's name. Raises Obstacle if it is not this resource's."""
-    found = yield from api.read(kind, cluster.name)
-    if found is not None:
-        check_managed(found)
-        if _is_former(cluster, found):
+    existing = yield from api.read(kind, cluster.name)
+    if existing is not None:
+        check_managed(existing)
+        if _is_former(cluster, existing):
             raise Obstacle(f"the former {kind} {cluster.name} has not gone yet")
-    return found
+    return existing
 
 
 def _is_former(cluster: ManagedCluster, found: ApiObject) -> bool:
-    owners = [one["uid"] for one in at(found, "metadata", "ownerReferences") or ()]
+    """Whether an object belongs to an earlier resource of the same name, or is being deleted."""
+    owners = [owner["uid"] for owner in at(found, "metadata", "ownerReferences") or ()]
     is_anothers = owners and cluster.resource["metadata"]["uid"] not in owners
     return bool(is_anothers or at(found, "metadata", "deletionTimestamp"))
 
@@ -48,7 +52,10 @@ def check_managed(found: ApiObject) -> None:
 
 
 def ensure(api: NamespaceApi, wanted: ApiObject, found: ApiObject | None) -> OperatorSteps[ApiObject]:
-    """Write an object unless it has all that is wanted, and return it. Others' labels and annotations stay."""
+    """Create or update an object, and return it. `found` is the existing object, if any.
+
+    Nothing is written if the existing object has all that is wanted. Labels and annotations set by others are kept.
+    """
     if found is None:
         return (yield from api.write(wanted))
     if _includes(found, wanted):
@@ -63,10 +70,14 @@ def ensure(api: NamespaceApi, wanted: ApiObject, found: ApiObject | None) -> Ope
 
 
 def _includes(found: Any, wanted: Any) -> bool:
-    """The server adds defaults, drops what is empty, and respells quantities. A revision shows changes of those."""
+    """Whether an existing value contains everything that is wanted.
+
+    Equality would be too strict: the server adds defaults, drops empty values and rewrites quantities. So
+    `resources` are not compared at all; the revision annotation reveals a change in them.
+    """
     if isinstance(wanted, Mapping):
-        own = found if isinstance(found, Mapping) else {}
-        return all(key == "resources" or _includes(own.get(key), one) for key, one in wanted.items())
+        fields = found if isinstance(found, Mapping) else {}
+        return all(key == "resources" or _includes(fields.get(key), child) for key, child in wanted.items())
     if isinstance(wanted, list):
         return len(found or ()) == len(wanted) and all(map(_includes, found or (), wanted))
     return bool(found == wanted) or (found is None and not wanted)
@@ -76,53 +87,60 @@ def read_claims(api: NamespaceApi, cluster: ManagedCluster) -> OperatorSteps[dic
     """Return the claims that the StatefulSet would use, whatever their labels, by node."""
     pattern = re.compile(rf"data-{cluster.name}-(0|[1-9]\d{{0,2}})")
     claims = yield from api.read_all("PersistentVolumeClaim")
-    return {int(found[1]): one for one in claims if (found := pattern.fullmatch(one["metadata"]["name"]))}
+    return {
+        int(matched[1]): claim
+        for claim in claims
+        if (matched := pattern.fullmatch(claim["metadata"]["name"]))
+    }
 
 
 def ensure_login(api: NamespaceApi, cluster: ManagedCluster, entropy: Entropy) -> OperatorSteps[None]:
     """Give the nodes a password, if they have none. No node may be running. Raises Obstacle."""
     if not cluster.spec.logins:
         return
-    found = yield from api.read("Secret", cluster.login_secret)
-    if found is None:
+    secret = yield from api.read("Secret", cluster.login_secret)
+    if secret is None:
         yield from api.write(manifests.login_secret(cluster, new_password(entropy)))
-    elif not _includes(at(found, "metadata", "labels"), manifests.node_labels(cluster)):
+    elif not _includes(at(secret, "metadata", "labels"), manifests.node_labels(cluster)):
         raise Obstacle(
             f"the Secret {cluster.login_secret} has another purpose: give the cluster another name"
         )
 
 
 def ensure_balancers(api: NamespaceApi, cluster: ManagedCluster, nodes: int) -> OperatorSteps[list[str]]:
-    """Give so many nodes a load balancer if `spec` asks for that, remove the others, and return what is not done.
+    """Give `nodes` nodes a load balancer each if the `spec` asks for that, and delete the other load balancers.
 
-    Nothing that goes wrong here holds up the nodes.
+    Returns messages about what is not ready yet. A load balancer that cannot be written does not hold up the nodes.
     """
     listed = yield from api.read_all("Service", f"{EXTERNAL_LABEL}={cluster.name}")
-    services = {one["metadata"]["name"]: one for one in listed}
+    services = {service["metadata"]["name"]: service for service in listed}
     pending = yield from _unnamed(api, cluster, min(nodes, cluster.spec.nodes))
     for node in range(nodes if cluster.spec.external else 0):
         wanted = manifests.external_service(cluster, node)
         name = wanted["metadata"]["name"]
-        found = services.pop(name, None)
-        if found is not None and _is_former(cluster, found):
+        existing = services.pop(name, None)
+        if existing is not None and _is_former(cluster, existing):
             pending.append(f"the former Service {name} has not gone yet")
             continue
-        if found is not None:  # a cloud or a person may have added a class, an address or a policy
-            wanted["spec"] = found["spec"] | wanted["spec"]
+        if existing is not None:  # a cloud or a person may have added a class, an address or a policy
+            wanted["spec"] = existing["spec"] | wanted["spec"]
         try:
-            if not at((yield from ensure(api, wanted, found)), "status", "loadBalancer", "ingress"):
+            if not at((yield from ensure(api, wanted, existing)), "status", "loadBalancer", "ingress"):
                 pending.append(f"the Service {name} has no load balancer yet")
         except ApiFailure as error:
             pending.append(f"the Service {name} cannot be written: {error}")
-    for name, found in services.items():
-        if _includes(at(found, "metadata", "labels"), MANAGED_BY) and not _is_former(cluster, found):
-            yield from api.delete(found)
+    for name, existing in services.items():
+        if _includes(at(existing, "metadata", "labels"), MANAGED_BY) and not _is_former(cluster, existing):
+            yield from api.delete(existing)
             yield TaskNote(f"{cluster.name}: delete the Service {name}")
     return pending
 
 
 def _unnamed(api: NamespaceApi, cluster: ManagedCluster, nodes: int) -> OperatorSteps[list[str]]:
-    """Return the external names that the certificate lacks. Neither the nodes nor the operator connect to them."""
+    """Return a message for each external host name that the certificate lacks.
+
+    Neither the nodes nor the operator connect to these names, so nothing else would reveal the mistake.
+    """
     if not (cluster.spec.external and cluster.spec.tlsSecret):
         return []
     text = secret_text((yield from api.read("Secret", cluster.spec.tlsSecret)), "tls.crt") or ""
@@ -144,7 +162,7 @@ def _unnamed(api: NamespaceApi, cluster: ManagedCluster, nodes: int) -> Operator
 def mark_claims(
     api: NamespaceApi, cluster: ManagedCluster, claims: dict[int, ApiObject]
 ) -> OperatorSteps[None]:
-    """Annotate the claims from before a cluster had logins, as its new ones are."""
+    """Add the LOGINS annotation to claims that were created before the cluster required logins."""
     for node, claim in claims.items():
         if cluster.spec.logins and not is_marked(claim, LOGINS):
             claim["metadata"]["annotations"][LOGINS] = "true"
@@ -156,11 +174,11 @@ def grow_claims(
 ) -> OperatorSteps[list[str]]:
     """Ask for the wanted size wherever a claim has less, and return what is not done. No claim shrinks."""
     size, pending = cluster.spec.storage.size, []
-    for claim in (one for node, one in sorted(claims.items()) if node < cluster.spec.nodes):
-        name, has = claim["metadata"]["name"], at(claim, "status", "capacity", "storage")
-        if has is None or bytes_of(has) >= bytes_of(size):
+    for claim in (claim for node, claim in sorted(claims.items()) if node < cluster.spec.nodes):
+        name, capacity = claim["metadata"]["name"], at(claim, "status", "capacity", "storage")
+        if capacity is None or bytes_of(capacity) >= bytes_of(size):
             continue  # only a claim that is bound can grow
-        pending.append(f"the claim {name} has {has}, and is growing to {size}")
+        pending.append(f"the claim {name} has {capacity}, and is growing to {size}")
         resources = claim["spec"]["resources"]
         if bytes_of(resources["requests"]["storage"]) < bytes_of(size):
             spec = claim["spec"] | {"resources": resources | {"requests": {"storage": size}}}
@@ -174,8 +192,8 @@ def grow_claims(
 
 def bytes_of(quantity: str) -> Decimal:
     """Return the value of a size that the API server has accepted, such as 20Gi, 1500M or 1e9."""
-    found = _QUANTITY.fullmatch(quantity)
-    assert found is not None, quantity
-    number, prefix, is_binary, is_milli = found.groups()
+    matched = _QUANTITY.fullmatch(quantity)
+    assert matched is not None, quantity
+    number, prefix, is_binary, is_milli = matched.groups()
     power = " KMGTPE".index(prefix.upper()) if prefix else -1 if is_milli else 0
     return Decimal(number) * Decimal(1024 if is_binary else 1000) ** power

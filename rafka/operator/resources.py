@@ -77,7 +77,7 @@ class ClusterResourceSpec:
 
     @property
     def voter_count(self) -> int:
-        """The nodes with the lowest ids vote."""
+        """The number of voters. They are the nodes with the lowest ids."""
         return min(self.voters, self.nodes)
 
 
@@ -95,7 +95,11 @@ def is_marked(resource: ApiObject, annotation: str) -> bool:
 
 
 def reason_of(resource: ApiObject) -> str | None:
-    """Return the reason in a status; None if that is not about the resource as it is now."""
+    """Return the reason in a resource's status, or None if the status is outdated.
+
+    A status is outdated if the `spec` has changed since it was written, or the annotation for pausing or deleting
+    has. Annotations need their own check, because they do not raise the generation.
+    """
     (ready,) = at(resource, "status", "conditions") or [{}]
     reason: str | None = ready.get("reason")
     if ready.get("observedGeneration") != resource["metadata"]["generation"]:
@@ -108,7 +112,10 @@ def reason_of(resource: ApiObject) -> str | None:
 
 
 def status_of(resource: ApiObject, reason: StatusReason, message: str, **fields: object) -> ApiObject:
-    """Return a resource's status with this condition and these fields. It has no time, so equal facts need no write."""
+    """Return a resource's status with this condition and these fields.
+
+    The status has no timestamp, so that an unchanged state needs no write.
+    """
     generation = resource["metadata"]["generation"]
     ready = {
         "type": "Ready",
@@ -118,11 +125,11 @@ def status_of(resource: ApiObject, reason: StatusReason, message: str, **fields:
         "observedGeneration": generation,
     }
     status = {**resource.get("status", {}), **fields, "observedGeneration": generation, "conditions": [ready]}
-    return {key: one for key, one in status.items() if one != ""}
+    return {key: content for key, content in status.items() if content != ""}
 
 
 def owner_reference(resource: ApiObject) -> ApiObject:
-    """Return what makes an object go with a resource."""
+    """Return the owner reference that makes Kubernetes delete an object together with this resource."""
     metadata = resource["metadata"]
     return {
         "apiVersion": resource["apiVersion"],

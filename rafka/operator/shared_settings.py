@@ -1,4 +1,7 @@
-"""The settings of all brokers in the metadata log. They win over those of the pods, and change without a restart."""
+"""Applies the cluster-wide broker settings, which are stored in the metadata log.
+
+They override the settings of the pods, and change without a restart.
+"""
 
 from collections.abc import Collection, Mapping
 
@@ -18,9 +21,10 @@ from rafka.operator.resources import StatusReason
 def converge_settings(
     shared: Mapping[str, str], of_pods: Collection[str], client: NetworkClient
 ) -> Steps[tuple[StatusReason, str] | None]:
-    """Set the shared settings, and remove those that hide one of the pods. Others stay.
+    """Set the `shared` settings, and remove the cluster-wide settings that override one named in `of_pods`.
 
-    Return the cluster's state; None if all was in line, and a backup that is wanted is up to date. Raises ClientError.
+    Returns the reason and message for the cluster's status, or None if nothing had to change and the backup, if
+    enabled, is up to date. Raises ClientError.
     """
     wanted = WantedContents(cluster=shared)
     observed = yield from observe_contents(client, wanted)
@@ -36,8 +40,8 @@ def converge_settings(
         if not failures:
             return "Working", actions[0].reason
         error = failures[0].error
-        is_passing = isinstance(error, ClientError) and is_retriable(error)
-        return "Waiting" if is_passing else "Refused", f"spec.config: {error}"
+        is_temporary = isinstance(error, ClientError) and is_retriable(error)
+        return "Waiting" if is_temporary else "Refused", f"spec.config: {error}"
     if shared.get(BACKUP_ENABLE, "").lower() == "true":
         backup = yield from describe_backup(client.topology)
         if backup.point_ms < 0 or is_late(backup):

@@ -23,10 +23,11 @@ ApiObject: TypeAlias = dict[str, Any]
 
 
 class OperatorTask(NamedTuple):
-    """name: that of a RafkaCluster; for a watch, the kind."""
+    """The identity of one of the operator's loops (see `tasks.py`)."""
 
     role: Literal["namespace", "watch", "nodes", "contents"]
     name: str = ""
+    """The name of a RafkaCluster; for a watch, the kind of object that it watches."""
 
 
 @value
@@ -38,15 +39,16 @@ class ApiRequest:
 
 @value
 class ApiResponse:
-    """status: 0 if there was no answer, and the body's `message` says why."""
+    """The Kubernetes API server's response to an `ApiRequest`."""
 
     status: int
+    """The HTTP status; 0 if there was no answer, in which case the body's `message` says why."""
     body: ApiObject = field(repr=False)
 
 
 @value
 class NextEvent:
-    """A driver ends a watch that has been silent for `timeout_s`."""
+    """Wait for the next event of the watch at `path`. The driver ends a watch that is silent for `timeout_s`."""
 
     path: str
     timeout_s: int
@@ -63,10 +65,11 @@ class ClusterScript:
 
 @value
 class Rest:
-    """Wait. is_light: only until the task is woken, which may have happened since its last rest."""
+    """Sleep for `ms` milliseconds. The driver answers with the time, so a rest of 0 ms reads the clock."""
 
     ms: int
     is_light: bool = True
+    """Whether a `WakeTask` ends the sleep early. One that has arrived since the task's last rest also counts."""
 
 
 @value
@@ -79,6 +82,8 @@ class WakeTask:
 
 @value
 class TaskNote:
+    """Write a line to the operator's log."""
+
     text: str
 
 

@@ -1,7 +1,10 @@
-"""The operator's loops: one for the namespace, one for each watch, and two for each cluster.
+"""The operator's reconciliation loops.
 
-A watch only wakes a loop, which then reads all that it needs. Each loop also runs unasked, so a lost event costs time
-and nothing else. No loop remembers more than when to run next.
+There is one loop for the namespace, and one for each watched kind of object. Each cluster has two: one for its
+nodes, and one for its contents (topics, users and mirrors).
+
+A watch only wakes a loop, which then reads all that it needs. Each loop also runs periodically, so a lost event
+causes only a delay. No loop remembers more than when to run next.
 """
 
 from typing import Final
@@ -75,21 +78,21 @@ def _backoff_ms(repetitions: int, most_ms: int) -> int:
 
 
 def _namespace(api: NamespaceApi) -> OperatorSteps[None]:
-    """Start the other tasks, and tell the resources that have no cluster."""
+    """Start the other tasks, and set the status of the resources whose cluster does not exist."""
     while True:
-        names = [one["metadata"]["name"] for one in (yield from api.read_all("RafkaCluster"))]
+        names = [cluster["metadata"]["name"] for cluster in (yield from api.read_all("RafkaCluster"))]
         tasks = [OperatorTask("watch", kind) for kind in (*OWN_KINDS, "Pod")]
         tasks += [OperatorTask(role, name) for name in names for role in ("nodes", "contents")]
         for task in tasks:
             yield WakeTask(task, only_start=True)
         for kind in CONTENT_KINDS:
-            for one in (
+            for resource in (
                 yield from api.read_all(kind, f"{CLUSTER_LABEL} notin ({','.join(names)})" if names else "")
             ):
-                name = at(one, "metadata", "labels", CLUSTER_LABEL)
-                if reason_of(one) != "Deleted":
+                name = at(resource, "metadata", "labels", CLUSTER_LABEL)
+                if reason_of(resource) != "Deleted":
                     why = f"there is no RafkaCluster {name}" if name else f"give it the label {CLUSTER_LABEL}"
-                    yield from api.write_status(one, status_of(one, "Waiting", why))
+                    yield from api.write_status(resource, status_of(resource, "Waiting", why))
         yield Rest(RETRY_MS, is_light=False)
         yield Rest(RESYNC_MS)
 
@@ -110,6 +113,7 @@ def _watch(api: NamespaceApi, kind: str) -> OperatorSteps[None]:
 
 
 def _concerned(kind: str, event: ApiObject) -> list[OperatorTask]:
+    """Return the tasks that a watch event should wake."""
     changed = event["object"]
     name = at(changed, "metadata", "labels", CLUSTER_LABEL)
     if kind == "Pod":
@@ -122,6 +126,7 @@ def _concerned(kind: str, event: ApiObject) -> list[OperatorTask]:
 
 
 def _nodes(api: NamespaceApi, name: str, entropy: Entropy) -> OperatorSteps[None]:
+    """Reconcile a cluster's nodes until its resource is deleted. The pause grows while a wait does not change."""
     repetitions = 0
     while (resource := (yield from api.read("RafkaCluster", name))) is not None:
         if at(resource, "metadata", "deletionTimestamp"):
@@ -160,19 +165,20 @@ def _state_after_pass(
 
 
 def _contents(api: NamespaceApi, name: str, entropy: Entropy) -> OperatorSteps[None]:
+    """Reconcile a cluster's topics, users and mirrors. A pass over all resources runs every RESYNC_MS."""
     repetitions, now_ms = 0, (yield Rest(0, is_light=False))
-    whole_ms = now_ms
+    next_full_pass_ms = now_ms
     while (resource := (yield from api.read("RafkaCluster", name))) is not None:
-        is_whole = now_ms >= whole_ms
-        whole_ms = now_ms + RESYNC_MS if is_whole else whole_ms
+        is_whole = now_ms >= next_full_pass_ms
+        next_full_pass_ms = now_ms + RESYNC_MS if is_whole else next_full_pass_ms
         try:
-            applying = ContentsPass(api, cluster_of(resource), entropy)
+            contents_pass = ContentsPass(api, cluster_of(resource), entropy)
         except SettingError:
             repetitions = 0  # the cluster's status names the mistake
         else:
-            yield from applying.run(is_whole=is_whole)
-            repetitions = 0 if applying.is_settled else repetitions + 1
+            yield from contents_pass.run(is_whole=is_whole)
+            repetitions = 0 if contents_pass.is_settled else repetitions + 1
         now_ms = yield Rest(0, is_light=False)
         rest_ms = _backoff_ms(repetitions, RESYNC_MS) if repetitions else RESYNC_MS
-        now_ms = yield Rest(max(RETRY_MS, min(rest_ms, whole_ms - now_ms)))
+        now_ms = yield Rest(max(RETRY_MS, min(rest_ms, next_full_pass_ms - now_ms)))
     yield WakeTask(ROOT)

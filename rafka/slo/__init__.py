@@ -1,1 +1,1 @@
-"""Service levels: a probe that measures a cluster from outside, and the account of its measurements."""
+"""Service level objectives: a probe that measures a cluster from outside, and reports on its measurements."""

@@ -1,6 +1,8 @@
-"""What the probe has seen, as the JSON records of its topic, and the objectives that it is held against.
+"""The probe's measurements, their encoding as JSON records, and the objectives that they are compared with.
 
-A subject is a tenant or the whole cluster. In each round it is available, down or unknown.
+The probe works in rounds. In each round it runs one check on every partition of its own topic: it writes a record
+and reads it back. A "subject" is what has a service level: a tenant, or the whole cluster. In each round a subject
+is available, down or unknown.
 """
 
 import json
@@ -13,7 +15,7 @@ from rafka.core.config.security.tenants import wrong_with_tenant
 from rafka.core.shape import field, value
 
 CLUSTER: Final = ""
-"""The subject that no tenant can be called."""
+"""The subject name of the whole cluster. No tenant can have this name."""
 BrokerIds: TypeAlias = tuple[int, ...]
 Subjects: TypeAlias = Mapping[BrokerIds, tuple[str, ...]]
 """The subjects, by the brokers that lead their partitions."""
@@ -21,11 +23,13 @@ Subjects: TypeAlias = Mapping[BrokerIds, tuple[str, ...]]
 
 @value
 class ServiceObjective:
-    """availability: per cent of the time. percentile: the per cent of checks that take at most latency_ms."""
+    """The availability and latency that one subject should have."""
 
     availability: float = 99.9
+    """The percentage of the time in which the subject should be available."""
     latency_ms: float = 500
     percentile: float = 99
+    """The percentage of checks that should take at most `latency_ms`."""
 
 
 @value
@@ -46,16 +50,14 @@ def allowance(per_cent: float) -> Fraction:
 
 @value
 class ProbeRound:
-    """One look at the cluster, which stands for the time since the one before.
-
-    passed: the broker and the milliseconds of each check that wrote a record and read it back.
-    down: the subjects that could not be served, by the reason.
-    """
+    """The result of one round of checks. It stands for the whole time since the previous round."""
 
     start_ms: int
     end_ms: int
     passed: Sequence[tuple[int, float]]
+    """The broker id and the latency in milliseconds of each successful check."""
     down: Mapping[str, Sequence[str]]
+    """The subjects that could not be served, grouped by the reason."""
 
     def covers(self, brokers: BrokerIds) -> bool:
         """Whether a check has passed through each of these brokers."""
@@ -68,7 +70,7 @@ class ProbeRound:
 
 @value
 class Measurements:
-    """Consecutive rounds with the same subjects: one record."""
+    """The contents of one record: consecutive rounds that have the same subjects."""
 
     subjects: Subjects
     rounds: list[ProbeRound]
@@ -76,8 +78,13 @@ class Measurements:
     def encoded(self) -> bytes:
         subjects = [{"brokers": brokers, "names": names} for brokers, names in self.subjects.items()]
         rounds = [
-            {"start_ms": one.start_ms, "end_ms": one.end_ms, "passed": one.passed, "down": one.down}
-            for one in self.rounds
+            {
+                "start_ms": probe_round.start_ms,
+                "end_ms": probe_round.end_ms,
+                "passed": probe_round.passed,
+                "down": probe_round.down,
+            }
+            for probe_round in self.rounds
         ]
         return json.dumps({"subjects": subjects, "rounds": rounds}, separators=(",", ":")).encode()
 
@@ -87,18 +94,20 @@ def measurements_in(record: bytes) -> Measurements | None:
     try:
         fields = json.loads(record)
         subjects = {
-            tuple(map(int, one["brokers"])): tuple(map(str, one["names"])) for one in fields["subjects"]
+            tuple(map(int, group["brokers"])): tuple(map(str, group["names"])) for group in fields["subjects"]
         }
         rounds = [
             ProbeRound(
-                int(one["start_ms"]),
-                int(one["end_ms"]),
-                [(int(broker), round(ms * 100) / 100) for broker, ms in one["passed"]],
-                {why: list(map(str, names)) for why, names in one["down"].items()},
+                int(entry["start_ms"]),
+                int(entry["end_ms"]),
+                [(int(broker), round(ms * 100) / 100) for broker, ms in entry["passed"]],
+                {why: list(map(str, names)) for why, names in entry["down"].items()},
             )
-            for one in fields["rounds"]
+            for entry in fields["rounds"]
         ]
-        "".join(why for one in rounds for why in one.down).encode()  # JSON allows half a character
+        "".join(
+            why for probe_round in rounds for why in probe_round.down
+        ).encode()  # JSON allows half a character
     except (ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError):
         return None
     return Measurements(subjects, rounds) if all(map(_are_subjects, subjects.values())) else None

@@ -18,14 +18,14 @@ UNRECORDED: Final = Metric(
 
 
 class ProbeCounters:
-    """The events and the bad events of each present subject and objective. The cluster has the tenant ""."""
+    """Counts all events and the bad events for each current subject and objective. The cluster has the tenant ""."""
 
     def __init__(self, objectives: ServiceObjectives) -> None:
         self._objectives = objectives
         self._counts: dict[tuple[str, str], tuple[float, float]] = {}
 
     def add(self, subjects: Subjects, one: ProbeRound) -> None:
-        """Count a round. It replaces the counts, so another thread may read them."""
+        """Count a round. The dict of counts is replaced and never changed, so another thread may read it."""
         down = {name for names in one.down.values() for name in names}
         seconds, counts = (one.end_ms - one.start_ms) / 1000, {}
         for brokers, names in subjects.items():
@@ -48,9 +48,9 @@ class ProbeCounters:
             for labels, pair in counts.items():
                 page.sample(round(pair[column], 3), *labels)
         page.begin(BUDGET)
-        for name, kind in counts:
+        for name, objective_name in counts:
             objective = self._objectives.of(name)
-            per_cent = objective.availability if kind == "availability" else objective.percentile
-            page.sample(float(allowance(per_cent)), name, kind)
+            per_cent = objective.availability if objective_name == "availability" else objective.percentile
+            page.sample(float(allowance(per_cent)), name, objective_name)
         page.one(UNRECORDED, unrecorded_ms / 1000)
         return page.text()

@@ -1,9 +1,11 @@
-"""The probe, a pure client machine. Each round writes a record to every partition of its topic, and reads it back.
+"""The probe: a client without I/O of its own that measures a cluster's availability and latency.
 
-A check retries as a client would, so a quick change of leader shows as latency. It ends with a new connection, since
-an old one outlives an expired certificate or a listener that admits nobody. The probe records only what it has
-seen: a time in which it was paused, or was refused for its own login, leaves a gap. Measurements wait in memory while
-the cluster cannot take them.
+In each round it runs a check on every partition of its topic: it writes a record and reads it back. A check retries
+as a client would, so a quick change of leader shows as latency. A check ends by opening a new connection, because
+an old connection would survive an expired certificate or a listener that admits nobody.
+
+The probe records only what it has seen. A time in which it was paused, or its own login was refused, leaves a gap.
+Measurements (see `measurements.py`) go to a second topic, and wait in memory while the cluster cannot store them.
 """
 
 from collections import deque
@@ -41,21 +43,22 @@ UNSENT_BYTES_MAX: Final = 64 << 20
 LATENESS_MS: Final = 1_000
 """A round that is later than this, or slower than its timeouts allow, shows that the probe has not run."""
 CARE_MS: Final = 60_000
+"""The timeout of background work: maintaining the probe's topics, and storing measurements."""
 _REFUSALS: Final = (AuthenticationFailed, NotAuthorized)
 _NEW_CONNECTIONS: Final = "new"
 """The lane whose connections end with each round."""
 
 
 def _is_own_fault(error: object) -> bool:
-    """Whether the probe was refused. A broker's certificate that it has trusted before is the cluster's fault."""
+    """Whether an error means that the probe's credentials were refused.
+
+    A rejected broker certificate does not count: the probe has trusted it before, so it is the cluster's fault.
+    """
     return isinstance(error, _REFUSALS) and not isinstance(error, CertificateRejected)
 
 
 class ProbeMachine(ClientMachine):
-    """Probes until it is closed. ended: fails if the cluster refuses the probe before its first round.
-
-    on_round: hears of each measurement. tell: takes a sentence for the log. stored_ms: the end of what is in the topic.
-    """
+    """The state machine that runs rounds of checks until it is closed."""
 
     def __init__(
         self, settings: ClientSettings, entropy: Entropy, *, interval_ms: int, timeout_ms: int
@@ -63,21 +66,30 @@ class ProbeMachine(ClientMachine):
         # A silent broker must leave time to ask another.
         super().__init__(evolve(settings, request_timeout_ms=timeout_ms // 3, backoff_max_ms=250), entropy)
         self.on_round: Callable[[Subjects, ProbeRound], None] = lambda *_: None
+        """Called with the result of each round."""
         self.tell: Callable[[str], None] = lambda _: None
+        """Called with each sentence for the log."""
         self.ended = Pending[None]()
+        """Fails if the cluster refuses the probe before its first round."""
         self.stored_ms = 0
+        """The end time of the last round that is stored in the topic; 0 before the first."""
         self._interval_ms, self._timeout_ms = interval_ms, timeout_ms
         self._now = Now(MonoNs(0), WallMs(0))
         self._life = self._rounds()
+        """The main loop, as a generator that `_tick` resumes."""
         self._awaited: Sequence[Pending[Any]] | MonoNs = MonoNs(0)
+        """What the main loop waits for: running scripts, or a time."""
         self._tried: dict[int, int] = {}
         """The broker at which each partition was last tried in this round."""
         self._open = Measurements({}, [])
+        """The rounds that are not encoded into a record yet."""
         self._unsent: deque[tuple[int, bytes]] = deque()
+        """The encoded records that wait to be stored, each with the end time of its last round."""
         self._unsent_size = 0
         self._storing: Pending[None] | None = None
         self._caring: Pending[None] | None = None
         self._told: set[str] = set()
+        """The problems whose beginning has been logged, and whose end has not."""
 
     def finish(self, now: Now) -> Pending[None]:
         """Stop probing, and store what is left. It fails if that takes longer than a check may."""
@@ -85,6 +97,7 @@ class ProbeMachine(ClientMachine):
         def stored() -> Steps[None]:
             yield Until(lambda: not self._unsent)
 
+        # This Pending never completes, so the main loop is not resumed again.
         self._awaited, self._needs_tick = [Pending[None]()], True
         self._seal()
         self._begin_storing(now)
@@ -101,7 +114,7 @@ class ProbeMachine(ClientMachine):
         while (
             self._awaited <= now.mono
             if isinstance(self._awaited, int)
-            else all(one.is_done for one in self._awaited)
+            else all(pending.is_done for pending in self._awaited)
         ):
             self._awaited = next(self._life)
 
@@ -109,7 +122,9 @@ class ProbeMachine(ClientMachine):
         return self._awaited if isinstance(self._awaited, int) else None
 
     def _say(self, matter: str, trouble: str, why: object, relief: str) -> None:
-        """Tell when a trouble begins, and when it ends."""
+        """Log `trouble` when `why` first becomes true, and `relief` when it becomes false. `matter` is the
+        problem's key.
+        """
         if why and matter not in self._told:
             self._told.add(matter)
             self.tell(f"{trouble}: {why}")
@@ -123,6 +138,8 @@ class ProbeMachine(ClientMachine):
         return self.run(persist(attempt), self._now, about, self._timeout_ms)
 
     def _prepared(self) -> _Waits[ClusterSurvey]:
+        """Wait until the cluster answers and the probe's topic exists, and return a survey of the cluster."""
+
         def prepare() -> Steps[ClusterSurvey]:
             survey = yield from survey_cluster(self.cluster)
             if not survey.partitions(PROBE_TOPIC):
@@ -147,22 +164,27 @@ class ProbeMachine(ClientMachine):
         before: Now | None = None
         while True:
             began, self._tried = self._now, {}
-            indexes = [one.partition_index for one in survey.partitions(PROBE_TOPIC)]
+            indexes = [partition.partition_index for partition in survey.partitions(PROBE_TOPIC)]
             checks = {
-                at: self.run(self._check(at, began), began, "a check", self._timeout_ms) for at in indexes
+                index: self.run(self._check(index, began), began, "a check", self._timeout_ms)
+                for index in indexes
             }
             yield list(checks.values())
             self.cluster.close_lane(_NEW_CONNECTIONS, self._now)
-            looking = self._started(lambda: survey_cluster(self.cluster), "reading the metadata")
-            yield [looking]
-            earlier, survey = survey, survey if looking.error else looking.result()
-            doubt = self._doubt(before or began, began, checks, looking)
+            surveying = self._started(lambda: survey_cluster(self.cluster), "reading the metadata")
+            yield [surveying]
+            earlier, survey = survey, survey if surveying.error else surveying.result()
+            doubt = self._doubt(before or began, began, checks, surveying)
             self._say("doubt", "nothing is measured", doubt, "measuring again")
             if before is not None and not doubt:
-                passed = [(self._tried[at], one.result()) for at, one in checks.items() if not one.error]
+                passed = [
+                    (self._tried[index], outcome.result())
+                    for index, outcome in checks.items()
+                    if not outcome.error
+                ]
                 down = self._down(checks, earlier, survey)
                 self._record(survey.subjects(), ProbeRound(before.wall, began.wall, passed, down))
-            if not looking.error:
+            if not surveying.error:
                 self._care(survey, survey.unchecked() & earlier.unchecked())
             self._begin_storing(self._now)
             before = began
@@ -172,7 +194,7 @@ class ProbeMachine(ClientMachine):
         self, before: Now, began: Now, checks: dict[int, Pending[float]], looking: Pending[ClusterSurvey]
     ) -> str:
         """Return why a round says nothing about the cluster, or ""."""
-        errors = [one.error for one in checks.values() if one.error]
+        errors = [outcome.error for outcome in checks.values() if outcome.error]
         longest_ms = 2 * self._timeout_ms + LATENESS_MS
         is_late = not 0 <= began.wall - before.wall <= max(self._interval_ms + LATENESS_MS, longest_ms)
         if is_late or self._now.mono - began.mono > longest_ms * MS:
@@ -186,16 +208,22 @@ class ProbeMachine(ClientMachine):
     def _down(
         self, checks: dict[int, Pending[float]], earlier: ClusterSurvey, survey: ClusterSurvey
     ) -> dict[str, list[str]]:
-        """A subject suffers from a broker that led one of its partitions before the checks, or after them.
+        """Return the subjects that were down in this round, grouped by the reason.
 
-        survey: `earlier` if the metadata could not be read. If no check has passed either, nobody is served.
+        A tenant is down if a check failed at a broker that led one of its partitions before or after the checks.
+        `survey` is the same object as `earlier` if the metadata could not be read. If no check has passed either,
+        every subject is down.
         """
-        failed = {self._tried.get(at, -1): str(one.error) for at, one in checks.items() if one.error}
-        is_gone = survey is earlier and all(one.error for one in checks.values())
+        failed = {
+            self._tried.get(index, -1): str(outcome.error)
+            for index, outcome in checks.items()
+            if outcome.error
+        }
+        is_gone = survey is earlier and all(outcome.error for outcome in checks.values())
         down: dict[str, list[str]] = {}
         for subject, leaders in sorted(survey.leaders.items()):
-            own = failed.keys() & (leaders | earlier.leaders.get(subject, set()))
-            at_fault = min(failed if is_gone or subject == CLUSTER else own, default=None)
+            failed_leaders = failed.keys() & (leaders | earlier.leaders.get(subject, set()))
+            at_fault = min(failed if is_gone or subject == CLUSTER else failed_leaders, default=None)
             if at_fault is not None:
                 why = f"broker {at_fault}: {failed[at_fault]}" if at_fault >= 0 else failed[at_fault]
                 down.setdefault(why, []).append(subject)
@@ -219,10 +247,12 @@ class ProbeMachine(ClientMachine):
             return (yield from self._append(place, mark, began.wall))
 
         def read() -> Steps[None]:
-            at = FetchPosition(place, topology.topic_id(PROBE_TOPIC), offset)
-            data = yield from fetch_partition(topology, at, 4096)
+            position = FetchPosition(place, topology.topic_id(PROBE_TOPIC), offset)
+            data = yield from fetch_partition(topology, position, 4096)
             batches = batches_in(data.records, offset) if data else []
-            if [row[1] for one in batches for row in one.rows(Compression(), offset, offset + 1)] != [mark]:
+            if [row[1] for batch in batches for row in batch.rows(Compression(), offset, offset + 1)] != [
+                mark
+            ]:
                 raise Unanswered(f"{place} does not give back the record at {offset}")
 
         def connect() -> Steps[None]:
@@ -265,6 +295,11 @@ class ProbeMachine(ClientMachine):
         return result.base_offset
 
     def _care(self, survey: ClusterSurvey, unchecked: set[int]) -> None:
+        """Start maintaining the probe's topics in the background, unless that is still running.
+
+        `unchecked` holds the brokers that lead partitions, but none of the probe's.
+        """
+
         def care() -> Steps[None]:
             yield from provide_topics(self.cluster, survey)
             if unchecked and survey.partitions(PROBE_TOPIC):
@@ -291,10 +326,12 @@ class ProbeMachine(ClientMachine):
             self._seal()
             self._open = Measurements(subjects, [])
         self._open.rounds.append(one)
+        # The very first round is stored at once, without waiting for a full record.
         if len(self._open.rounds) >= ROUNDS_PER_RECORD or not (self.stored_ms or self._unsent):
             self._seal()
 
     def _seal(self) -> None:
+        """Encode the open rounds as one record, and queue it to be stored. It is dropped if the queue is full."""
         if self._open.rounds:
             record = self._open.encoded()
             is_full = self._unsent_size + len(record) > UNSENT_BYTES_MAX

@@ -1,7 +1,10 @@
-"""The service levels of a period, from the probe's records in any order, and of any number of probes.
+"""Computes the service levels of a period from the probe's records (see `measurements.py`).
 
-Time is kept as sets of spans, so a repeated record counts once, and down wins where two probes disagree. A tenant's
-time is that in which it had a partition, and the gaps in the measurements next to it.
+The records may come in any order, and from any number of probes. Time is kept as sets of spans, so a repeated
+record counts once, and "down" wins where two probes disagree. A tenant is measured over the time in which it had a
+partition, plus the gaps in the measurements that border on that time.
+
+A report divides its period into "steps" of equal length: minutes, hours or days.
 """
 
 import math
@@ -28,22 +31,24 @@ STEPS_MAX: Final = 180
 
 
 class Outage(NamedTuple):
-    """reason: the first one that was seen."""
+    """A continuous time in which a subject was down."""
 
     start_ms: int
     end_ms: int
     reason: str
+    """The first reason that was seen."""
 
 
 @value
 class LevelFigures:
-    """The milliseconds of a subject in each state, and the number of its checks by their milliseconds."""
+    """The time that a subject spent in each state, and the latencies of its checks, for one step or a whole period."""
 
     start_ms: int
     available_ms: int
     down_ms: int
     unknown_ms: int
     latencies: Counter[float]
+    """The number of checks for each latency in milliseconds."""
 
     @property
     def total_ms(self) -> int:
@@ -65,11 +70,14 @@ class LevelFigures:
 
 @value
 class ServiceLevel:
-    """One subject. budget_ms: the downtime that its objective allows, also for what is left of the period."""
+    """The report on one subject for one period."""
 
     subject: str
     objective: ServiceObjective
     budget_ms: int
+    """The downtime that the objective allows, including the allowance for the part of the period that is still to
+    come.
+    """
     whole: LevelFigures
     steps: list[LevelFigures]
     outages: list[Outage]
@@ -96,46 +104,52 @@ class ServiceLevel:
 
 @mutable
 class _SharedRounds:
-    """What subjects with the same brokers have in common. latencies: by step."""
+    """The measurements that are common to all subjects whose partitions have the same leaders."""
 
     seen: TimeSpans = field(factory=list)
+    """The times that were measured."""
     passed: TimeSpans = field(factory=list)
+    """The times in which checks passed at all of these brokers."""
     latencies: defaultdict[int, Counter[float]] = field(factory=lambda: defaultdict(Counter))
+    """The counts of latencies, by step."""
 
 
 class LevelLedger:
-    """Adds up the records of a period, of which the part until `now_ms` has happened. unreadable: foreign records."""
+    """Adds up the probe's records for one period. Only the part of the period before `now_ms` is counted."""
 
     def __init__(self, start_ms: int, end_ms: int, now_ms: int) -> None:
         self.start_ms, self.end_ms, self.until_ms = start_ms, end_ms, min(end_ms, now_ms)
         length = end_ms - start_ms
         days = math.ceil(length / STEPS_MAX / DAY_MS) * DAY_MS
-        self.step_ms = next((one for one in (MINUTE_MS, HOUR_MS) if length <= STEPS_MAX * one), days)
+        self.step_ms = next(
+            (step_ms for step_ms in (MINUTE_MS, HOUR_MS) if length <= STEPS_MAX * step_ms), days
+        )
         self.unreadable = 0
+        """The number of records that no probe can have written."""
         self._records: set[int] = set()
         self._shared = defaultdict[tuple[BrokerIds, tuple[str, ...]], _SharedRounds](_SharedRounds)
         self._outages = defaultdict[str, list[Outage]](list)
 
     def add(self, record: bytes) -> None:
         """Count a record of the probe."""
-        if (found := measurements_in(record)) is None:
+        if (measurements := measurements_in(record)) is None:
             self.unreadable += 1
             return
         if hash(record) in self._records:
             return
         self._records.add(hash(record))
-        groups = [(key[0], self._shared[key]) for key in found.subjects.items()]
-        for one in found.rounds:
-            start, end = max(one.start_ms, self.start_ms), min(one.end_ms, self.until_ms)
+        groups = [(key[0], self._shared[key]) for key in measurements.subjects.items()]
+        for probe_round in measurements.rounds:
+            start, end = max(probe_round.start_ms, self.start_ms), min(probe_round.end_ms, self.until_ms)
             if start >= end:
                 continue
             for brokers, shared in groups:
                 _extend(shared.seen, start, end)
-                if one.covers(brokers):
+                if probe_round.covers(brokers):
                     _extend(shared.passed, start, end)
-                if end == one.end_ms:
-                    shared.latencies[(end - 1) // self.step_ms].update(one.latencies(brokers))
-            for why, names in one.down.items():
+                if end == probe_round.end_ms:
+                    shared.latencies[(end - 1) // self.step_ms].update(probe_round.latencies(brokers))
+            for why, names in probe_round.down.items():
                 for name in names:
                     _add_outage(self._outages[name], Outage(start, end, why))
 
@@ -145,7 +159,7 @@ class LevelLedger:
         for (_, names), shared in self._shared.items():
             for name in names if shared.seen else ():
                 shares[name].append(shared)
-        gaps = _without([(self.start_ms, self.until_ms)], _united(one.seen for one in shares[CLUSTER]))
+        gaps = _without([(self.start_ms, self.until_ms)], _united(shared.seen for shared in shares[CLUSTER]))
         subjects = only or sorted({*shares, *objectives.tenants})
         return [self._level(name, objectives.of(name), shares[name], gaps) for name in subjects]
 
@@ -155,15 +169,15 @@ class LevelLedger:
         outages: list[Outage] = []
         for outage in sorted(self._outages[subject]):
             _add_outage(outages, outage)
-        down = [(one.start_ms, one.end_ms) for one in outages]
-        seen = _united([down, *(one.seen for one in shares)])
+        down = [(outage.start_ms, outage.end_ms) for outage in outages]
+        seen = _united([down, *(shared.seen for shared in shares)])
         edges = {ms for span in seen for ms in span}
-        own = _united([seen, [gap for gap in gaps if not edges.isdisjoint(gap)]])
-        own = own or [(self.start_ms, self.until_ms)]
-        available = _without(_united(one.passed for one in shares), down)
-        states = available, down, _without(own, _united([available, down]))
+        lifetime = _united([seen, [gap for gap in gaps if not edges.isdisjoint(gap)]])
+        lifetime = lifetime or [(self.start_ms, self.until_ms)]
+        available = _without(_united(shared.passed for shared in shares), down)
+        states = available, down, _without(lifetime, _united([available, down]))
         latencies = defaultdict[int, Counter[float]](Counter)
-        for step, counts in (pair for one in shares for pair in one.latencies.items()):
+        for step, counts in (pair for shared in shares for pair in shared.latencies.items()):
             latencies[step].update(counts)
         lengths = [self._by_step(spans) for spans in states]
         steps = [
@@ -172,9 +186,11 @@ class LevelLedger:
             )
             for step in range(self.start_ms // self.step_ms, (self.end_ms - 1) // self.step_ms + 1)
         ]
-        available_ms, down_ms, unknown_ms = (one.total() for one in lengths)
-        whole = LevelFigures(own[0][0], available_ms, down_ms, unknown_ms, sum(latencies.values(), Counter()))
-        ahead_ms = self.end_ms - self.until_ms if own[-1][1] == self.until_ms else 0
+        available_ms, down_ms, unknown_ms = (by_step.total() for by_step in lengths)
+        whole = LevelFigures(
+            lifetime[0][0], available_ms, down_ms, unknown_ms, sum(latencies.values(), Counter())
+        )
+        ahead_ms = self.end_ms - self.until_ms if lifetime[-1][1] == self.until_ms else 0
         budget_ms = math.floor(allowance(objective.availability) * (whole.total_ms + ahead_ms))
         return ServiceLevel(subject, objective, budget_ms, whole, steps, outages)
 
@@ -209,16 +225,16 @@ def _united(sets: Iterable[TimeSpans]) -> TimeSpans:
 
 
 def _without(spans: TimeSpans, holes: TimeSpans) -> TimeSpans:
-    """Return the difference of two sets that are in order."""
-    left: TimeSpans = []
+    """Return `spans` without `holes`. Both must be sorted."""
+    remaining: TimeSpans = []
     ahead = holes[::-1]
     for start, end in spans:
-        at = start
+        position = start
         while ahead and ahead[-1][0] < end:
-            left += [(at, ahead[-1][0])] if at < ahead[-1][0] else []
-            at = max(at, ahead[-1][1])
-            if at > end:
+            remaining += [(position, ahead[-1][0])] if position < ahead[-1][0] else []
+            position = max(position, ahead[-1][1])
+            if position > end:
                 break
             ahead.pop()
-        left += [(at, end)] if at < end else []
-    return left
+        remaining += [(position, end)] if position < end else []
+    return remaining

@@ -1,4 +1,7 @@
-"""The client scripts of the probe: who depends on which broker, and the care of the probe's own two topics."""
+"""The probe's client scripts that read the cluster's metadata and maintain the probe's own two topics.
+
+A "subject" is a tenant or the whole cluster. A survey says which brokers each subject depends on.
+"""
 
 from collections import defaultdict
 from collections.abc import Mapping
@@ -45,47 +48,57 @@ _SETTINGS: Final = {
 
 @value
 class ClusterSurvey:
-    """leaders: of each subject's partitions. stuck: a partition of a subject that takes no writes, and why."""
+    """One reading of the cluster's metadata, summarized by subject."""
 
     metadata: MetadataResponse
     leaders: Mapping[str, set[int]]
+    """For each subject, the brokers that lead its partitions."""
     stuck: Mapping[str, str]
+    """For each subject with a partition that accepts no writes, a sentence that names the partition and the cause."""
 
     def partitions(self, topic: str) -> list[MetadataResponsePartition]:
-        return next((one.partitions for one in self.metadata.topics if one.name == topic), [])
+        return next(
+            (candidate.partitions for candidate in self.metadata.topics if candidate.name == topic), []
+        )
 
     def subjects(self) -> Subjects:
         names = defaultdict[BrokerIds, list[str]](list)
         for name, leaders in sorted(self.leaders.items()):
             names[tuple(sorted(leaders))].append(name)
-        return {brokers: tuple(some) for brokers, some in names.items()}
+        return {brokers: tuple(group) for brokers, group in names.items()}
 
     def unchecked(self) -> set[int]:
         """Return the brokers that lead partitions, but none of the probe's."""
-        return self.leaders[CLUSTER] - {one.leader_id for one in self.partitions(PROBE_TOPIC)}
+        return self.leaders[CLUSTER] - {partition.leader_id for partition in self.partitions(PROBE_TOPIC)}
 
 
 def survey_cluster(cluster: NetworkClient) -> Steps[ClusterSurvey]:
-    """Look at all partitions. One that has a single replica is its owner's risk, and not the cluster's."""
+    """Survey all partitions. A stuck partition with a single replica counts against its tenant, not the cluster."""
     metadata = yield from fetch_metadata(None, cluster.topology)
     if not metadata.brokers:
         raise Unanswered("the broker knows of no brokers")
-    places = [(topic.name or "", one) for topic in metadata.topics for one in topic.partitions]
-    thin = {name for name, one in places if len(one.isr_nodes) < len(one.replica_nodes)}
-    least = (yield from min_in_sync(sorted(thin))) if thin else {}
+    partitions = [
+        (topic.name or "", partition) for topic in metadata.topics for partition in topic.partitions
+    ]
+    under_replicated = {
+        name for name, partition in partitions if len(partition.isr_nodes) < len(partition.replica_nodes)
+    }
+    min_isr = (yield from min_in_sync(sorted(under_replicated))) if under_replicated else {}
     leaders: dict[str, set[int]] = {CLUSTER: set()}
     stuck: dict[str, str] = {}
-    for name, one in places:
+    for name, partition in partitions:
         tenant = tenant_name(prefix) if (prefix := prefix_of(name)) else ""
         tenants = [] if wrong_with_tenant(tenant) else [tenant]  # Apache Kafka reserves no prefix
         why = ""
-        if one.leader_id < 0:
-            why = f"{name}-{one.partition_index} has no leader"
-        elif len(one.isr_nodes) < min(least.get(name, 1), len(one.replica_nodes)):
-            why = f"{name}-{one.partition_index} has fewer replicas in sync than min.insync.replicas"
+        if partition.leader_id < 0:
+            why = f"{name}-{partition.partition_index} has no leader"
+        elif len(partition.isr_nodes) < min(min_isr.get(name, 1), len(partition.replica_nodes)):
+            why = f"{name}-{partition.partition_index} has fewer replicas in sync than min.insync.replicas"
         for subject in (CLUSTER, *tenants):
-            leaders.setdefault(subject, set()).update([one.leader_id] if one.leader_id >= 0 else [])
-            if why and (subject != CLUSTER or len(one.replica_nodes) > 1):
+            leaders.setdefault(subject, set()).update(
+                [partition.leader_id] if partition.leader_id >= 0 else []
+            )
+            if why and (subject != CLUSTER or len(partition.replica_nodes) > 1):
                 stuck.setdefault(subject, why)
     return ClusterSurvey(metadata, leaders, stuck)
 
@@ -99,7 +112,7 @@ def provide_topics(cluster: NetworkClient, survey: ClusterSurvey) -> Steps[None]
             count = brokers if name == PROBE_TOPIC else 1
             topic = WantedTopic(count, factor, _WHATEVER_THE_DEFAULTS | settings)
             actions.append(ContentsAction("create", "topic", name, "", TopicCreation(topic)))
-        elif max(len(one.replica_nodes) for one in partitions) < factor:
+        elif max(len(partition.replica_nodes) for partition in partitions) < factor:
             actions.append(ContentsAction("change", "topic", name, "", ReplicaChange(factor)))
     for failed in (yield from perform_actions(cluster, actions, cluster.entropy)):
         raise failed.error
@@ -110,16 +123,20 @@ def reach_broker(survey: ClusterSurvey, broker: int) -> Steps[None]:
     partitions = survey.partitions(PROBE_TOPIC)
     if (yield from targets(survey.metadata))[1]:
         return
-    if own := [one.partition_index for one in partitions if one.replica_nodes[0] == broker]:
-        places = [TopicPartitions(topic=PROBE_TOPIC, partitions=own)]
+    if preferred := [
+        partition.partition_index for partition in partitions if partition.replica_nodes[0] == broker
+    ]:
+        topic_partitions = [TopicPartitions(topic=PROBE_TOPIC, partitions=preferred)]
         election = ElectLeadersRequest(
-            election_type=PREFERRED, topic_partitions=places, timeout_ms=REQUEST_MS
+            election_type=PREFERRED, topic_partitions=topic_partitions, timeout_ms=REQUEST_MS
         )
         check((yield from call(election, ElectLeadersResponse)).error_code, "an election")
         return
-    others = sorted(one.node_id for one in survey.metadata.brokers if one.node_id != broker)
+    others = sorted(other.node_id for other in survey.metadata.brokers if other.node_id != broker)
     if len(partitions) < PARTITIONS_PER_BROKER_MAX * (len(others) + 1):
-        replicas = [broker, *sorted(others, key=lambda one: one < broker)][: len(partitions[0].replica_nodes)]
+        replicas = [broker, *sorted(others, key=lambda node: node < broker)][
+            : len(partitions[0].replica_nodes)
+        ]
         assignments = [CreatePartitionsAssignment(broker_ids=replicas)]
         grown = CreatePartitionsTopic(name=PROBE_TOPIC, count=len(partitions) + 1, assignments=assignments)
         request = CreatePartitionsRequest(topics=[grown], timeout_ms=REQUEST_MS)

@@ -1,7 +1,7 @@
-"""What the planner of node steps knows of a cluster, and the script that observes it.
+"""The state of a cluster that the node planner needs, and the client script that observes it.
 
-Any broker's metadata may be old, but a restarted broker knows of its own restart. So every broker is asked, and a
-broker counts as up, or a replica as in sync, only if all agree.
+Any broker's metadata may be stale, but a restarted broker knows of its own restart. So every broker is asked, and a
+broker counts as up, or a replica as in sync, only if all brokers agree.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -27,17 +27,20 @@ from rafka.core.shape import evolve, field, value
 
 @value
 class PartitionFacts:
-    """replicas: with those being added; in_sync: none without a leader; adding: None unless the partition moves."""
+    """The replicas and the ISR of one partition, merged from the metadata of all brokers."""
 
     place: TopicPartition
     replicas: tuple[int, ...]
+    """All replicas, including those that a reassignment is adding."""
     in_sync: frozenset[int]
+    """The replicas that every broker reports as in sync. Empty if the partition has no leader."""
     min_in_sync: int
     adding: tuple[int, ...] | None = None
+    """The replicas that a reassignment is adding; None if the partition is not being reassigned."""
     lone_in_rack: tuple[int, ...] = ()
-    """The replicas without any one of which the others are in fewer racks than min.insync.racks."""
+    """The replicas whose loss would leave the partition in fewer racks than min.insync.racks requires."""
     can_move: bool = False
-    """Whether it is diskless, and another broker would take it over."""
+    """Whether the partition is diskless, so that another broker would take it over."""
 
     @property
     def is_scarce(self) -> bool:
@@ -47,25 +50,28 @@ class PartitionFacts:
 
 @value
 class ClusterFacts:
-    """quorum: None without an active controller; racks: of all registered brokers; unserved: what leaders refuse.
-
-    up: the brokers that answer, and that all others list; listed: those that any broker lists.
-    levels: the finalized feature levels; highest: the levels that all brokers that are up support.
-    """
+    """One observation of a cluster: its quorum, brokers, partitions and feature levels."""
 
     quorum: QuorumStatus | None
+    """The state of the controller quorum; None if there is no active controller."""
     racks: Mapping[int, str | None]
+    """The rack of every registered broker, by node id."""
     up: frozenset[int]
+    """The brokers that answered, and that appear in the metadata of all brokers."""
     listed: frozenset[int]
+    """The brokers that appear in the metadata of at least one broker."""
     partitions: Sequence[PartitionFacts]
     unserved: Sequence[UnservedPartition] = ()
+    """The partitions for which the leader refuses requests."""
     levels: Mapping[str, int] = field(factory=dict)
+    """The finalized feature levels."""
     highest: Mapping[str, int] = field(factory=dict)
+    """For each feature, the highest level that all responding brokers support."""
     cluster_id: str = ""
 
 
 def observe_cluster(topology: Topology) -> Steps[ClusterFacts]:
-    """Return the facts of a cluster. Raises ClientError if no broker tells them."""
+    """Observe a cluster. Raises ClientError if no broker answers."""
     metadata = yield from fetch_metadata(None, topology)
     brokers = yield from describe_brokers(metadata)
     prober = BrokerProber(topology)
@@ -74,24 +80,33 @@ def observe_cluster(topology: Topology) -> Steps[ClusterFacts]:
     quorum = yield from _quorum()
     adding = {} if quorum is None else (yield from reassignments())
     views = yield from prober.ask(dict.fromkeys(prober.brokers, metadata_request(None)), MetadataResponse)
-    seen = list(views.values()) or [metadata]
-    least = yield from min_in_sync(sorted({topic.name or "" for view in seen for topic in view.topics}))
-    lists = [{one.node_id for one in view.brokers} for view in seen]
-    newest = max(
-        versions.values(), key=lambda one: one.finalized_features_epoch, default=ApiVersionsResponse()
+    responses = list(views.values()) or [metadata]
+    min_isr = yield from min_in_sync(
+        sorted({topic.name or "" for view in responses for topic in view.topics})
     )
-    partitions = _partitions(seen, least, adding, (yield from rack_rules(metadata)))
+    broker_sets = [{broker.node_id for broker in view.brokers} for view in responses]
+    newest = max(
+        versions.values(),
+        key=lambda response: response.finalized_features_epoch,
+        default=ApiVersionsResponse(),
+    )
+    partitions = _partitions(responses, min_isr, adding, (yield from rack_rules(metadata)))
     movable = yield from _diskless(partitions if len(views) > 1 else ())
     return ClusterFacts(
         quorum=quorum,
-        racks={one.node_id: one.rack for one in brokers},
-        up=frozenset(views).intersection(*lists),
-        listed=frozenset[int]().union(*lists),
-        partitions=[evolve(one, can_move=True) if one.place.topic in movable else one for one in partitions],
+        racks={broker.node_id: broker.rack for broker in brokers},
+        up=frozenset(views).intersection(*broker_sets),
+        listed=frozenset[int]().union(*broker_sets),
+        partitions=[
+            evolve(partition, can_move=True) if partition.place.topic in movable else partition
+            for partition in partitions
+        ],
         unserved=list(refused.values()),
-        levels={one.name: one.max_version_level for one in newest.finalized_features},
+        levels={feature.name: feature.max_version_level for feature in newest.finalized_features},
         highest={
-            name: min((supported_in(one).get(name, (0, 0))[1] for one in versions.values()), default=0)
+            name: min(
+                (supported_in(response).get(name, (0, 0))[1] for response in versions.values()), default=0
+            )
             for name in SUPPORTED
         },
         cluster_id=metadata.cluster_id or "",
@@ -99,16 +114,18 @@ def observe_cluster(topology: Topology) -> Steps[ClusterFacts]:
 
 
 def _diskless(partitions: Sequence[PartitionFacts]) -> Steps[set[str]]:
-    names = sorted({one.place.topic for one in partitions if len(one.replicas) == 1})
+    """Return the diskless topics among those that have a partition with a single replica."""
+    names = sorted({partition.place.topic for partition in partitions if len(partition.replicas) == 1})
     results = (yield from topic_configs(names, [DISKLESS])).results if names else []
     return {
-        one.resource_name
-        for one in results
-        if is_diskless({each.name: each.value or "" for each in one.configs})
+        result.resource_name
+        for result in results
+        if is_diskless({config.name: config.value or "" for config in result.configs})
     }
 
 
 def _quorum() -> Steps[QuorumStatus | None]:
+    """Describe the quorum, or return None if that fails with a retriable error, as during an election."""
     try:
         return (yield from describe_quorum(0, PROBE_MS))
     except ClientError as error:
@@ -123,21 +140,29 @@ def _partitions(
     adding: Mapping[TopicPartition, tuple[int, ...]],
     racks: RackRules,
 ) -> list[PartitionFacts]:
-    told = grouped(
-        (TopicPartition(topic.name or "", one.partition_index), one)
+    """Merge the metadata responses of several brokers into the facts of each partition."""
+    reports_by_partition = grouped(
+        (TopicPartition(topic.name or "", partition.partition_index), partition)
         for view in views
         for topic in view.topics
-        for one in topic.partitions
+        for partition in topic.partitions
     )
-    found = []
-    for place, versions in sorted(told.items()):
-        replicas = tuple(dict.fromkeys(node for one in versions for node in one.replica_nodes))
+    facts = []
+    for topic_partition, reports in sorted(reports_by_partition.items()):
+        replicas = tuple(dict.fromkeys(node for report in reports for node in report.replica_nodes))
         in_sync = frozenset(replicas).intersection(
-            *(one.isr_nodes if one.leader_id >= 0 else () for one in versions)
+            *(report.isr_nodes if report.leader_id >= 0 else () for report in reports)
         )
-        needed = racks.needed(place.topic, len(replicas))
-        lone = tuple(one for one in replicas if needed > 1 and racks.spanned({*replicas} - {one}) < needed)
-        found.append(
-            PartitionFacts(place, replicas, in_sync, least.get(place.topic, 1), adding.get(place), lone)
+        needed = racks.needed(topic_partition.topic, len(replicas))
+        lone = tuple(node for node in replicas if needed > 1 and racks.spanned({*replicas} - {node}) < needed)
+        facts.append(
+            PartitionFacts(
+                topic_partition,
+                replicas,
+                in_sync,
+                least.get(topic_partition.topic, 1),
+                adding.get(topic_partition),
+                lone,
+            )
         )
-    return found
+    return facts

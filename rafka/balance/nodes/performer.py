@@ -1,4 +1,4 @@
-"""The client script that changes a cluster's voters, replicas and registrations as a step of the planner says."""
+"""The client scripts that execute a step of the node planner: they change voters, replicas and registrations."""
 
 from rafka.balance.nodes.planner import NodeAction, NodeStep
 from rafka.balance.reassignments import reassign
@@ -16,16 +16,20 @@ from rafka.core.errors import ErrorCode
 from rafka.core.types import Uuid
 
 _DONE_ALREADY = (ErrorCode.DUPLICATE_VOTER, ErrorCode.VOTER_NOT_FOUND)
+"""The errors that mean that a voter change has already happened, for example in an earlier attempt."""
 
 
 def perform_step(step: NodeStep, listener: tuple[str, str, int]) -> Steps[None]:
-    """Try a step once. listener: the name, host and port of the node's controller listener. Raises ClientError."""
+    """Try a step once. Raises ClientError.
+
+    `listener` is the name, host and port of the node's controller listener, which is needed to add a voter.
+    """
     answer: AddRaftVoterResponse | RemoveRaftVoterResponse
     node, directory = step.node, Uuid(step.directory_id)
     match step.action:
         case NodeAction.MOVE:
             # An old view can show the old and new replicas of a move that has ended, and the plan keeps as many.
-            wanted = {(one.topic, one.index): one.after for one in step.moves}
+            wanted = {(move.topic, move.index): move.after for move in step.moves}
             return (yield from reassign(wanted, [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION], may_resize=False))
         case NodeAction.ADD_VOTER:
             name, host, port = listener
@@ -60,7 +64,10 @@ def unregister_broker(node: int) -> Steps[bool]:
 
 
 def unregister_controller(node: int) -> Steps[bool | None]:
-    """Do the same for a controller. None: the active controller is too old for that."""
+    """Remove a controller's registration, and return whether it had one.
+
+    Returns None if the active controller is too old to support the request.
+    """
     try:
         answer = yield from call(
             UnregisterControllerRequest(controller_id=node), UnregisterControllerResponse

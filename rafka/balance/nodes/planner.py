@@ -24,7 +24,7 @@ from rafka.core.shape import evolve, field, value
 
 
 class NodeProcessState(Enum):
-    """What the supervisor of a node's process says of it."""
+    """The state of a node's process, according to its supervisor. Each value completes a sentence about the node."""
 
     ABSENT = "is not started"
     DOWN = "is down"
@@ -34,7 +34,11 @@ class NodeProcessState(Enum):
 
 
 class NodeAction(Enum):
-    """The caller performs the first three on processes, and the next five on the cluster (see `performer`)."""
+    """The kinds of steps.
+
+    START, RESTART and STOP act on a process, and FINALIZE raises the feature levels: the caller does these itself.
+    `performer` executes the changes of voters, replicas and registrations.
+    """
 
     START = "start"
     RESTART = "restart"
@@ -56,56 +60,63 @@ class WaitRemedy(Enum):
 
 @value
 class PlannedNode:
-    """is_outdated: its process must be replaced; is_leaving: it is to be removed for good.
-
-    is_controller: it is to vote; is_demoted: it stays, and is not to vote. Without either its vote is left as it is.
-    """
+    """One node of a goal: the state of its process, and what should become of the node."""
 
     node_id: int
     state: NodeProcessState = NodeProcessState.READY
     is_broker: bool = True
     is_controller: bool = True
+    """Whether the node should be a voter. If neither this nor `is_demoted` is set, its vote is left as it is."""
     is_outdated: bool = False
+    """Whether the node's process must be replaced by a new one."""
     is_leaving: bool = False
+    """Whether the node is to be removed from the cluster permanently."""
     is_demoted: bool = False
+    """Whether the node stays in the cluster, but should not be a voter."""
 
 
 @value
 class NodeGoal:
-    """nodes: of those that leave, the last one stops first; levels: the feature levels to reach at the end.
-
-    may_interrupt: restart a node even if a partition or the quorum has too few members ever to spare one.
-    spreads: even out the numbers of replicas, as after new brokers have joined.
-    """
+    """The state that the nodes of a cluster should reach."""
 
     nodes: Sequence[PlannedNode]
+    """All nodes. Of several leaving nodes, the last in this sequence stops first."""
     levels: Mapping[str, int] = field(factory=dict)
+    """The feature levels to finalize at the end."""
     may_interrupt: bool = False
+    """Whether to restart a node even if a partition or the quorum has too few members to ever spare one."""
     spreads: bool = False
+    """Whether to even out the number of replicas per broker, for example after new brokers have joined."""
 
 
 @value
 class NodeStep:
-    """reason: a sentence for the user; node: -1 if the step concerns none; directory_id: that of a voter."""
+    """One action that the caller should take next."""
 
     action: NodeAction
     reason: str
+    """Why the step is needed, as a sentence for the user."""
     node: int = -1
+    """The node that the step concerns, or -1 for none."""
     directory_id: bytes = b""
+    """The directory id of the voter to add or remove."""
     moves: Sequence[Move] = ()
     levels: Mapping[str, int] = field(factory=dict)
     remedy: WaitRemedy | None = None
 
 
 def next_step(goal: NodeGoal, facts: ClusterFacts | str) -> NodeStep | None:
-    """Return the next step; None if the goal is reached and all is in sync. facts: or why there are none."""
+    """Return the next step, or None if the goal is reached and all replicas are in sync.
+
+    If the cluster could not be observed, `facts` is a text that says why.
+    """
     steps = list(_revivals(goal, facts))
     if steps:
         return steps[0]
     if isinstance(facts, str) or facts.quorum is None:
         why = facts if isinstance(facts, str) else "the quorum has no leader"
         return _wait("; ".join([*_process_problems(goal.nodes), why]))
-    stopping = [one for one in goal.nodes if one.state is NodeProcessState.STOPPING]
+    stopping = [planned for planned in goal.nodes if planned.state is NodeProcessState.STOPPING]
     if stopping:
         return _wait(f"node {stopping[0].node_id} is stopping", stopping[0].node_id)
     steps += _voter_changes(goal, facts, facts.quorum)
@@ -115,7 +126,8 @@ def next_step(goal: NodeGoal, facts: ClusterFacts | str) -> NodeStep | None:
     if not steps:
         steps += _moves(goal, facts) if goal.spreads else ()
         steps += _finalization(goal, facts)
-    return min(steps, key=lambda one: one.action is NodeAction.WAIT, default=None)
+    # This picks the first step that is not a wait, and the first wait if there is no other.
+    return min(steps, key=lambda step: step.action is NodeAction.WAIT, default=None)
 
 
 def disruption_refusal(goal: NodeGoal, facts: ClusterFacts | str, node: int | None = None) -> NodeStep | None:
@@ -131,7 +143,7 @@ def disruption_refusal(goal: NodeGoal, facts: ClusterFacts | str, node: int | No
 
 
 def is_only_trouble(goal: NodeGoal, facts: ClusterFacts | str, node: int) -> bool:
-    """Whether any node could stop, once this one is back and in sync."""
+    """Whether `node` is the only problem: any node could be stopped once this one is back and in sync."""
     if isinstance(facts, str) or facts.quorum is None:
         return False
     return not (any(_problems(goal, facts, facts.quorum, node)) or _scarcity(goal, facts, facts.quorum, None))
@@ -145,20 +157,20 @@ def _wait(reason: str, node: int = -1) -> NodeStep:
 
 
 def _revivals(goal: NodeGoal, facts: ClusterFacts | str) -> Iterator[NodeStep]:
-    """Yield the steps for nodes that serve nothing, which are always safe."""
-    for one in goal.nodes:
-        node = one.node_id
-        if one.state is NodeProcessState.ABSENT:
-            if not one.is_leaving:
+    """Yield the starts and restarts of nodes that serve nothing. These steps are always safe."""
+    for planned in goal.nodes:
+        node = planned.node_id
+        if planned.state is NodeProcessState.ABSENT:
+            if not planned.is_leaving:
                 yield NodeStep(NodeAction.START, f"node {node} is not started", node)
             elif not isinstance(facts, str) and _held(facts, node):
                 yield NodeStep(NodeAction.START, f"node {node} still has replicas", node)
-        elif one.is_outdated and _is_down(one, goal, facts):
-            yield NodeStep(NodeAction.RESTART, f"node {node} is outdated, and {one.state.value}", node)
+        elif planned.is_outdated and _is_down(planned, goal, facts):
+            yield NodeStep(NodeAction.RESTART, f"node {node} is outdated, and {planned.state.value}", node)
 
 
 def _is_down(one: PlannedNode, goal: NodeGoal, facts: ClusterFacts | str) -> bool:
-    """Whether a node serves nothing. A probe may be late, so the cluster is asked about a process that runs."""
+    """Whether a node serves nothing. A readiness probe may lag, so for a running process the cluster is asked too."""
     if one.state is not NodeProcessState.UNREADY:
         return one.state is NodeProcessState.DOWN
     if isinstance(facts, str):
@@ -170,7 +182,8 @@ def _is_down(one: PlannedNode, goal: NodeGoal, facts: ClusterFacts | str) -> boo
 
 
 def _restarts(goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus) -> Iterator[NodeStep]:
-    outdated = [one.node_id for one in goal.nodes if one.is_outdated and not one.is_leaving]
+    """Yield a restart or a wait for each outdated node. The active controller restarts last."""
+    outdated = [planned.node_id for planned in goal.nodes if planned.is_outdated and not planned.is_leaving]
     for node in outdated:
         wait = disruption_refusal(goal, facts, node)
         if wait is not None:
@@ -180,47 +193,56 @@ def _restarts(goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus) -> Iter
 
 
 def _process_problems(nodes: Sequence[PlannedNode]) -> Iterator[str]:
-    for one in nodes:
-        if one.state is not NodeProcessState.READY and not one.is_leaving:
-            yield f"node {one.node_id} {one.state.value}"
+    for planned in nodes:
+        if planned.state is not NodeProcessState.READY and not planned.is_leaving:
+            yield f"node {planned.node_id} {planned.state.value}"
 
 
 def _problems(
     goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus, but: int | None = None
 ) -> Iterator[str]:
-    """Yield what is missing of a sound cluster, apart from one node. Each kind of problem is named once."""
-    others = [one for one in goal.nodes if one.node_id != but]
+    """Yield the reasons why the cluster is not healthy, ignoring the node `but`."""
+    others = [planned for planned in goal.nodes if planned.node_id != but]
     yield from _process_problems(others)
-    for one in others:
-        if one.is_broker and not one.is_leaving and one.node_id not in facts.up:
-            yield f"node {one.node_id} {'does not answer' if one.node_id in facts.listed else 'is still fenced'}"
+    for planned in others:
+        if planned.is_broker and not planned.is_leaving and planned.node_id not in facts.up:
+            yield f"node {planned.node_id} {'does not answer' if planned.node_id in facts.listed else 'is still fenced'}"
     for node in sorted(_weak_voters(goal, quorum) - {but}):
         yield f"voter {node} has not caught up with the quorum"
-    serving = facts.up - {one.node_id for one in others if one.state is not NodeProcessState.READY}
+    serving = facts.up - {
+        planned.node_id for planned in others if planned.state is not NodeProcessState.READY
+    }
     behind = [
-        (one.place, node)
-        for one in facts.partitions
-        for node in one.replicas
-        if node != but and node not in (one.adding or ()) and (node not in one.in_sync or node not in serving)
+        (partition.place, node)
+        for partition in facts.partitions
+        for node in partition.replicas
+        if node != but
+        and node not in (partition.adding or ())
+        and (node not in partition.in_sync or node not in serving)
     ]
     if behind:
-        place, node = behind[0]
-        yield f"{len(dict(behind))} partition(s) not in sync yet, such as {place} on node {node}"
-    outdated = {one.node_id for one in goal.nodes if one.is_outdated}  # a restart may be their remedy
-    for refused in [one for one in facts.unserved if one.leader not in outdated][:1]:
+        example, node = behind[0]
+        yield f"{len(dict(behind))} partition(s) not in sync yet, such as {example} on node {node}"
+    outdated = {
+        planned.node_id for planned in goal.nodes if planned.is_outdated
+    }  # a restart may be their remedy
+    for refused in [unserved for unserved in facts.unserved if unserved.leader not in outdated][:1]:
         yield f"node {refused.leader} refuses {refused.topic}-{refused.partition} with {refused.reason}"
 
 
 def _scarcity(goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus, node: int | None) -> str | None:
+    """Return why the quorum or a partition is too small to spare `node` (None: any node), or None if it is not."""
     if goal.may_interrupt:
         return None
     if len(quorum.voters) < 3 and (node is None or quorum.voter(node) is not None):
         return f"a quorum of {len(quorum.voters)} can spare no voter"
-    for one in facts.partitions:
-        if one.is_scarce and (node is None or node in one.replicas):
-            return f"{one.place} can spare no replica, as min.insync.replicas is {one.min_in_sync}"
-        if one.lone_in_rack and (node is None or node in one.lone_in_rack):
-            return f"{one.place} can spare no rack, as min.insync.racks asks for all that it has"
+    for partition in facts.partitions:
+        if partition.is_scarce and (node is None or node in partition.replicas):
+            return (
+                f"{partition.place} can spare no replica, as min.insync.replicas is {partition.min_in_sync}"
+            )
+        if partition.lone_in_rack and (node is None or node in partition.lone_in_rack):
+            return f"{partition.place} can spare no rack, as min.insync.racks asks for all that it has"
     return None
 
 
@@ -229,19 +251,23 @@ def _scarcity(goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus, node: i
 
 def _weak_voters(goal: NodeGoal, quorum: QuorumStatus) -> set[int]:
     """Return the voters that the majority cannot count on."""
-    unready = {one.node_id for one in goal.nodes if one.state is not NodeProcessState.READY}
+    unready = {planned.node_id for planned in goal.nodes if planned.state is not NodeProcessState.READY}
     return {*quorum.silent, *quorum.late, *(node for node in unready if quorum.voter(node) is not None)}
 
 
 def _voter_changes(goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus) -> Iterator[NodeStep]:
-    brokers = sum(one.is_broker and not one.is_leaving for one in goal.nodes)
-    may_leave = all(len(one.replicas) - len(one.adding or ()) <= brokers for one in facts.partitions)
-    for one in goal.nodes:
-        if not one.is_controller or one.is_leaving:
+    """Yield the steps that add the missing voters and remove the surplus ones, the active controller last."""
+    brokers = sum(planned.is_broker and not planned.is_leaving for planned in goal.nodes)
+    # Voters are removed only if enough brokers stay for all replicas, and all wanted voters have been added.
+    may_leave = all(
+        len(partition.replicas) - len(partition.adding or ()) <= brokers for partition in facts.partitions
+    )
+    for planned in goal.nodes:
+        if not planned.is_controller or planned.is_leaving:
             continue
-        node = one.node_id
+        node = planned.node_id
         voter, observer = quorum.voter(node), quorum.observer(node)
-        if observer is not None and (observer.is_silent or one.state is not NodeProcessState.READY):
+        if observer is not None and (observer.is_silent or planned.state is not NodeProcessState.READY):
             observer = None
         may_leave &= voter is not None
         if voter is None and observer is None:
@@ -250,14 +276,17 @@ def _voter_changes(goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus) ->
             yield NodeStep(NodeAction.ADD_VOTER, f"node {node} is to vote", node, observer.directory_id)
         elif voter is not None and observer is not None and observer.directory_id != voter.directory_id:
             yield _removal(goal, quorum, node, f"node {node} has a new disk")
-    surplus = [one for one in reversed(goal.nodes) if one.is_leaving or one.is_demoted]
-    for one in sorted(surplus, key=lambda one: one.node_id == quorum.leader_id) if may_leave else ():
-        if quorum.voter(one.node_id) is not None:
-            why = "is leaving" if one.is_leaving else "is not to vote"
-            yield _removal(goal, quorum, one.node_id, f"node {one.node_id} {why}")
+    surplus = [planned for planned in reversed(goal.nodes) if planned.is_leaving or planned.is_demoted]
+    for planned in (
+        sorted(surplus, key=lambda planned: planned.node_id == quorum.leader_id) if may_leave else ()
+    ):
+        if quorum.voter(planned.node_id) is not None:
+            why = "is leaving" if planned.is_leaving else "is not to vote"
+            yield _removal(goal, quorum, planned.node_id, f"node {planned.node_id} {why}")
 
 
 def _removal(goal: NodeGoal, quorum: QuorumStatus, node: int, reason: str) -> NodeStep:
+    """Return the removal of a voter, or a wait if the remaining healthy voters would not be a majority."""
     voter = quorum.voter(node)
     assert voter is not None
     weak = sorted(_weak_voters(goal, quorum) - {node})
@@ -271,51 +300,62 @@ def _removal(goal: NodeGoal, quorum: QuorumStatus, node: int, reason: str) -> No
 
 
 def _held(facts: ClusterFacts, node: int) -> int:
-    return sum(node in one.replicas for one in facts.partitions)
+    """Count the partitions that have a replica on `node`."""
+    return sum(node in partition.replicas for partition in facts.partitions)
 
 
 def _departures(goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus) -> Iterator[NodeStep]:
-    leaving = [one for one in goal.nodes if one.is_leaving]
-    if any(_held(facts, one.node_id) for one in leaving):
+    """Yield the steps that remove the leaving nodes: move their replicas away, stop them, and unregister them."""
+    leaving = [planned for planned in goal.nodes if planned.is_leaving]
+    if any(_held(facts, planned.node_id) for planned in leaving):
         yield from _moves(goal, facts)
         return
-    for one in leaving:
-        node = one.node_id
-        if one.state is NodeProcessState.ABSENT and node in facts.listed:
+    for planned in leaving:
+        node = planned.node_id
+        if planned.state is NodeProcessState.ABSENT and node in facts.listed:
             yield _wait(f"node {node} has stopped, but is not fenced yet", node)
-        elif one.state is NodeProcessState.ABSENT and node in facts.racks:
+        elif planned.state is NodeProcessState.ABSENT and node in facts.racks:
             yield NodeStep(NodeAction.UNREGISTER, f"node {node} has left", node)
-    started = [one.node_id for one in leaving if one.state is not NodeProcessState.ABSENT]
+    started = [planned.node_id for planned in leaving if planned.state is not NodeProcessState.ABSENT]
     if started and not any(quorum.voter(node) for node in started):
         yield NodeStep(NodeAction.STOP, f"node {started[-1]} has no replicas and no vote", started[-1])
 
 
 def _moves(goal: NodeGoal, facts: ClusterFacts) -> Iterator[NodeStep]:
     """Yield the next batch of moves, once the last has ended."""
-    moving = [one.place for one in facts.partitions if one.adding is not None]
+    moving = [partition.place for partition in facts.partitions if partition.adding is not None]
     if moving:
         yield _wait(f"{len(moving)} partition(s) are moving, such as {moving[0]}")
         return
-    leaving = {one.node_id for one in goal.nodes if one.is_leaving}
-    absent = [one.node_id for one in goal.nodes if one.is_broker and one.node_id not in facts.up | leaving]
+    leaving = {planned.node_id for planned in goal.nodes if planned.is_leaving}
+    absent = [
+        planned.node_id
+        for planned in goal.nodes
+        if planned.is_broker and planned.node_id not in facts.up | leaving
+    ]
     why = f"node {absent[0]} is not up" if absent else next(_process_problems(goal.nodes), None)
     if why is not None:
         yield _wait(f"replicas cannot move yet: {why}")
         return
     brokers = [PlanBroker(node, rack, node in facts.up) for node, rack in facts.racks.items()]
     try:
-        moves = plan(brokers, [PlanPartition(*one.place, one.replicas) for one in facts.partitions], leaving)
+        moves = plan(
+            brokers,
+            [PlanPartition(*partition.place, partition.replicas) for partition in facts.partitions],
+            leaving,
+        )
     except TooFewBrokers as error:
         why = f"the leaving nodes cannot be drained: {error.problem}"
         yield NodeStep(NodeAction.WAIT, why, remedy=WaitRemedy.FEWER_REPLICAS)
         return
-    moves = [one for one in moves if not leaving or leaving.intersection(one.before)]
+    moves = [move for move in moves if not leaving or leaving.intersection(move.before)]
     if moves:
         purpose = "leave the nodes that are removed" if leaving else "are spread over all brokers"
         yield NodeStep(NodeAction.MOVE, f"{len(moves)} partition(s) {purpose}", moves=moves[:AT_ONCE])
 
 
 def _finalization(goal: NodeGoal, facts: ClusterFacts) -> Iterator[NodeStep]:
+    """Yield the step that raises the feature levels, or a wait if a broker does not support them."""
     levels = {name: level for name, level in goal.levels.items() if level > facts.levels.get(name, 0)}
     lacking = [name for name, level in levels.items() if level > facts.highest.get(name, 0)]
     if lacking:

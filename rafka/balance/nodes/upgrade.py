@@ -1,4 +1,4 @@
-"""Where a cluster stands between two releases, and the next step forwards or back."""
+"""The state of a rolling upgrade between two releases, and the next step to complete it or to roll it back."""
 
 from collections.abc import Collection, Mapping, Sequence
 
@@ -29,16 +29,17 @@ POLL_MS = 100
 
 @value
 class UpgradeFacts:
-    """releases: by node; 0 for Apache Kafka. previous: the release that the cluster can go back to; 0: none.
-
-    obstacles: what is in the way back. withheld: what is refused until the upgrade is finalized.
-    """
+    """One observation of a cluster that may be in the middle of an upgrade."""
 
     cluster: ClusterFacts
     releases: Mapping[int, int]
+    """The Rafka release that each node runs, by node id; 0 for Apache Kafka."""
     previous: int
+    """The release to which the cluster can roll back; 0 if there is none."""
     obstacles: Sequence[str] = ()
+    """The reasons that prevent a rollback."""
     withheld: Sequence[str] = ()
+    """The features that are refused until the upgrade is finalized."""
 
     @property
     def outdated(self) -> list[int]:
@@ -50,8 +51,10 @@ class UpgradeFacts:
         """The registered controllers that are no brokers, have no vote and do not follow the quorum."""
         if (quorum := self.cluster.quorum) is None:
             return []
-        present = [*quorum.voters, *(one for one in quorum.observers if not one.is_silent)]
-        return sorted(self.releases.keys() - self.cluster.racks.keys() - {one.node_id for one in present})
+        present = [*quorum.voters, *(replica for replica in quorum.observers if not replica.is_silent)]
+        return sorted(
+            self.releases.keys() - self.cluster.racks.keys() - {replica.node_id for replica in present}
+        )
 
     @property
     def upgraded(self) -> list[int]:
@@ -62,12 +65,15 @@ class UpgradeFacts:
     @property
     def dispensable(self) -> list[int]:
         """The registered brokers that are down, and hold no replicas."""
-        holders = {node for one in self.cluster.partitions for node in one.replicas}
+        holders = {node for partition in self.cluster.partitions for node in partition.replicas}
         return sorted(self.cluster.racks.keys() - self.cluster.listed - holders)
 
     @property
     def next_back(self) -> list[int]:
-        """The nodes that may go back now. Only an upgraded broker tells the controllers' releases, so one goes last."""
+        """The nodes that may be rolled back now.
+
+        Only an upgraded broker reports the releases of the controllers, so the last such broker waits for them.
+        """
         controllers = [node for node in self.upgraded if node not in self.cluster.racks]
         return controllers if len(controllers) == len(self.upgraded) - 1 > 0 else self.upgraded
 
@@ -99,16 +105,16 @@ def _with_fresh_quorum(cluster: ClusterFacts) -> Steps[ClusterFacts]:
     """
     if (quorum := cluster.quorum) is None:
         return cluster
-    began_ms = max((one.fetched_ms for one in quorum.voters), default=-1)
+    began_ms = max((voter.fetched_ms for voter in quorum.voters), default=-1)
     while any(
-        0 <= one.fetched_ms <= began_ms and not one.is_silent
-        for one in quorum.voters
-        if one.node_id not in cluster.racks and one.node_id != quorum.leader_id
+        0 <= voter.fetched_ms <= began_ms and not voter.is_silent
+        for voter in quorum.voters
+        if voter.node_id not in cluster.racks and voter.node_id != quorum.leader_id
     ):
         yield Sleep(POLL_MS)
         leader_id, quorum = quorum.leader_id, (yield from describe_quorum(0, PROBE_MS))
         if quorum.leader_id != leader_id:  # it has another clock
-            began_ms = max(one.fetched_ms for one in quorum.voters)
+            began_ms = max(voter.fetched_ms for voter in quorum.voters)
     return evolve(cluster, quorum=quorum)
 
 
@@ -120,11 +126,13 @@ def observe_upgrade(topology: Topology) -> Steps[UpgradeFacts]:
     cluster = yield from _with_fresh_quorum((yield from observe_cluster(topology)))
     prober = BrokerProber(topology)
     versions = yield from prober.ask(dict.fromkeys(prober.brokers, versions_request()), ApiVersionsResponse)
-    features = {node: supported_in(one) for node, one in versions.items()}
-    running = {node: release_of(own) for node, own in features.items()}
-    able = [node for node, own in features.items() if UPGRADES.is_in(own)]
-    answers = yield from prober.ask(dict.fromkeys(able, DescribeUpgradeRequest()), DescribeUpgradeResponse)
-    if not versions or (able and not answers):
+    features = {node: supported_in(response) for node, response in versions.items()}
+    running = {node: release_of(supported) for node, supported in features.items()}
+    upgrade_aware = [node for node, supported in features.items() if UPGRADES.is_in(supported)]
+    answers = yield from prober.ask(
+        dict.fromkeys(upgrade_aware, DescribeUpgradeRequest()), DescribeUpgradeResponse
+    )
+    if not versions or (upgrade_aware and not answers):
         raise Unanswered("no broker has told the state of the upgrade")
     if not answers:
         return UpgradeFacts(cluster, running, min(filter(None, running.values()), default=0))
@@ -132,9 +140,9 @@ def observe_upgrade(topology: Topology) -> Steps[UpgradeFacts]:
     informant = max(answers, key=lambda node: (running[node], answers[node].metadata_offset))
     newest = answers[informant]
     check(newest.error_code, "the upgrade", newest.error_message)
-    releases = {one.node_id: one.release for one in newest.nodes}
+    releases = {node.node_id: node.release for node in newest.nodes}
     # A broker that has just gone back may still be registered as upgraded.
-    releases |= {node: own for node, own in running.items() if own <= releases.get(node, own)}
+    releases |= {node: release for node, release in running.items() if release <= releases.get(node, release)}
     previous = newest.previous_release
     if not previous and running[informant] < RELEASE:
         previous = running[informant]  # it takes its own release for the last, but the upgrade begins there
