@@ -94,7 +94,7 @@ class PlanExecutor:
         if not self._lost_polls:
             yield from self._begin(target_replicas)
         copying = {node for move in self.begun.values() for node in move.adding}
-        copying &= {move.node_id for move in metadata.brokers}
+        copying &= {broker.node_id for broker in metadata.brokers}
         sizes, _ = yield from disks(copying, self.begun, must_answer=False)
         self.copied_bytes = self._done_bytes + copied_bytes(self.begun.values(), sizes)
         yield Sleep(PAUSE_MS)

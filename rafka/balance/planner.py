@@ -93,7 +93,8 @@ def plan(
     """
     sorted_brokers = sorted(brokers, key=lambda broker: broker.node_id)
     before = sorted(partitions, key=lambda partition: (partition.topic, partition.index))
-    after, changed = before, True
+    after = before
+    changed = True
     while changed:
         layout = ReplicaLayout(sorted_brokers, after, drained)
         _drain(layout, drained)
@@ -106,7 +107,8 @@ def plan(
             PlanPartition(partition.topic, partition.index, tuple(replicas), partition.size_bytes)
             for partition, replicas in zip(after, layout.replicas, strict=True)
         ]
-        changed, after = planned != after, planned
+        changed = planned != after
+        after = planned
     return [
         Move(old.topic, old.index, old.replicas, new.replicas, old.size_bytes)
         for old, new in zip(before, after, strict=True)
@@ -125,7 +127,8 @@ def _drain(layout: ReplicaLayout, drained: Collection[int]) -> None:
             if target is None:
                 partition = layout.partitions[place]
                 raise TooFewBrokers(
-                    f"{partition.topic}-{partition.index} has {len(partition.replicas)} replicas, and without the drained brokers "
+                    f"{partition.topic}-{partition.index} has {len(partition.replicas)} replicas, "
+                    "and without the drained brokers "
                     f"there are {len(layout.open)} brokers that may have one",
                     _drain_hint(layout),
                 )
@@ -148,7 +151,8 @@ def fill_up(layout: ReplicaLayout, replicas_min: int, topics: Collection[str]) -
             if target is None:
                 partition = layout.partitions[place]
                 raise RafkaError(
-                    f"{partition.topic}-{partition.index} cannot have {replicas_min} replicas: there are {len(layout.open)} "
+                    f"{partition.topic}-{partition.index} cannot have {replicas_min} replicas: "
+                    f"there are {len(layout.open)} "
                     "brokers that may have one: add a broker first"
                 )
             layout.add(place, target)
@@ -256,10 +260,10 @@ def _movable(layout: ReplicaLayout, source: int, target: int) -> list[Sized]:
     return sorted((partitions[place].size_bytes, partitions[place].index, place) for place in places)
 
 
-def _near(going: Sequence[Sized], size_bytes: int) -> Sequence[Sized]:
+def _near(movable: Sequence[Sized], size_bytes: int) -> Sequence[Sized]:
     """Return the partitions closest to a size."""
-    middle = bisect_left(going, (size_bytes, 0, 0))
-    return going[max(0, middle - NEIGHBOURS) : middle + NEIGHBOURS]
+    middle = bisect_left(movable, (size_bytes, 0, 0))
+    return movable[max(0, middle - NEIGHBOURS) : middle + NEIGHBOURS]
 
 
 # ---- bytes ---------------------------------------------------------------------------------------
@@ -361,11 +365,11 @@ def _successors(layout: ReplicaLayout, node: int) -> dict[int, int]:
     return {other: best_ranks[other][1] for other in sorted(best_ranks)}
 
 
-def _trace_path(came: dict[int, tuple[int, int]], node: int) -> list[tuple[int, int]]:
+def _trace_path(predecessors: dict[int, tuple[int, int]], node: int) -> list[tuple[int, int]]:
     """Return the path to `node`, from its end to its start."""
     path: list[tuple[int, int]] = []
-    while came[node][0] >= 0:
-        before, place = came[node]
+    while predecessors[node][0] >= 0:
+        before, place = predecessors[node]
         path.append((place, node))
         node = before
     return path

@@ -50,7 +50,8 @@ def checked_mirror(
             why = "a secret is given by a reference" if setting.is_secret else "this is no secret"
             raise SettingError(("settings", key), why)
         try:
-            canonical |= {key: setting.parse(settings[key])} if key in settings else {}
+            if key in settings:
+                canonical[key] = setting.parse(settings[key])
         except ConfigError as error:
             raise SettingError(("settings", key), error.why) from None
     if problem := wrong_with_mirror(name) or wrong_with_source(canonical | dict.fromkeys(secrets, HIDDEN)):

@@ -111,9 +111,9 @@ def plan_contents(wanted: WantedContents, observed: ObservedContents, *, prune: 
 # ---- settings ------------------------------------------------------------------------------------
 
 
-def _meaning(key: str, given: str | float) -> object:
+def _meaning(key: str, content: str | float) -> object:
     """Normalize a setting's value for comparison: a broker reports 1 as 1.0, and "a, b" as "a,b"."""
-    text = str(given).strip()
+    text = str(content).strip()
     if key in ("users", "admins", "cleanup.policy"):
         return frozenset(entries(text))
     try:
@@ -125,8 +125,14 @@ def _meaning(key: str, given: str | float) -> object:
     return number if number == number.to_integral_value() else float(number)
 
 
-def _shown(given: str | float | None) -> str:
-    return "unset" if given is None else f"{given:.15g}" if isinstance(given, float) else str(given) or '""'
+def _shown(content: str | float | None) -> str:
+    return (
+        "unset"
+        if content is None
+        else f"{content:.15g}"
+        if isinstance(content, float)
+        else str(content) or '""'
+    )
 
 
 def _listed(settings: Mapping[str, V]) -> list[str]:
@@ -137,25 +143,25 @@ def _edits(
     kind: ContentKind,
     name: str,
     wanted: Mapping[str, V],
-    own: Mapping[str, V],
+    current: Mapping[str, V],
     edit: Callable[[Mapping[str, V | None]], ContentsEdit],
     spared: Collection[str] = (),
 ) -> Differences:
     """Yield the change of the settings that differ, and the removal of the others that are not `spared`."""
     changed = {}
     for key, content in sorted(wanted.items()):
-        if own.get(key) == HIDDEN:
+        if current.get(key) == HIDDEN:
             yield ContentsProblem(
                 kind, name, f"{key} cannot be compared: the cluster hides it as secret or unknown"
             )
-        elif key not in own or _meaning(key, own[key]) != _meaning(key, content):
+        elif key not in current or _meaning(key, current[key]) != _meaning(key, content):
             changed[key] = content
     if changed:
         reason = ", ".join(
-            f"{key} {_shown(own.get(key))} -> {_shown(content)}" for key, content in changed.items()
+            f"{key} {_shown(current.get(key))} -> {_shown(content)}" for key, content in changed.items()
         )
         yield ContentsAction("change", kind, name, reason, edit(changed))
-    if extra := {key: content for key, content in own.items() if key not in wanted and key not in spared}:
+    if extra := {key: content for key, content in current.items() if key not in wanted and key not in spared}:
         reason = f"{', '.join(_listed(extra))} is not declared"
         yield ContentsAction("remove", kind, name, reason, edit(dict.fromkeys(sorted(extra))))
 
@@ -210,7 +216,7 @@ def _topics(wanted: WantedContents, observed: ObservedContents) -> Differences:
         yield ContentsAction("delete", "topic", name, reason, TopicDeletion(observed.topics[name].topic_id))
 
 
-def _contradiction(topic: WantedTopic, found: ObservedTopic | None) -> str | None:
+def _contradiction(topic: WantedTopic, existing: ObservedTopic | None) -> str | None:
     """Return an error text if the wanted min.insync.replicas exceeds the wanted replication factor.
 
     Brokers accept such a value but do not enforce it. A topic that already has the value may keep it.
@@ -218,50 +224,50 @@ def _contradiction(topic: WantedTopic, found: ObservedTopic | None) -> str | Non
     factor, text = topic.replication_factor, topic.settings.get(MIN_IN_SYNC, "").strip()
     if factor is None or not text.isdecimal() or int(text) <= factor:
         return None
-    if found is not None and found.min_in_sync == int(text):
+    if existing is not None and existing.min_in_sync == int(text):
         return None
     return f"{counted(factor, 'replica')} would be fewer than {MIN_IN_SYNC}={text}"
 
 
-def _min_in_sync(topic: WantedTopic, found: ObservedTopic) -> int:
+def _min_in_sync(topic: WantedTopic, existing: ObservedTopic) -> int:
     text = topic.settings.get(MIN_IN_SYNC, "").strip()
-    return int(text) if text.isdecimal() else found.min_in_sync
+    return int(text) if text.isdecimal() else existing.min_in_sync
 
 
-def _topic_settings(name: str, topic: WantedTopic, found: ObservedTopic) -> Differences:
+def _topic_settings(name: str, topic: WantedTopic, existing: ObservedTopic) -> Differences:
     settings = {key: text for key, text in topic.settings.items() if key != FORK_OF}  # only a creation has it
-    min_isr, factor = _min_in_sync(topic, found), topic.replication_factor or min(found.replica_counts)
-    if found.min_in_sync < min_isr and found.in_sync < min_isr <= factor:
+    min_isr, factor = _min_in_sync(topic, existing), topic.replication_factor or min(existing.replica_counts)
+    if existing.min_in_sync < min_isr and existing.in_sync < min_isr <= factor:
         settings = {key: text for key, text in settings.items() if key != MIN_IN_SYNC}
         why = f"{MIN_IN_SYNC}={min_isr} waits until each partition has {min_isr} replicas in sync"
         yield ContentsProblem("topic", name, why, is_temporary=True)
-    inherits = found.is_mirrored or FORK_OF in topic.settings
-    spared = found.settings if inherits else {*RECORDED_STATE, *_SAFEGUARDS, *topic.settings}
-    yield from _edits("topic", name, settings, found.settings, SettingsEdit, spared)
+    inherits = existing.is_mirrored or FORK_OF in topic.settings
+    spared = existing.settings if inherits else {*RECORDED_STATE, *_SAFEGUARDS, *topic.settings}
+    yield from _edits("topic", name, settings, existing.settings, SettingsEdit, spared)
 
 
-def _partitions(name: str, topic: WantedTopic, found: ObservedTopic) -> Differences:
-    count = topic.partitions or found.partitions
-    if count > found.partitions:
-        reason = f"partitions {found.partitions} -> {count}, which maps keys to other partitions"
+def _partitions(name: str, topic: WantedTopic, existing: ObservedTopic) -> Differences:
+    count = topic.partitions or existing.partitions
+    if count > existing.partitions:
+        reason = f"partitions {existing.partitions} -> {count}, which maps keys to other partitions"
         yield ContentsAction("change", "topic", name, reason, PartitionGrowth(count))
-    elif count < found.partitions:
-        why = f"it has {found.partitions} partitions, and cannot go back to {count}"
+    elif count < existing.partitions:
+        why = f"it has {existing.partitions} partitions, and cannot go back to {count}"
         yield ContentsProblem("topic", name, why)
 
 
-def _replicas(name: str, topic: WantedTopic, found: ObservedTopic, brokers: int) -> Differences:
-    factor, min_isr = topic.replication_factor, _min_in_sync(topic, found)
-    if factor is None or found.replica_counts == {factor}:
+def _replicas(name: str, topic: WantedTopic, existing: ObservedTopic, brokers: int) -> Differences:
+    factor, min_isr = topic.replication_factor, _min_in_sync(topic, existing)
+    if factor is None or existing.replica_counts == {factor}:
         return
-    if factor > max(brokers, min(found.replica_counts)):
+    if factor > max(brokers, min(existing.replica_counts)):
         why = f"{factor} replicas need {factor} brokers, and {brokers} can be reached"
         yield ContentsProblem("topic", name, why)
-    elif factor < min(min_isr, max(found.replica_counts)):
+    elif factor < min(min_isr, max(existing.replica_counts)):
         why = f"{counted(factor, 'replica')} would be fewer than {MIN_IN_SYNC}={min_isr}: lower that too"
         yield ContentsProblem("topic", name, why)
     else:
-        reason = f"replicas {' or '.join(map(str, sorted(found.replica_counts)))} -> {factor}"
+        reason = f"replicas {' or '.join(map(str, sorted(existing.replica_counts)))} -> {factor}"
         yield ContentsAction("change", "topic", name, reason, ReplicaChange(factor))
 
 
@@ -370,22 +376,26 @@ def _with_source(
     return ContentsAction(verb, "mirror", name, reason, MirrorEdit(action, {**changes, **mirror.secrets}))
 
 
-def _mirror_settings(name: str, mirror: WantedMirror, own: OwnSettings, *, is_stale: bool) -> Differences:
-    wanted, fixed = mirror.settings, {TOPIC_PREFIX: own.get(TOPIC_PREFIX, "")}
-    fixed |= {SOURCE_CLUSTER: own[SOURCE_CLUSTER]} if own.get(SOURCE_CLUSTER) else {}
+def _mirror_settings(name: str, mirror: WantedMirror, current: OwnSettings, *, is_stale: bool) -> Differences:
+    wanted, fixed = mirror.settings, {TOPIC_PREFIX: current.get(TOPIC_PREFIX, "")}
+    fixed |= {SOURCE_CLUSTER: current[SOURCE_CLUSTER]} if current.get(SOURCE_CLUSTER) else {}
     for key, text in fixed.items():
         if wanted.get(key, text if key == SOURCE_CLUSTER else "") != text:
             yield ContentsProblem("mirror", name, f"{key} is {_shown(text)}, and cannot change")
     others = {key: text for key, text in wanted.items() if key not in (*_SOURCE, *fixed)}
     yield from _edits(
-        "mirror", name, others, own, partial(MirrorEdit, MirrorAction.ALTER), (*_SOURCE, *fixed)
+        "mirror", name, others, current, partial(MirrorEdit, MirrorAction.ALTER), (*_SOURCE, *fixed)
     )
-    changed = {key: text for key, text in sorted(wanted.items()) if key in _SOURCE and own.get(key) != text}
-    extra = dict.fromkeys(sorted(_SOURCE & own.keys() - wanted.keys() - mirror.secrets.keys()))
-    renewed = [key for key in mirror.secrets if is_stale or key not in own]
+    changed = {
+        key: text for key, text in sorted(wanted.items()) if key in _SOURCE and current.get(key) != text
+    }
+    extra = dict.fromkeys(sorted(_SOURCE & current.keys() - wanted.keys() - mirror.secrets.keys()))
+    renewed = [key for key in mirror.secrets if is_stale or key not in current]
     if changed or renewed:  # a login is one whole: a protocol refuses the settings of another
         changes: dict[str, str | None] = {**changed, **(extra if changed else {})}
-        descriptions = [f"{key} {_shown(own.get(key))} -> {_shown(text)}" for key, text in changes.items()]
+        descriptions = [
+            f"{key} {_shown(current.get(key))} -> {_shown(text)}" for key, text in changes.items()
+        ]
         yield _with_source("change", name, ", ".join(descriptions + renewed), mirror, changes)
     if extra and not changed:
         yield _with_source("remove", name, f"{', '.join(extra)} is not declared", mirror, extra)

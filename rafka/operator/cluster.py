@@ -1,7 +1,7 @@
 """Derives from a RafkaCluster resource the names and settings of its nodes, and the operator's client settings.
 
-Every node has both the broker and the controller role, whether it is a voter or not. So scaling the cluster changes
-no node's roles.
+Every node has both the broker and the controller role, whether it is a voter or not, and the settings are the same
+for any number of nodes from three up. So scaling the cluster restarts no pod.
 """
 
 from typing import Final

@@ -81,9 +81,8 @@ class ContentsPass:
             for start in range(0, len(due), BATCH):
                 declared = []
                 for resource in due[start : start + BATCH]:
-                    declared.append(
-                        (yield from self._declare(resource, owner_by_name[name_in_cluster(resource)]))
-                    )  # noqa: PERF401
+                    owner = owner_by_name[name_in_cluster(resource)]
+                    declared.append((yield from self._declare(resource, owner)))
                 yield from self._apply([declaration for declaration in declared if declaration is not None])
 
     def _declare(self, resource: ApiObject, owner: ApiObject) -> OperatorSteps[Declaration | None]:

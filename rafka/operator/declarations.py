@@ -95,7 +95,9 @@ def declare(
 def _user(
     api: NamespaceApi, cluster: ManagedCluster, resource: ApiObject, entropy: Entropy
 ) -> OperatorSteps[Declaration]:
-    user, password, secrets = user_of(resource), None, []
+    user = user_of(resource)
+    password = None
+    secrets = []
     if not cluster.spec.logins:
         raise SettingError((), f"the cluster {cluster.name} has no logins")
     if user.name != resource["metadata"]["name"]:
@@ -129,20 +131,24 @@ def _password(secret: ApiObject | None, name: str, key: str) -> Secret:
 
 
 def _own_secret(
-    api: NamespaceApi, cluster: ManagedCluster, resource: ApiObject, found: ApiObject | None, entropy: Entropy
+    api: NamespaceApi,
+    cluster: ManagedCluster,
+    resource: ApiObject,
+    existing: ApiObject | None,
+    entropy: Entropy,
 ) -> OperatorSteps[ApiObject]:
     """Create or update the Secret that the operator generates for a user. An existing password is kept."""
     name = resource["metadata"]["name"]
-    if found is None:
+    if existing is None:
         return (yield from api.write(_generated(cluster, resource, new_password(entropy))))
-    if not (at(found, "metadata", "labels") or {}).items() >= MANAGED_BY.items():
+    if not (at(existing, "metadata", "labels") or {}).items() >= MANAGED_BY.items():
         raise Obstacle(
             f"the Secret {name} is not the operator's: rename the user, or name that Secret in "
             "authentication.password.valueFrom.secretKeyRef"
         )
-    wanted = _generated(cluster, resource, _password(found, name, "password").reveal())
-    data = found["data"] | wanted["data"]
-    return found if data == found["data"] else (yield from api.write(found | {"data": data}))
+    wanted = _generated(cluster, resource, _password(existing, name, "password").reveal())
+    data = existing["data"] | wanted["data"]
+    return existing if data == existing["data"] else (yield from api.write(existing | {"data": data}))
 
 
 def _generated(cluster: ManagedCluster, resource: ApiObject, password: str) -> ApiObject:

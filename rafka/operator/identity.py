@@ -30,7 +30,9 @@ def identity_of(
     """
     if found is not None:
         check_managed(found)
-    data, uid, restore = at(found, "data") or {}, cluster.resource["metadata"]["uid"], cluster.spec.restore
+    data = at(found, "data") or {}
+    uid = cluster.resource["metadata"]["uid"]
+    restore = cluster.spec.restore
     recorded_id = data.get("VOLUMES_ID") if has_nodes or data.get("RESOURCE_UID") == uid else None
     volumes_id = _volumes_id(recorded_id, claims)
     new_id = (RESTORED if restore else "") + manifests.derived_id(uid)
@@ -63,13 +65,13 @@ def identity_of(
     return ClusterIdentity(volumes_id, cluster_id, data.get("FIRST_VOTERS", ""), restored)
 
 
-def _volumes_id(known: str | None, claims: Mapping[int, ApiObject]) -> str | None:
+def _volumes_id(recorded_id: str | None, claims: Mapping[int, ApiObject]) -> str | None:
     """Return the cluster id of the volumes, if there is one. Raises Obstacle if a claim has no id or another id."""
     ids = {
         claim["metadata"]["name"]: at(claim, "metadata", "annotations", CLUSTER_ID)
         for claim in claims.values()
     }
-    volumes_id = known or next(filter(None, ids.values()), None)
+    volumes_id = recorded_id or next(filter(None, ids.values()), None)
     for name, claim_id in ids.items():
         if not claim_id:
             raise Obstacle(

@@ -125,17 +125,17 @@ class NodesPass:
             return (yield from self._restart(step, stateful_set, pods[step.node], is_open=is_open))
         return (yield from self._take(step, template, stateful_set, settings))
 
-    def _is_overtaken(self, nodes: ApiObject | None) -> bool:
+    def _is_overtaken(self, stateful_set: ApiObject | None) -> bool:
         """Whether the StatefulSet was written for a newer `spec` than the one of this pass.
 
         A StatefulSet without an owner was made for another resource, so its generation does not count.
         """
-        made_from = int(at(nodes, "metadata", "annotations", GENERATION) or 0)
+        made_from = int(at(stateful_set, "metadata", "annotations", GENERATION) or 0)
         is_newer: bool = made_from > self.cluster.resource["metadata"]["generation"]
-        return is_newer and bool(at(nodes, "metadata", "ownerReferences"))
+        return is_newer and bool(at(stateful_set, "metadata", "ownerReferences"))
 
     def _ensure_nodes(
-        self, template: ApiObject, found: ApiObject | None, volumes_id: str, kept: Collection[int]
+        self, template: ApiObject, existing: ApiObject | None, volumes_id: str, kept: Collection[int]
     ) -> OperatorSteps[ApiObject]:
         """Write the StatefulSet. This never lowers the number of pods: only a step of the planner does.
 
@@ -143,14 +143,16 @@ class NodesPass:
         replicas.
         """
         cluster = self.cluster
-        former = found["spec"]["replicas"] if found else next(node for node in count() if node not in kept)
+        former = (
+            existing["spec"]["replicas"] if existing else next(node for node in count() if node not in kept)
+        )
         replicas = max(cluster.spec.nodes, former)
         claims = (
-            found["spec"]["volumeClaimTemplates"][0]
-            if found
+            existing["spec"]["volumeClaimTemplates"][0]
+            if existing
             else manifests.claim_template(cluster, volumes_id)
         )
-        return objects.ensure(self.api, manifests.stateful_set(cluster, template, replicas, claims), found)
+        return objects.ensure(self.api, manifests.stateful_set(cluster, template, replicas, claims), existing)
 
     def _pods(self) -> OperatorSteps[dict[int, ApiObject]]:
         selector = ",".join(f"{key}={label}" for key, label in manifests.node_labels(self.cluster).items())
@@ -186,14 +188,14 @@ class NodesPass:
         return state
 
     def _restart(
-        self, step: NodeStep, nodes: ApiObject, pod: ApiObject, *, is_open: bool
+        self, step: NodeStep, stateful_set: ApiObject, pod: ApiObject, *, is_open: bool
     ) -> OperatorSteps[tuple[StatusReason, str]]:
         """Restart a pod: by an eviction if the disruption budget `is_open`, and otherwise by deleting the pod.
 
         The planner restarts a pod despite a closed budget if this pod is the problem, or if only other pods cannot
         be spared.
         """
-        if at(nodes, "status", "observedGeneration") != nodes["metadata"]["generation"]:
+        if at(stateful_set, "status", "observedGeneration") != stateful_set["metadata"]["generation"]:
             return "Working", "the StatefulSet's controller has not seen the new template yet"
         try:
             yield from self.api.evict(pod) if is_open else self.api.delete(pod)
@@ -204,14 +206,15 @@ class NodesPass:
         return (yield from self._done(step))
 
     def _take(
-        self, step: NodeStep, template: ApiObject, nodes: ApiObject, settings: ClientSettings
+        self, step: NodeStep, template: ApiObject, stateful_set: ApiObject, settings: ClientSettings
     ) -> OperatorSteps[tuple[StatusReason, str]]:
         """Execute a step other than a restart or a wait. START and STOP change the StatefulSet's number of pods."""
         if step.action in (NodeAction.START, NodeAction.STOP):
-            replicas = step.node + (step.action is NodeAction.START)
-            claims = nodes["spec"]["volumeClaimTemplates"][0]
+            # Pods are numbered from 0, so node N runs exactly if there are more than N replicas.
+            replicas = step.node + 1 if step.action is NodeAction.START else step.node
+            claims = stateful_set["spec"]["volumeClaimTemplates"][0]
             yield from objects.ensure(
-                self.api, manifests.stateful_set(self.cluster, template, replicas, claims), nodes
+                self.api, manifests.stateful_set(self.cluster, template, replicas, claims), stateful_set
             )
         else:
             listener = "CONTROLLER", self.cluster.host(step.node), PORTS["CONTROLLER"]
@@ -271,13 +274,13 @@ def _crashed(pods: Mapping[int, ApiObject]) -> list[int]:
     return [node for node, pod in started.items() if state_of(pod) is NodeProcessState.DOWN]
 
 
-def _is_shrinking(step: NodeStep | None, nodes: ApiObject, pods: Iterable[int]) -> bool:
+def _is_shrinking(step: NodeStep | None, stateful_set: ApiObject, pods: Iterable[int]) -> bool:
     """Whether a pod is, or soon will be, beyond the StatefulSet's number of replicas.
 
     The disruption budget would count such a pod as available, in place of another one.
     """
     is_stop = step is not None and step.action is NodeAction.STOP
-    return is_stop or any(node >= nodes["spec"]["replicas"] for node in pods)
+    return is_stop or any(node >= stateful_set["spec"]["replicas"] for node in pods)
 
 
 def goal_of(
@@ -325,9 +328,9 @@ def _summary(goal: NodeGoal, facts: ClusterFacts | str) -> str:
     return "all nodes are in sync" + (f", but none may be evicted: {_advised(refusal)}" if refusal else "")
 
 
-def _troubles(cluster: ManagedCluster, nodes: ApiObject, pods: Mapping[int, ApiObject]) -> list[str]:
+def _troubles(cluster: ManagedCluster, stateful_set: ApiObject, pods: Mapping[int, ApiObject]) -> list[str]:
     """Return what Kubernetes says of the first pod that does not run."""
-    for node in range(nodes["spec"]["replicas"]):
+    for node in range(stateful_set["spec"]["replicas"]):
         name, status = f"{cluster.name}-{node}", at(pods.get(node), "status")
         if node not in pods:
             return [

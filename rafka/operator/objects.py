@@ -37,11 +37,11 @@ def read_own(api: NamespaceApi, cluster: ManagedCluster, kind: str) -> OperatorS
     return existing
 
 
-def _is_former(cluster: ManagedCluster, found: ApiObject) -> bool:
+def _is_former(cluster: ManagedCluster, existing: ApiObject) -> bool:
     """Whether an object belongs to an earlier resource of the same name, or is being deleted."""
-    owners = [owner["uid"] for owner in at(found, "metadata", "ownerReferences") or ()]
+    owners = [owner["uid"] for owner in at(existing, "metadata", "ownerReferences") or ()]
     is_anothers = owners and cluster.resource["metadata"]["uid"] not in owners
-    return bool(is_anothers or at(found, "metadata", "deletionTimestamp"))
+    return bool(is_anothers or at(existing, "metadata", "deletionTimestamp"))
 
 
 def check_managed(found: ApiObject) -> None:
@@ -69,18 +69,18 @@ def ensure(api: NamespaceApi, wanted: ApiObject, found: ApiObject | None) -> Ope
     return (yield from api.write(wanted | {"metadata": metadata}))
 
 
-def _includes(found: Any, wanted: Any) -> bool:
+def _includes(existing: Any, wanted: Any) -> bool:
     """Whether an existing value contains everything that is wanted.
 
     Equality would be too strict: the server adds defaults, drops empty values and rewrites quantities. So
     `resources` are not compared at all; the revision annotation reveals a change in them.
     """
     if isinstance(wanted, Mapping):
-        fields = found if isinstance(found, Mapping) else {}
+        fields = existing if isinstance(existing, Mapping) else {}
         return all(key == "resources" or _includes(fields.get(key), child) for key, child in wanted.items())
     if isinstance(wanted, list):
-        return len(found or ()) == len(wanted) and all(map(_includes, found or (), wanted))
-    return bool(found == wanted) or (found is None and not wanted)
+        return len(existing or ()) == len(wanted) and all(map(_includes, existing or (), wanted))
+    return bool(existing == wanted) or (existing is None and not wanted)
 
 
 def read_claims(api: NamespaceApi, cluster: ManagedCluster) -> OperatorSteps[dict[int, ApiObject]]:

@@ -166,7 +166,8 @@ def _state_after_pass(
 
 def _contents(api: NamespaceApi, name: str, entropy: Entropy) -> OperatorSteps[None]:
     """Reconcile a cluster's topics, users and mirrors. A pass over all resources runs every RESYNC_MS."""
-    repetitions, now_ms = 0, (yield Rest(0, is_light=False))
+    repetitions = 0
+    now_ms = yield Rest(0, is_light=False)
     next_full_pass_ms = now_ms
     while (resource := (yield from api.read("RafkaCluster", name))) is not None:
         is_whole = now_ms >= next_full_pass_ms

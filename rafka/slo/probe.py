@@ -318,14 +318,14 @@ class ProbeMachine(ClientMachine):
 
     # ---- the topic of measurements -------------------------------------------------------------------
 
-    def _record(self, subjects: Subjects, one: ProbeRound) -> None:
-        why = next((why for why, names in one.down.items() if CLUSTER in names), "")
+    def _record(self, subjects: Subjects, probe_round: ProbeRound) -> None:
+        why = next((why for why, names in probe_round.down.items() if CLUSTER in names), "")
         self._say("down", "the cluster is down", why, "the cluster is available")
-        self.on_round(subjects, one)
+        self.on_round(subjects, probe_round)
         if subjects != self._open.subjects:
             self._seal()
             self._open = Measurements(subjects, [])
-        self._open.rounds.append(one)
+        self._open.rounds.append(probe_round)
         # The very first round is stored at once, without waiting for a full record.
         if len(self._open.rounds) >= ROUNDS_PER_RECORD or not (self.stored_ms or self._unsent):
             self._seal()

@@ -209,11 +209,11 @@ def _extend(spans: TimeSpans, start: int, end: int) -> None:
         spans.append((start, end))
 
 
-def _add_outage(outages: list[Outage], one: Outage) -> None:
-    if outages and outages[-1].start_ms <= one.start_ms <= outages[-1].end_ms:
-        outages[-1] = outages[-1]._replace(end_ms=max(outages[-1].end_ms, one.end_ms))
+def _add_outage(outages: list[Outage], outage: Outage) -> None:
+    if outages and outages[-1].start_ms <= outage.start_ms <= outages[-1].end_ms:
+        outages[-1] = outages[-1]._replace(end_ms=max(outages[-1].end_ms, outage.end_ms))
     else:
-        outages.append(one)
+        outages.append(outage)
 
 
 def _united(sets: Iterable[TimeSpans]) -> TimeSpans:

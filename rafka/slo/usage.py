@@ -70,7 +70,8 @@ class UsageLedger:
             or current["since_ms"] >= self.first_ms
             or (len(times) > 1 and time_ms > times[1])
         )
-        times += [time_ms] if len(times) < 2 and time_ms not in times else []
+        if len(times) < 2 and time_ms not in times:
+            times.append(time_ms)
         previous = self._last.get((current["id"], *run))
         if previous is not None and any(current[key] < previous[key] for key in TOTALS):
             return  # a retry that was overtaken

@@ -136,7 +136,7 @@ def _quorum() -> Steps[QuorumStatus | None]:
 
 def _partitions(
     views: Collection[MetadataResponse],
-    least: Mapping[str, int],
+    min_isr: Mapping[str, int],
     adding: Mapping[TopicPartition, tuple[int, ...]],
     racks: RackRules,
 ) -> list[PartitionFacts]:
@@ -160,7 +160,7 @@ def _partitions(
                 topic_partition,
                 replicas,
                 in_sync,
-                least.get(topic_partition.topic, 1),
+                min_isr.get(topic_partition.topic, 1),
                 adding.get(topic_partition),
                 lone,
             )

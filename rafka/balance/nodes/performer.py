@@ -25,7 +25,8 @@ def perform_step(step: NodeStep, listener: tuple[str, str, int]) -> Steps[None]:
     `listener` is the name, host and port of the node's controller listener, which is needed to add a voter.
     """
     answer: AddRaftVoterResponse | RemoveRaftVoterResponse
-    node, directory = step.node, Uuid(step.directory_id)
+    node = step.node
+    directory = Uuid(step.directory_id)
     match step.action:
         case NodeAction.MOVE:
             # An old view can show the old and new replicas of a move that has ended, and the plan keeps as many.

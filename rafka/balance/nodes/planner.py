@@ -169,16 +169,16 @@ def _revivals(goal: NodeGoal, facts: ClusterFacts | str) -> Iterator[NodeStep]:
             yield NodeStep(NodeAction.RESTART, f"node {node} is outdated, and {planned.state.value}", node)
 
 
-def _is_down(one: PlannedNode, goal: NodeGoal, facts: ClusterFacts | str) -> bool:
+def _is_down(planned: PlannedNode, goal: NodeGoal, facts: ClusterFacts | str) -> bool:
     """Whether a node serves nothing. A readiness probe may lag, so for a running process the cluster is asked too."""
-    if one.state is not NodeProcessState.UNREADY:
-        return one.state is NodeProcessState.DOWN
+    if planned.state is not NodeProcessState.UNREADY:
+        return planned.state is NodeProcessState.DOWN
     if isinstance(facts, str):
         return all(other.state is not NodeProcessState.READY for other in goal.nodes if other.is_broker)
     if facts.quorum is None:
         return True
-    voter = facts.quorum.voter(one.node_id)
-    return one.node_id not in facts.listed and (voter is None or voter.is_silent)
+    voter = facts.quorum.voter(planned.node_id)
+    return planned.node_id not in facts.listed and (voter is None or voter.is_silent)
 
 
 def _restarts(goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus) -> Iterator[NodeStep]:
@@ -206,7 +206,8 @@ def _problems(
     yield from _process_problems(others)
     for planned in others:
         if planned.is_broker and not planned.is_leaving and planned.node_id not in facts.up:
-            yield f"node {planned.node_id} {'does not answer' if planned.node_id in facts.listed else 'is still fenced'}"
+            state = "does not answer" if planned.node_id in facts.listed else "is still fenced"
+            yield f"node {planned.node_id} {state}"
     for node in sorted(_weak_voters(goal, quorum) - {but}):
         yield f"voter {node} has not caught up with the quorum"
     serving = facts.up - {
