@@ -1,4 +1,4 @@
-"""A limit on the connections of a server that has a thread for each."""
+"""Limits the number of connections of a server that uses one thread per connection."""
 
 import math
 import socket
@@ -13,22 +13,26 @@ from rafka.formats.http_error import HttpError
 
 CONNECTIONS_MAX: Final = 128
 WAITING_MAX: Final = 256
-"""Further connections, whose requests wait for another server."""
+"""The most connections whose requests may wait for another server. They do not count towards CONNECTIONS_MAX."""
 IDLE_S: Final = 1.0
-"""How long a connection may keep a full server waiting, for a request or for a response to be read."""
+"""How long a connection may be idle, waiting for its client, before a full server closes it."""
 LOOK_S: Final = 0.1
+"""The interval at which a waiting thread checks again whether it can go on."""
 
 
 class ConnectionLimit:
-    """At the limit, new connections wait in the kernel's queue, and the one that has idled longest makes room.
+    """Counts a server's connections, and closes the longest-idle one when the limit is reached.
 
-    A connection that waits for another server does not count. Otherwise two full servers could each wait for a
-    request that stands in the other's queue.
+    At the limit, new connections wait in the kernel's accept queue. A connection whose request waits for another
+    server does not count. Otherwise two full servers could deadlock, each waiting for a request in the other's
+    queue.
     """
 
     def __init__(self) -> None:
         self._idle_since: dict[socket.socket, float] = {}
-        """All connections. One whose request is being worked on has infinity."""
+        """For each connection, the monotonic time since which it is idle; infinity while its request is being
+        handled.
+        """
         self._waiting = 0
         self._changed = threading.Condition()
         self.is_closed = False
@@ -52,7 +56,7 @@ class ConnectionLimit:
 
     @contextmanager
     def holding(self, connection: socket.socket) -> Iterator[None]:
-        """Give up an admitted connection's place after the block. Close it only then."""
+        """Stop counting an admitted connection at the end of the block. The caller must not close it before then."""
         try:
             yield
         finally:
@@ -61,7 +65,7 @@ class ConnectionLimit:
                 self._changed.notify_all()
 
     def note_idle(self, connection: socket.socket) -> None:
-        """From now on the connection waits for its client."""
+        """Mark a connection as idle: from now on it waits for its client."""
         with self._changed:
             self._idle_since[connection] = time.monotonic()
 
@@ -72,7 +76,9 @@ class ConnectionLimit:
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
-        """Give the caller's place to another connection. Raises HttpError if too many wait already."""
+        """Exclude the caller's connection from the limit during the block. Raises HttpError if too many wait
+        already.
+        """
         with self._changed:
             if self._waiting >= WAITING_MAX:
                 why = f"{WAITING_MAX} requests are waiting already: send fewer at once"
@@ -86,7 +92,7 @@ class ConnectionLimit:
                 self._waiting -= 1
 
     def close(self, patience_s: float) -> None:
-        """End the input of all connections, and after a while also the output of those that remain."""
+        """Shut down reading on all connections, and after `patience_s` also writing on those that remain."""
         with self._changed:
             self.is_closed = True
             for connection in self._idle_since:

@@ -1,8 +1,8 @@
-"""The advice for a missing extra: a command that adds it to this very installation.
+"""Builds the command that installs a missing optional dependency (an "extra") into the running installation.
 
-Rafka is on no package index, so its bare name would fetch somebody else's package. The command names the place
-that Rafka came from (`direct_url.json`, PEP 610), or else the extra's libraries. It uses the environment's own
-installer.
+Rafka is on no package index, so its bare name would fetch somebody else's package. The command therefore names the
+source that Rafka was installed from (`direct_url.json`, PEP 610), or else the extra's libraries. It uses the
+installer that manages the environment: pip, pipx or uv.
 """
 
 import json
@@ -23,15 +23,15 @@ def missing_extra(error: ImportError, *extras: str) -> str:
 
 
 def install_command(extras: tuple[str, ...], package: Distribution | None, environment: Path) -> str:
-    """Return the shell command that adds extras to an environment. Without a package, a checkout runs as it is."""
+    """Return the shell command that adds extras to an environment. `package` is None for an uninstalled checkout."""
     pip = [sys.executable, "-m", "pip", "install"]
     if package is None:
         return shlex.join([*pip, "--editable", f"{Path(__file__).parents[2]}[{','.join(extras)}]"])
     if (environment / "pipx_metadata.json").exists():
         return shlex.join(["pipx", "inject", environment.name, *_libraries(package, extras)])
     origin = _from_origin(package, extras)
-    if (had := _extras_of_uv_tool(environment)) is not None and origin:
-        return shlex.join(["uv", "tool", "install", *_from_origin(package, (*had, *extras))])
+    if (installed_extras := _extras_of_uv_tool(environment)) is not None and origin:
+        return shlex.join(["uv", "tool", "install", *_from_origin(package, (*installed_extras, *extras))])
     if environment.parent.name.startswith("archive-") and len(origin) == 1:  # in uv's cache
         return f"{shlex.join(['uvx', '--from', *origin])} rafka ..."
     if not _has_pip(environment):
@@ -65,12 +65,15 @@ def _from_origin(package: Distribution, extras: tuple[str, ...]) -> list[str]:
 
 
 def _libraries(package: Distribution, extras: tuple[str, ...]) -> list[str]:
-    found = [re.fullmatch(r"(.+); extra == ['\"](.+)['\"]", line) for line in package.requires or ()]
-    return sorted({one[1] for one in found if one and one[2] in extras})
+    matches = [re.fullmatch(r"(.+); extra == ['\"](.+)['\"]", line) for line in package.requires or ()]
+    return sorted({matched[1] for matched in matches if matched and matched[2] in extras})
 
 
 def _extras_of_uv_tool(environment: Path) -> list[str] | None:
-    """The extras that `uv tool install` must be given again. None if this is no tool, or one with further packages."""
+    """Return the extras of a `uv tool install`, which a reinstallation must name again.
+
+    Returns None if the environment is not a uv tool, or has further packages.
+    """
     receipt = environment / "uv-receipt.toml"
     if not receipt.exists():
         return None

@@ -1,8 +1,8 @@
-"""The small HTTP/1.1 server of processes that have no event loop. Each connection has a thread, and h11 parses.
+"""A small HTTP/1.1 server for processes that have no event loop. Each connection has a thread, and h11 parses.
 
-It bounds connections (`connection_limit.py`), the size of a head, and the time of a request and of a response. A body
-is read only if the handler asks for it, so that it can refuse a stranger first. A head that h11 refuses gets a second
-chance in `loose_request.py`.
+The server limits the number of connections (`connection_limit.py`), the size of a request's line and headers (its
+"head"), and the time for a request and for a response. A body is read only if the handler asks for it, so that the
+handler can refuse an unauthenticated client first. If h11 refuses a head, `loose_request.py` tries to repair it.
 """
 
 import socket
@@ -29,15 +29,14 @@ REQUEST_S: Final = 30.0
 
 @attrs.frozen
 class HttpCall:
-    """A request. headers: by their names in lower case.
-
-    read_body: call it at most once, with the most bytes that are allowed. Beyond them it raises HttpError.
-    """
+    """An HTTP request, as the handler receives it."""
 
     method: str
     target: str
     headers: Mapping[bytes, bytes]
+    """The headers, by their names in lower case."""
     read_body: Callable[[int], bytes]
+    """Reads the body. Call it at most once, with the size limit in bytes; it raises HttpError for a larger body."""
 
     @property
     def path(self) -> str:
@@ -62,14 +61,19 @@ def text_reply(status: int, text: str, headers: Mapping[str, str] | None = None)
 
 
 class HttpServer(ThreadedListener):
-    """Listens from now on, and answers after `serve`. Raises OSError."""
+    """An HTTP server. It listens from its construction, which raises OSError, and answers once `serve` is called."""
 
     def serve(self, answer: _Answer, refuse: _Refuse = text_reply) -> None:
-        """Begin to answer. refuse: words the status and message of an HttpError, which `answer` may raise."""
+        """Begin to answer requests with `answer`.
+
+        `answer` may raise HttpError; `refuse` then turns the error's status and message into a reply.
+        """
         self.accept(lambda sock: _Connection(sock, self.limit).serve(answer, refuse))
 
 
 class _Connection:
+    """One client connection, whose requests are answered in turn by the calling thread."""
+
     def __init__(self, sock: socket.socket, limit: ConnectionLimit) -> None:
         self._sock, self._limit = sock, limit
         self._parser = h11.Connection(h11.SERVER, HEAD_BYTES_MAX)
@@ -166,7 +170,7 @@ class _Connection:
 
 
 def _fault(error: h11.RemoteProtocolError) -> str:
-    """Return what is wrong with a request. h11's own words would quote it."""
+    """Return what is wrong with a request. h11's own message is not used, because it would quote the request."""
     if error.error_status_hint == HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
         return f"a request's line and headers have at most {HEAD_BYTES_MAX} bytes"
     return "this is not a whole request of HTTP/1.1"

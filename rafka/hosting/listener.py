@@ -13,13 +13,14 @@ from rafka.hosting.connection_limit import LOOK_S, ConnectionLimit
 
 BACKLOG: Final = 1024
 LINGER_S: Final = 2.0
-"""The time for a last response to leave."""
+"""How long a closing connection waits for its last response to be delivered."""
 
 
 class ThreadedListener:
-    """Listens from now on, and takes connections after `accept`. Raises OSError.
+    """A listening socket that runs each connection in its own thread.
 
-    is_ipv6_only: otherwise the system decides whether the host `::` includes IPv4.
+    It listens from its construction, which raises OSError, and accepts connections once `accept` is called. Unless
+    `is_ipv6_only` is set, the operating system decides whether the host `::` also accepts IPv4.
     """
 
     def __init__(

@@ -25,14 +25,19 @@ PLAIN_HEADER: Final = re.compile(
 
 @attrs.frozen
 class RewrittenRequest:
-    """data: the head, and all that came after it. wants_head: False for HTTP/0.9, whose response is only a body."""
+    """A request in a form that h11 accepts."""
 
     data: bytes
+    """The rewritten request line and headers, followed by all bytes that came after them."""
     wants_head: bool
+    """False for HTTP/0.9, whose response is only a body."""
 
 
 def rewritten(received: bytes, *, is_at_end: bool) -> RewrittenRequest | None:
-    """Return the request with which `received` begins, or None if there is none. is_at_end: no more can come."""
+    """Rewrite the request at the start of `received`, or return None if there is no complete one.
+
+    `is_at_end` says that the client has ended its input.
+    """
     head, *rest = HEAD_END.split(received, maxsplit=1)
     line, _, block = head.partition(b"\n")
     words = line.split()
@@ -40,14 +45,18 @@ def rewritten(received: bytes, *, is_at_end: bool) -> RewrittenRequest | None:
     if not (rest or (is_get and is_at_end)) or not (len(words) == 3 or (is_get and len(words) == 2)):
         return None
     method, target, version = words if len(words) == 3 else [*words, b"HTTP/1.0"]
-    headers = [one for one in FOLD.sub(b" ", block.replace(b"\r\n", b"\n")).rstrip(b"\r").split(b"\n") if one]
+    headers = [
+        header
+        for header in FOLD.sub(b" ", block.replace(b"\r\n", b"\n")).rstrip(b"\r").split(b"\n")
+        if header
+    ]
     if is_get and len(plain := list(filter(PLAIN_HEADER.fullmatch, headers))) < len(headers):
         headers = [*plain, b"Connection: close"]  # where the next request begins is not known
     host = next(filter(_is_host, headers), b"Host: localhost")
     lines = [
         b" ".join([method, _encoded(target), version]),
         host,
-        *(one for one in headers if not _is_host(one)),
+        *(header for header in headers if not _is_host(header)),
     ]
     return RewrittenRequest(b"\r\n".join([*lines, b"", b"".join(rest)]), len(words) == 3)
 

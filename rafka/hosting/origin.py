@@ -17,15 +17,15 @@ _HOST = re.compile(r"(?:\[([0-9a-f:.]+)\]|([a-z0-9_.-]+))(?::[0-9]{1,5})?")
 def origin_problem(
     method: str, headers: Mapping[str, str], hosts: Collection[str] | None = None
 ) -> str | None:
-    """Return why a request is refused, if it is. headers: by their names in lower case.
+    """Return why a request is refused, or None. The keys of `headers` are in lower case.
 
-    hosts: names, or patterns with *, to serve besides addresses and names without a dot, which no site can own.
-    None is for a server that has no option --allow-host.
+    `hosts` lists the host names to serve, which may contain `*`. IP addresses and names without a dot are always
+    served, since no web site can own them. Pass None for a server that has no --allow-host option.
     """
     host = headers.get("host", "localhost").lower()  # only HTTP/1.0 may leave it out
-    if (found := _HOST.fullmatch(host)) is None:
+    if (matched := _HOST.fullmatch(host)) is None:
         return "The Host header is not a host name or an address."
-    name = found[1] or found[2].removesuffix(".")
+    name = matched[1] or matched[2].removesuffix(".")
     if not _is_served(name, (*LOCAL_NAMES, *(hosts or ()))):
         advice = "Use 127.0.0.1." if hosts is None else f"Start it with --allow-host {name}."
         return f"This server does not answer to the name {name}. {advice}"

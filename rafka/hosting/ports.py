@@ -1,11 +1,11 @@
-"""Ports that stay free until a server binds them, and while it restarts.
+"""Finds TCP ports that stay free until a server binds them, and while that server restarts.
 
 A client's local port comes from the ephemeral range (32768 and up on Linux, 49152 and up elsewhere). A client that
-keeps reconnecting to a stopped server may get the server's port, and even connect to itself, which blocks the restart.
-The system never assigns ports below that range.
+keeps reconnecting to a stopped server may get the server's port, and even connect to itself, which blocks the
+restart. So ports are chosen below that range, where the system never assigns any.
 
-Other processes draw such ports too. A port is therefore left with a connection in TIME_WAIT, for a minute on Linux.
-Meanwhile it can only be bound with SO_REUSEADDR, which servers set and `reserve` does not.
+Other processes choose such ports too. To reserve a port, a connection on it is left in TIME_WAIT, which lasts a
+minute on Linux. Meanwhile it can only be bound with SO_REUSEADDR, which servers set and `reserve` does not.
 """
 
 import os

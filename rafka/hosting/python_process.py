@@ -10,10 +10,11 @@ from typing import Any
 def start_python(
     arguments: Sequence[str], environment: Mapping[str, str] = os.environ, **options: Any
 ) -> "subprocess.Popen[bytes]":
-    """Start a child with this process's import path. options: those of Popen. Raises OSError.
+    """Start a child interpreter with this process's import path. `options` go to Popen. Raises OSError.
 
-    `python -m` and `-c` would put the current directory first, where a user's `secrets.py` hides the standard one.
-    The child has a session of its own, so a terminal's Ctrl-C is for its parent, which ends it in good order.
+    Without PYTHONSAFEPATH, `python -m` and `-c` would put the current directory first, where a user's `secrets.py`
+    hides the standard module. The child gets its own session, so that Ctrl-C reaches only the parent, which then
+    stops the child cleanly.
     """
     variables = {**environment, "PYTHONSAFEPATH": "1", "PYTHONPATH": os.pathsep.join(sys.path)}
     return subprocess.Popen(  # noqa: S603 – this Python, with our own arguments

@@ -1,10 +1,10 @@
-"""Keeps child processes running: starts each again after a growing pause, and stops it within a time limit.
+"""Supervises child processes: restarts each with exponential backoff, and stops it within a time limit.
 
-    due ──▶ running ──▶ due         it has died, and `note_end` wants it back
-     │         │
-     └─────────┴──────▶ ended       it was stopped, or `note_end` has had enough
+    waiting ──▶ running ──▶ waiting     the process has died, and `note_end` asks for a restart
+       │           │
+       └───────────┴──────▶ ended       it was stopped, or `note_end` has given up
 
-All of this happens in the main thread, which calls `tend` every so often. A signal is only counted.
+All of this happens in the main thread, which calls `tend` periodically. The signal handler only counts signals.
 """
 
 import math
@@ -16,10 +16,11 @@ from contextlib import ExitStack, contextmanager
 from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 STEADY_S: Final = 60.0
-"""After a life this long, the pauses begin anew."""
+"""The backoff is reset after a process has run for this long."""
 TURN_S: Final = 0.1
+"""The interval between calls of `tend`."""
 QUICK_TURN_S: Final = 0.02
-"""While a person waits for a start or a stop."""
+"""The shorter interval that is used while a person waits for a start or a stop."""
 
 
 class ProcessHandle(Protocol):
@@ -34,16 +35,17 @@ P = TypeVar("P", bound=ProcessHandle)
 
 
 class SupervisedChild(ABC, Generic[P]):
-    """One child through all its lives. process: None between them."""
+    """A child process that is restarted when it dies. Subclasses say how to launch it."""
 
     pauses_s: ClassVar[tuple[float, float]]
     """The first pause before a restart, and the longest that it doubles to."""
 
     def __init__(self) -> None:
         self.process: P | None = None
+        """The running process; None before a start and between restarts."""
         self.is_stopping = self.has_ended = False
         self.pause_s = self.pauses_s[0]
-        """The pause that follows the present life."""
+        """The pause before the next restart."""
         self._start_at, self._kill_at = -math.inf, math.inf
 
     @abstractmethod
@@ -52,7 +54,10 @@ class SupervisedChild(ABC, Generic[P]):
 
     @abstractmethod
     def note_end(self, process: P, code: int, /) -> bool:
-        """Return whether to start again, unless it is stopping. code: the exit code, or a signal's negative."""
+        """Handle the end of the process, and return whether to restart it. A stopping child is never restarted.
+
+        `code` is the exit code, or the negated number of the signal that killed the process.
+        """
 
     def ask_to_stop(self, process: P) -> None:
         process.terminate()
@@ -86,13 +91,14 @@ class SupervisedChild(ABC, Generic[P]):
 
 
 class Supervisor:
-    """stop_requests: the number of signals so far."""
+    """Supervises a group of children, and stops them on request."""
 
     def __init__(self, children: Sequence[SupervisedChild[Any]]) -> None:
         self.children = children
         self.stop_requests = 0
+        """The number of termination signals received so far."""
         self._heeded: int | None = None
-        """The signals that `stop` has acted on. A second one may come before its first call."""
+        """The number of signals that `stop` has acted on; None before its first call, which handles one signal."""
 
     @contextmanager
     def counting_signals(self, numbers: Iterable[int] = (signal.SIGINT, signal.SIGTERM)) -> Iterator[None]:

@@ -1,5 +1,9 @@
 """Assembles and runs a broker process: settings, data directory, node, sessions and driver.
 
+The broker's logic is a "machine": an object without I/O that takes events and returns effects. A "driver" performs
+the effects on real sockets and files. This module wraps the machine in further machines for the optional features:
+flight recorder, OAuth, metrics and object store. A `Note` is a structured log entry.
+
 All checks run before anything is modified: settings, then addresses, then the directory. Standard output gets only
 one line, with the bootstrap address for clients or, on a controller-only node, for admin tools.
 """
@@ -57,7 +61,7 @@ FREED_S = 2.0
 """How long a killed broker may still hold its address: the kernel tears down its io_uring after the process."""
 UNAUTHENTICATED = "anyone who can reach this listener can read, write and delete all data"
 JWT_MODULE = "rafka.core.security.sasl.jwt"
-"""It needs large libraries, and a node that uses it imports it at the start."""
+"""A module that `import_all` skips: it needs large libraries, and a node that uses it imports it at the start."""
 CODECS = ("cramjam", "zstandard")
 
 
@@ -78,39 +82,45 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
     on_ready: Callable[[str], None] | None = None,
     on_tls: "Callable[[TlsListeners], None] | None" = None,
 ) -> int:
-    """Serve until told to stop; return the exit code.
+    """Run a broker until it is told to stop, and return the exit code.
 
-    settings: Kafka's names and their text; the other arguments are the options of `rafka run`. record: a directory
-    for a flight recording of at most `record_bytes`; about: the versions that it names (`recorder.begin`).
-    on_ready: called with the bootstrap address before that is announced; on_tls: with the TLS listeners, if any.
-    Raises: RafkaError, in one sentence, when it cannot start; nothing was touched then.
+    `settings` maps Kafka's setting names to their text. Most other arguments are the options of `rafka run`.
+    `record` is a directory for a flight recording of at most `record_bytes`, and `about` holds the versions for its
+    header (see `recorder.begin`).
+
+    `on_ready` is called with the bootstrap address before that is announced. `on_tls` is called with the TLS
+    listeners, if there are any.
+
+    Raises RafkaError with a one-sentence message if the broker cannot start; nothing was modified then.
     """
-    obeyed = settings_of(_with_root_level(settings, log_level), data_dir, listen, advertise, node_id)
-    notes = open_log_output(log_level, log_format, loggers=obeyed.given.get(LOGGER_LEVELS, ""))
+    node_settings = settings_of(_with_root_level(settings, log_level), data_dir, listen, advertise, node_id)
+    notes = open_log_output(log_level, log_format, loggers=node_settings.given.get(LOGGER_LEVELS, ""))
     choice = choose(driver)
-    for warning in obeyed.warnings:
+    for warning in node_settings.warnings:
         notes(Note("warning", "setting", {"what": warning}))
     _check_codecs()
-    _check_tracing(obeyed)
-    if (tls := tls_of(obeyed)) is not None and on_tls is not None:
+    _check_tracing(node_settings)
+    if (tls := tls_of(node_settings)) is not None and on_tls is not None:
         on_tls(tls)
-    _check_cordon(obeyed, os.path.abspath(obeyed.log_dirs or data_dir))
-    _check_not_running(obeyed, obeyed.log_dirs or data_dir)
+    _check_cordon(node_settings, os.path.abspath(node_settings.log_dirs or data_dir))
+    _check_not_running(node_settings, node_settings.log_dirs or data_dir)
     check_ready_file(ready_file)
-    _check_record(record, obeyed.log_dirs or data_dir, obeyed)
-    check_object_store(obeyed, notes)
-    directory = _open(obeyed.log_dirs or data_dir, obeyed, notes)
+    _check_record(record, node_settings.log_dirs or data_dir, node_settings)
+    check_object_store(node_settings, notes)
+    directory = _open(node_settings.log_dirs or data_dir, node_settings, notes)
     try:
         remove_ready_file(ready_file)  # a killed broker may have left one with a stale address
-        identity = _identity(directory, obeyed, notes)
-        reporter = StartupReporter(notes, ready_file, on_ready, is_broker=BROKER in obeyed.membership.roles)
+        identity = _identity(directory, node_settings, notes)
+        reporter = StartupReporter(
+            notes, ready_file, on_ready, is_broker=BROKER in node_settings.membership.roles
+        )
         notes(
             Note("info", "starting", {"driver": choice.name, "why": choice.reason, "data": identity.data_dir})
         )
-        _prepare(directory, obeyed, notes)
+        _prepare(directory, node_settings, notes)
         recorded = None if record is None else RecordingOptions(record, record_bytes, dict(about or {}))
-        with serving_diagnostics(identity.data_dir, _facts(identity, obeyed, choice, record)):
-            code = _serve(choice, obeyed, identity, reporter, recorded, tls=tls)
+        with serving_diagnostics(identity.data_dir, _facts(identity, node_settings, choice, record)):
+            code = _serve(choice, node_settings, identity, reporter, recorded, tls=tls)
         directory.mark_if_copied()  # at the start the disk may have been too full for the stamp
         if reporter.failure is not None:
             raise RafkaError(reporter.failure)
@@ -172,11 +182,13 @@ def _identity(directory: DataDir, settings: Settings, notes: LogOutput) -> NodeI
 
 def _prepare(directory: DataDir, settings: Settings, notes: LogOutput) -> None:
     """Do the work between locking the data directory and the node's first turn."""
-    for one in settings.listeners:
-        client_auth = settings.of_listener(one.name, "ssl.client.auth") or ""
-        is_open = one.protocol == "PLAINTEXT" or (one.protocol == "SSL" and client_auth.lower() != "required")
-        if is_open and not (one.host in ("localhost", "::1") or one.host.startswith("127.")):
-            notes(Note("warning", "no authentication", {"listener": one.name, "why": UNAUTHENTICATED}))
+    for listener in settings.listeners:
+        client_auth = settings.of_listener(listener.name, "ssl.client.auth") or ""
+        is_open = listener.protocol == "PLAINTEXT" or (
+            listener.protocol == "SSL" and client_auth.lower() != "required"
+        )
+        if is_open and not (listener.host in ("localhost", "::1") or listener.host.startswith("127.")):
+            notes(Note("warning", "no authentication", {"listener": listener.name, "why": UNAUTHENTICATED}))
     set_aside(directory.path)
     if is_full(directory.path):
         notes(Note("warning", "the disk is full", {"hint": "free some space, or delete topics or records"}))
@@ -194,9 +206,9 @@ def import_all() -> None:
     from pkgutil import walk_packages
 
     for package in (core, net):
-        for found in walk_packages(package.__path__, f"{package.__name__}."):
-            if found.name != JWT_MODULE:
-                import_module(found.name)
+        for module in walk_packages(package.__path__, f"{package.__name__}."):
+            if module.name != JWT_MODULE:
+                import_module(module.name)
 
 
 @value
@@ -348,10 +360,10 @@ def with_store(machine: Machine, node: Node, driver: Driver) -> Machine:
 
 
 class StartupReporter:
-    """Passes a node's notes to the log output, and announces when the node serves.
+    """Passes a node's notes to the log, and announces when the node is ready to serve.
 
-    is_broker: whether clients may connect. Otherwise only tools that use bootstrap.controllers can (KIP-919).
-    failure: why the node could not start, in one sentence.
+    If `is_broker` is False, the address is announced as bootstrap.controllers, which only admin tools use
+    (KIP-919).
     """
 
     def __init__(
@@ -367,6 +379,7 @@ class StartupReporter:
         self._on_ready = on_ready
         self._setting = "bootstrap.servers" if is_broker else "bootstrap.controllers"
         self.failure: str | None = None
+        """Why the node could not start, in one sentence."""
 
     def __call__(self, note: Note) -> None:
         """Handle a note; never raises."""
@@ -411,20 +424,20 @@ def settings_of(
     pairs: Mapping[str, str], data_dir: str, listen: str, advertise: str | None, node_id: int | None
 ) -> Settings:
     """Read the settings together with the options that stand for some of them."""
-    given = dict(pairs)
+    merged = dict(pairs)
     for name, text in option_settings(data_dir, listen, advertise, node_id).items():
-        if given.get(name, text) != text:
+        if merged.get(name, text) != text:
             hint = f"which says {text}; --set {name}=... overrides a file"
-            raise ConfigError(name, given[name], "contradicts an option of the command", hint)
-        given[name] = text
-    given.setdefault("listeners", _listener(listen))
+            raise ConfigError(name, merged[name], "contradicts an option of the command", hint)
+        merged[name] = text
+    merged.setdefault("listeners", _listener(listen))
     if FINDER.modules:  # a setting, so that a replay on the pure build decides the same
-        given.setdefault(VALIDATION_BUILD, FINDER.build)
-    if CORDONED in given:
+        merged.setdefault(VALIDATION_BUILD, FINDER.build)
+    if CORDONED in merged:
         # Paths may be relative to the working directory, but are later compared in absolute form.
-        paths = (one if one == ALL else os.path.abspath(one) for one in entries(given[CORDONED]))
-        given[CORDONED] = ",".join(paths)
-    settings = Settings.from_pairs(with_advertised_hosts(given, socket.getfqdn))
+        paths = (path if path == ALL else os.path.abspath(path) for path in entries(merged[CORDONED]))
+        merged[CORDONED] = ",".join(paths)
+    settings = Settings.from_pairs(with_advertised_hosts(merged, socket.getfqdn))
     if settings.uses_sasl or INITIAL_USERS in settings.given:
         from rafka.core.security.sasl.settings import check_sasl
 
@@ -471,9 +484,9 @@ def _check_codecs() -> None:
 def _check_cordon(settings: Settings, data_dir: str) -> None:
     """Raise ConfigError if a cordoned path is not the data directory. data_dir: its absolute path."""
     text = settings.given.get(CORDONED, "")
-    wrong = wrong_with_cordon(text, (data_dir,))
-    if wrong is not None:
-        raise ConfigError(CORDONED, text, wrong)
+    problem = wrong_with_cordon(text, (data_dir,))
+    if problem is not None:
+        raise ConfigError(CORDONED, text, problem)
 
 
 def _listener(address: str) -> str:
@@ -498,8 +511,8 @@ def _check_not_running(settings: Settings, data_dir: str) -> None:
 
 def _check_addresses(settings: Settings) -> None:
     """Raise RafkaError if an address cannot be bound. This runs before the data directory is opened."""
-    way = "in listeners" if settings.membership.is_clustered else "with --listen"
-    addresses = [(listener.host, listener.port, way) for listener in settings.listeners]
+    remedy = "in listeners" if settings.membership.is_clustered else "with --listen"
+    addresses = [(listener.host, listener.port, remedy) for listener in settings.listeners]
     metrics = _metrics_address(settings)
     if metrics is not None:
         if metrics[1] and any(metrics[1] == port for _, port, _ in addresses):
@@ -507,8 +520,8 @@ def _check_addresses(settings: Settings) -> None:
             raise ConfigError("metrics.listen", str(settings.metrics_listen), why, "choose another")
         addresses.append((*metrics, "with --metrics-listen"))
     until = time.monotonic() + FREED_S
-    for host, port, way in addresses:
-        while not _is_free(host, port, way, until):
+    for host, port, remedy in addresses:
+        while not _is_free(host, port, remedy, until):
             time.sleep(0.05)
 
 

@@ -1,7 +1,7 @@
-"""The codecs of a real broker, which count CPU time and bytes by topic, codec and operation.
+"""The compression codecs of a real broker, which count CPU time and bytes by topic, codec and operation.
 
-The thread's CPU clock is read around each call, which adds under a microsecond to tens. The first `topics_max` topics
-that use a codec are counted separately. All others share one entry, which bounds memory.
+The thread's CPU clock is read around each call, which adds under a microsecond to a call that takes tens. The first
+`topics_max` topics that use a codec are counted separately. All others share one entry, which bounds memory.
 """
 
 import time
@@ -19,11 +19,12 @@ T = TypeVar("T")
 
 
 class MeasuredCodecs(Compression):
-    """Compression with counters. work: by topic ("": no particular topic), codec and operation."""
+    """A `Compression` that measures its work."""
 
     def __init__(self, topics_max: int) -> None:
         super().__init__()
         self.work: dict[tuple[str, int, str], CodecCounters] = {}
+        """The counters by topic, codec and operation. The topic is "" for work that belongs to no particular topic."""
         self._topics_max = topics_max
         self._topics: set[str] = {""}
         self._lz4: SmallLz4Frames | None = None
@@ -97,10 +98,10 @@ class MeasuredCodecs(Compression):
                 topic = OTHER
             else:
                 self._topics.add(topic)
-        found = self.work.get((topic, codec, operation))
-        if found is None:
-            found = self.work[topic, codec, operation] = CodecCounters()
-        return found
+        counters = self.work.get((topic, codec, operation))
+        if counters is None:
+            counters = self.work[topic, codec, operation] = CodecCounters()
+        return counters
 
 
 def _timed(items: Iterable[T]) -> Iterator[tuple[T, int]]:

@@ -23,7 +23,7 @@ _CREDENTIALS = struct.Struct("iII")
 
 @contextmanager
 def serving_diagnostics(data_dir: str, facts: Mapping[str, object]) -> Iterator[None]:
-    """Answer during the block, where the system allows it. facts: the fixed part of the answer."""
+    """Answer requests during the block, if the system allows it. `facts` is the constant part of each answer."""
     with ExitStack() as cleanup:
         with suppress(OSError, RuntimeError):
             address, stopped = _address(data_dir), threading.Event()
@@ -53,8 +53,8 @@ def read_diagnostics(data_dir: str) -> dict[str, Any]:
 def _address(data_dir: str) -> str:
     if sys.platform != "linux":
         raise OSError("this needs Linux")
-    found = os.stat(data_dir)
-    return f"\0rafka-{found.st_dev}-{found.st_ino}"
+    status = os.stat(data_dir)
+    return f"\0rafka-{status.st_dev}-{status.st_ino}"
 
 
 def _peer_user(sock: socket.socket) -> int:
@@ -83,7 +83,7 @@ def _serve(listener: socket.socket, facts: Mapping[str, object], stopped: thread
 def _stacks() -> str:
     from traceback import format_stack
 
-    names = {one.ident: one.name for one in threading.enumerate()}
+    names = {thread.ident: thread.name for thread in threading.enumerate()}
     frames = sys._current_frames()  # noqa: SLF001 – documented, despite its name
     del frames[threading.get_ident()]
     return "\n".join(

@@ -31,7 +31,7 @@ FILE_BYTES_MAX: Final = 1 << 20
 
 
 def load_keys(settings: Settings, data_dir: str) -> Settings:
-    """Return the settings with the keys of all sources in the secret KEYS. Raises: ConfigError."""
+    """Return the settings with the keys from all sources merged into the secret setting KEYS. Raises ConfigError."""
     given = settings.given
     lines = list(entries(settings.revealed().get(KEYS, "")))
     if KEY_FILE in given:
@@ -85,13 +85,13 @@ def provided_keys(provider: str, option: str = KEY_PROVIDER) -> dict[str, bytes]
         for name, key in keys.items()
     ):
         raise ConfigError(option, provider, f"must return a mapping from names to {KEY_BYTES} bytes each")
-    if wrong := next(filter(None, map(wrong_with_key_name, keys)), None):
-        raise ConfigError(option, provider, wrong)
+    if problem := next(filter(None, map(wrong_with_key_name, keys)), None):
+        raise ConfigError(option, provider, problem)
     return dict(keys)
 
 
 def append_key(path: str, name: str) -> bytes:
-    """Add a random key to a file, durably, and return it. A new file is its owner's alone. Raises: OSError.
+    """Durably add a random key to a file, and return it. Only the owner can read a new file. Raises OSError.
 
     The file is only appended to, so no failure can lose the keys in it.
     """
@@ -113,7 +113,7 @@ def append_key(path: str, name: str) -> bytes:
 
 
 def check_recording_key(settings: Settings, data_dir: str, recording_dir: str) -> None:
-    """Raise RafkaError unless the key of a recording is kept apart from the data. Its default place is not."""
+    """Raise RafkaError unless a recording's key file is configured, outside the data and recording directories."""
     path = settings.given.get(RECORDING_KEY)
     if not path:
         raise RafkaError(

@@ -1,9 +1,13 @@
-"""Log output: the notes of the core and the driver on standard error, one line each, as text or JSON.
+"""Writes the broker's log to standard error, as text or JSON. Each `Note` (a log entry) becomes one line.
 
 Text: `2026-03-01T12:00:00.123Z info  partition opened topic=orders partition=0`. A value with a space or a quote is
-written as a JSON string, so a line can always be parsed. JSON: one object with `time`, `level`, `name` and the note's
-own fields; a field with one of those three names gets a trailing underscore.
-A closed stream is ignored. For a slow reader `HELD_BYTES_MAX` are buffered, and a note counts the dropped lines.
+written as a JSON string, so a line can always be parsed.
+
+JSON: one object with `time`, `level`, `name` and the note's own fields. A field with one of those three names gets
+a trailing underscore.
+
+Logging never blocks the broker. A closed stream is ignored. For a slow reader up to `HELD_BYTES_MAX` are buffered;
+further lines are dropped, and a note says how many.
 """
 
 import atexit
@@ -26,7 +30,7 @@ ATOM_BYTES = 4096
 """Bytes that a writable pipe accepts without blocking (PIPE_BUF on Linux; a page)."""
 
 RECENT_LINES: deque[str] = deque(maxlen=300)
-"""The process's last lines, until its console takes them."""
+"""The process's latest log lines, until the web console takes them."""
 LAST_LINES: deque[str] = deque(maxlen=300)
 """The same lines, which stay for `rafka bundle`."""
 RECENT_LINE_CHARS = 1000
@@ -42,10 +46,12 @@ def open_log_output(
     wall_ns: Callable[[], int] = time.time_ns,
     loggers: str = "",
 ) -> LogOutput:
-    """Create a log output that writes notes of `level` and above, until a LEVEL_CHANGED note says otherwise.
+    """Create a log writer for notes of `level` and above. A LEVEL_CHANGED note changes the levels later.
 
-    form: "text" or "json". stream: standard error unless given. wall_ns: the clock of the time stamps.
-    loggers: the setting logger.levels, which overrides `level`. Raises: ConfigError for an unknown level or form.
+    `form` is "text" or "json". `stream` defaults to standard error, and `wall_ns` is the clock for the timestamps.
+    `loggers` is the value of the setting logger.levels, which overrides `level`.
+
+    Raises ConfigError for an unknown level or form.
     """
     if level not in NOTE_LEVELS:
         raise ConfigError("log.level", level, "no such level", "debug, info, warning or error")

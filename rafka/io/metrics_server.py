@@ -40,10 +40,11 @@ _CONNECTION_EVENTS = (Connected, Disconnected, Listening, Failed)
 
 @mutable
 class _HttpClient:
-    """An HTTP connection. since: the time of the accept, the last response, or the start of the current request."""
+    """An open connection to the metrics listener."""
 
     session: HttpSession
     since: MonoNs
+    """The time of the accept, of the last response, or of the start of the current request."""
     peer: str
     is_closing: bool = False
     is_paused: bool = False
@@ -55,7 +56,7 @@ class _HttpClient:
 
 
 class MetricsServer:
-    """A broker's machine, with its pages served at `address`. clock: monotonic ns."""
+    """Wraps a broker's machine, and serves its metrics and health pages at `address`. `clock` returns monotonic ns."""
 
     def __init__(
         self,
@@ -167,7 +168,9 @@ class MetricsServer:
         self._send(event.conn, client)
 
     def _answer_stranger(self, request: HttpRequest, peer: str, now: Now) -> HttpResponse:
-        """Answer a request without the login: probes get their status, and nobody gets the name of a topic."""
+        """Answer a request that lacks the login. Health probes get their status, but no text that could name a
+        topic.
+        """
         if request.authorization:
             self._effects += self._warnings.of(peer, "metrics login failed", now.mono)
         if request.path == "/metrics":

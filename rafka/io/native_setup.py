@@ -1,4 +1,4 @@
-"""Adds native listeners to a node's settings, for `rafka run` and test brokers."""
+"""Adds listeners for Rafka's native protocol to a node's settings, for `rafka run` and test brokers."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -16,34 +16,43 @@ _PROTOCOL_MAP: Final = "listener.security.protocol.map"
 
 
 def with_native(base: Settings, addresses: Mapping[str, tuple[str | None, int]]) -> dict[str, str]:
-    """Return all settings, with listeners that are protected like the first one for clients. Raises ConfigError.
+    """Return all settings, plus native listeners with the same security as the first client listener.
 
-    addresses: host and port for NATIVE, WEBSOCKET or both. A host of None is that of the first listener.
+    `addresses` has a host and port for NATIVE, WEBSOCKET or both. A host of None means the host of that first
+    listener. Raises ConfigError.
     """
-    given, controllers = base.revealed(), base.membership.controller_names
-    model = next((one for one in base.listeners if one.name not in controllers), None)
-    if model is None:
+    settings, controllers = base.revealed(), base.membership.controller_names
+    template = next((listener for listener in base.listeners if listener.name not in controllers), None)
+    if template is None:
         raise ConfigError("process.roles", "controller", "only a broker speaks the native protocol")
     for key in ("listeners", _PROTOCOL_MAP):
-        given.setdefault(key, base.of_listener("", key) or "")
+        settings.setdefault(key, base.of_listener("", key) or "")
     if _PROTOCOL_MAP not in base.given:
-        given[_PROTOCOL_MAP] += "".join(f",{name}:{base.security_protocol(name)}" for name in controllers)
-    prefix, tenant = override_name("", model.name), tenant_listeners(given).get(model.name)
-    told = next((one for one in base.advertised_listeners if one.name == model.name), None)
+        settings[_PROTOCOL_MAP] += "".join(f",{name}:{base.security_protocol(name)}" for name in controllers)
+    prefix, tenant = override_name("", template.name), tenant_listeners(settings).get(template.name)
+    advertised = next(
+        (listener for listener in base.advertised_listeners if listener.name == template.name), None
+    )
     for name, (host, port) in addresses.items():
-        if name in native_listeners(given) or name in (one.name for one in base.listeners):
-            raise ConfigError("listeners", given["listeners"], f"has {name} already", "leave the option out")
+        if name in native_listeners(settings) or name in (listener.name for listener in base.listeners):
+            raise ConfigError(
+                "listeners", settings["listeners"], f"has {name} already", "leave the option out"
+            )
         added = {
-            "listeners": _listener(name, model.host if host is None else host, port),
-            "advertised.listeners": told and _listener(name, told.host, port),
-            _PROTOCOL_MAP: f"{name}:{model.protocol}",
+            "listeners": _listener(name, template.host if host is None else host, port),
+            "advertised.listeners": advertised and _listener(name, advertised.host, port),
+            _PROTOCOL_MAP: f"{name}:{template.protocol}",
             _KINDS[name]: name,
             TENANT_LISTENERS: tenant and f"{name}:{tenant}",
         }
-        given |= {key: f"{given.get(key, '')},{text}".lstrip(",") for key, text in added.items() if text}
-        overrides = {key.removeprefix(prefix): text for key, text in given.items() if key.startswith(prefix)}
-        given = {override_name(key, name): text for key, text in overrides.items()} | given
-    return given
+        settings |= {
+            key: f"{settings.get(key, '')},{text}".lstrip(",") for key, text in added.items() if text
+        }
+        overrides = {
+            key.removeprefix(prefix): text for key, text in settings.items() if key.startswith(prefix)
+        }
+        settings = {override_name(key, name): text for key, text in overrides.items()} | settings
+    return settings
 
 
 def _listener(name: str, host: str, port: int) -> str:

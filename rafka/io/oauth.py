@@ -45,10 +45,11 @@ OWN_TOKEN_SETTINGS = (
 
 
 class IssuerResource(Protocol):
-    """Something that is fetched again and again. failure: the name of the log line."""
+    """Something that is fetched periodically from an OAuth issuer: its public keys, or a token."""
 
     scope: MechanismScope
     failure: str
+    """The name of the log entry for a failed fetch."""
 
     def fetch(self) -> tuple[Event, int]:
         """Block until the result is there; return it with the milliseconds until the next fetch."""
@@ -102,9 +103,9 @@ class BearerResource:
         names = [OAUTH + name for name in OWN_TOKEN_SETTINGS] + (
             [JAAS_CONFIG] if scope.jaas_options() else []
         )
-        given = {name: text for name in names if (text := scope.text(name))}
-        given |= {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": OAUTHBEARER}
-        self._source = TokenSource(ClientSecurity(given))
+        properties = {name: text for name in names if (text := scope.text(name))}
+        properties |= {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": OAUTHBEARER}
+        self._source = TokenSource(ClientSecurity(properties))
 
     def fetch(self) -> tuple[Event, int]:
         """Get a token, and ask again after a third of its remaining life."""
@@ -120,14 +121,17 @@ class BearerResource:
 
 @mutable
 class _Refresh:
-    """The schedule of one resource. validator: may ask for an early fetch."""
+    """The schedule and state of the periodic fetch of one resource."""
 
     resource: IssuerResource
     validator: JwtValidator | None = None
+    """The validator that uses the fetched keys. It may ask for an early fetch."""
     due: int = 0
+    """When to start the next fetch or to check on the running one, in monotonic ns."""
     failures: int = 0
     is_running: bool = False
     results: SimpleQueue[tuple[Event, int] | str] = field(factory=SimpleQueue)
+    """Carries the result, or the text of the error, from the fetching thread to the event loop."""
 
     @property
     def next_at(self) -> int:
@@ -150,7 +154,7 @@ class _Refresh:
 
 
 class OAuthRefresher:
-    """A broker's machine, supplied with keys and tokens. Raises ConfigError."""
+    """Wraps a broker's machine, and supplies it with keys and tokens. The constructor raises ConfigError."""
 
     def __init__(self, machine: Machine, settings: Settings, authentication: Authentication) -> None:
         self._machine = machine

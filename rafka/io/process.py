@@ -16,18 +16,18 @@ START_AT, VIRTUAL_AT, RESIDENT_AT = 19, 20, 21
 def process() -> Process:
     """Return the process metrics that the system provides."""
     times = os.times()
-    found: list[tuple[Metric, float]] = [(of.CPU, times.user + times.system)]
+    samples: list[tuple[Metric, float]] = [(of.CPU, times.user + times.system)]
     try:
         import resource
 
         soft = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-        found.append((of.FILES_MAX, float("inf") if soft == resource.RLIM_INFINITY else soft))
+        samples.append((of.FILES_MAX, float("inf") if soft == resource.RLIM_INFINITY else soft))
     except ImportError:  # not a Unix
         pass
     try:
         with open("/proc/self/stat", "rb") as file:
             fields = file.read().rpartition(b")")[2].split()
-        found += [
+        samples += [
             (of.VIRTUAL, int(fields[VIRTUAL_AT])),
             (of.MEMORY, int(fields[RESIDENT_AT]) * os.sysconf("SC_PAGE_SIZE")),
             (of.STARTED, _booted_s() + int(fields[START_AT]) / os.sysconf("SC_CLK_TCK")),
@@ -35,7 +35,7 @@ def process() -> Process:
         ]
     except (OSError, ValueError, IndexError):  # /proc is missing or unreadable
         pass
-    return found
+    return samples
 
 
 def _booted_s() -> int:

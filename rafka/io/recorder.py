@@ -1,4 +1,4 @@
-"""The flight recorder: wraps a machine and records all of its input.
+"""The flight recorder: wraps a machine and records all of its input, so that a run can be replayed exactly.
 
 The core is pure, so a replay needs only the events, the time and the random draws. Each effect is stored as a
 checksum. `rafka.core.recording.format` defines the format. Entries are buffered, and written at the end of a turn
@@ -6,14 +6,14 @@ when the buffer is full or `FLUSH_NS` old, or when the machine raises or stops. 
 Nothing is synced: the page cache outlives the process, and a power loss only shortens the recording.
 
 At most `bytes_max` are kept. A segment is an eighth of that, and the oldest are deleted. A new segment begins with
-the frozen machine, so it can be replayed without earlier ones. A machine cannot be frozen while it runs a script; the
-segment then keeps growing, displacing all others if necessary. At three quarters of `bytes_max` the recording pauses
-until the machine can be frozen.
+a snapshot of the machine (the "frozen" machine), so it can be replayed without earlier ones. A machine cannot be
+frozen while it runs a script (a generator); the segment then keeps growing, displacing all others if necessary. At
+three quarters of `bytes_max` the recording pauses until the machine can be frozen.
 
-A recording that holds secrets is encrypted. If they appear in a plain one, its segments are deleted, and it continues
-encrypted from the next frozen machine.
+A recording that holds secrets is encrypted. If they appear in a plain one, its segments are deleted, and it
+continues encrypted from the next frozen machine.
 
-A recording error never stops the broker: it ends the recording, with a note.
+A recording error never stops the broker: it ends the recording, with a log entry.
 """
 
 from collections.abc import Callable, Mapping
@@ -62,6 +62,7 @@ from rafka.io.recording_files import (
 from rafka.io.recording_secrets import SecretDetector, key_path, load_key, needs_encryption, replayed_secrets
 
 OVERRUN = 2
+"""The space that is reserved for a segment, in multiples of its planned size."""
 REST = 50
 """The minimum time between two freezes, in multiples of a freeze's duration, while the segment has space."""
 FROZEN_SHARE = 4
@@ -105,7 +106,8 @@ def _discard(entry: Buffer) -> int:
 class FlightRecorder:
     """Records one run of a machine. Create it, give `entropy` to the machine, then run `around(machine)`.
 
-    header: of the first segment; notes: takes a Note when the recording ends early. Raises OSError.
+    `header` is the header of the first segment. `notes` receives log entries, for example when the recording ends
+    early. The constructor raises OSError.
     """
 
     def __init__(
@@ -123,11 +125,15 @@ class FlightRecorder:
         self._size = 0
         """Bytes of the active segment handed to the writer."""
         self._lent: dict[ConnId, memoryview] = {}
+        """The buffers that Fill effects have lent to the driver. Their contents are recorded when they are filled."""
         self._now = Now(MonoNs(0), WallMs(0))
         self._flush_at: MonoNs | None = None
         self._span = files.segment_bytes
+        """The planned size of the active segment, without its frozen machine."""
         self._try_at = self._span
+        """The segment size at which to make the next attempt to freeze the machine."""
         self._rest_until = 0
+        """The monotonic time before which no freeze is attempted, unless the segment has used up its space."""
         self._is_on = True
         self._is_paused = False
         self._detector: SecretDetector | None = None
@@ -206,17 +212,17 @@ class FlightRecorder:
         self.turn_number += 1
         if not self._is_on:
             return effects
-        rare: list[Effect] = []
+        special_effects: list[Effect] = []
         is_quiet = not effects and self._tell() == self._quiet_at
-        sums = digests(effects, rare)
-        count = len(sums)
+        checksums = digests(effects, special_effects)
+        count = len(checksums)
         if count < len(TURNS):
-            self._write(TURNS[count].pack(TURN, now.mono, now.wall, count, *sums))
+            self._write(TURNS[count].pack(TURN, now.mono, now.wall, count, *checksums))
         else:
-            self._write(TURN_HEAD.pack(TURN, now.mono, now.wall, count) + pack(f"<{count}I", *sums))
+            self._write(TURN_HEAD.pack(TURN, now.mono, now.wall, count) + pack(f"<{count}I", *checksums))
         self._quiet_at = self._tell()
-        if rare:
-            self._track_effects(rare)
+        if special_effects:
+            self._track_effects(special_effects)
         flush_at = self._flush_at
         if not is_quiet or self._quiet_at >= self._limit or (flush_at is not None and now.mono >= flush_at):
             self._after(now.mono)
@@ -266,13 +272,13 @@ class FlightRecorder:
         self._flush_at = None
         if self._detector is not None and self._is_on and self._detector.has_found():
             self._restart_encrypted(self._detector.key)
-        at = self._tell()
+        buffered_bytes = self._tell()
         if self._is_paused:
-            self._size += at  # still counted, to trigger the next attempt to freeze
+            self._size += buffered_bytes  # still counted, to trigger the next attempt to freeze
             self._room.seek(0)
             self._quiet_at = 0
             return
-        if not at or not self._is_on:
+        if not buffered_bytes or not self._is_on:
             return
         if self._writer.failed is not None:
             self._disable()
@@ -280,7 +286,7 @@ class FlightRecorder:
             why = error.strerror or str(error)
             self._notes(Note("error", "recording ended", {"turn": self.turn_number, "why": why}))
             return
-        self._size += at + BLOCK.size
+        self._size += buffered_bytes + BLOCK.size
         self._take(self._writer.block(self._room))
 
     def _restart_encrypted(self, key: str) -> None:
@@ -369,7 +375,7 @@ def begin(
     entropy: Entropy,
     notes: Callable[[Note], None],
 ) -> FlightRecorder:
-    """Start recording a new run. about: see the versions in the header. Raises: RafkaError, RecordingVolumeFull."""
+    """Start recording a new run. `about` holds the versions for the header. Raises RafkaError, RecordingVolumeFull."""
     files = SegmentFiles(directory, bytes_max)
     secrets = ""
     if needs_encryption(settings):

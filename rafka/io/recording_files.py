@@ -1,4 +1,7 @@
-"""The segment files of a flight recording, and the thread that encrypts and writes them."""
+"""The segment files of a flight recording (see `recorder.py`), and the thread that encrypts and writes them.
+
+A "life" is one run of the broker process. A file's name holds the number of its life and the number of its segment.
+"""
 
 import contextlib
 import errno
@@ -22,6 +25,7 @@ from rafka.io.storage.files import BINARY
 
 BYTES_MIN = 1 << 20
 SHARE = 8
+"""A segment is planned to take one in this many parts of the recording's size limit."""
 SEGMENT_BYTES_MAX = 64 << 20
 BUFFER_BYTES = 1 << 20
 """Large writes are cheaper: a quarter of this size costs a third more."""
@@ -114,13 +118,17 @@ class SegmentFiles:
     def discard_life(self) -> None:
         """Delete the segments of this process."""
         self._end_segment()
-        for name in [one for one in self._sizes if int(one.partition("-")[0]) == self.life]:
+        for name in [
+            segment_name for segment_name in self._sizes if int(segment_name.partition("-")[0]) == self.life
+        ]:
             del self._sizes[name]
             with contextlib.suppress(FileNotFoundError):
                 os.unlink(os.path.join(self.directory, name))
 
     def _make_room(self, room: int, *, keeps: bool = False) -> None:
-        """Delete the oldest segments until `room` bytes are free. keeps: keep the last of them for overwriting."""
+        """Delete the oldest segments until `room` bytes are free. With `keeps`, the last of them is kept for
+        overwriting.
+        """
         while self._sizes and sum(self._sizes.values()) > self.bytes_max - room:
             oldest = next(iter(self._sizes))
             del self._sizes[oldest]
@@ -159,11 +167,12 @@ class SegmentFiles:
 class SegmentWriter:
     """A thread that writes buffers to files, so that the broker's turns do not wait for the page cache.
 
-    There are `BUFFERS` buffers. When all are queued, the caller blocks. failed: the error that ended writing.
+    There are `BUFFERS` buffers. When all are queued, the caller blocks.
     """
 
     def __init__(self, files: SegmentFiles) -> None:
         self.failed: OSError | None = None
+        """The error that ended writing, if any."""
         self._files = files
         self._tasks: SimpleQueue[WriterTask | None] = SimpleQueue()
         self._free: SimpleQueue[BlockBuffer] = SimpleQueue()
@@ -194,11 +203,11 @@ class SegmentWriter:
             except OSError as error:
                 self.failed = error
             if len(task) == 1:
-                room = task[0]
-                if room.tell() > LARGE * BUFFER_BYTES:
-                    room = new_buffer()
-                room.seek(0)
-                self._free.put(room)
+                buffer = task[0]
+                if buffer.tell() > LARGE * BUFFER_BYTES:
+                    buffer = new_buffer()
+                buffer.seek(0)
+                self._free.put(buffer)
 
     def _perform(self, task: WriterTask) -> None:
         if len(task) == 1:
@@ -216,8 +225,8 @@ def new_buffer() -> BlockBuffer:
 def unusable(directory: str, error: OSError) -> RafkaError:
     """Return the error for a directory that cannot take a recording."""
     why = error.strerror or str(error)
-    kind = RecordingVolumeFull if error.errno in DISK_FULL else RafkaError
-    return kind(f"cannot record into {directory}: {why}; choose another with --record")
+    error_class = RecordingVolumeFull if error.errno in DISK_FULL else RafkaError
+    return error_class(f"cannot record into {directory}: {why}; choose another with --record")
 
 
 def _lock(fd: int) -> None:

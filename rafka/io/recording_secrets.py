@@ -79,10 +79,11 @@ def _create_key(path: str) -> None:
 
 
 class SecretDetector:
-    """Notices secrets on a node without SASL: credentials, or the key that signs receipts. key: a path."""
+    """Notices when a node without SASL receives a secret: credentials, or the key that signs receipts."""
 
     def __init__(self, node: Node, protocol: KafkaProtocol, key: str) -> None:
         self.key = key
+        """The path of the key file with which the recording must be encrypted from then on."""
         self._image = node.image
         self._services = services_of(node.context)
         self._protocol = protocol

@@ -1,4 +1,7 @@
-"""The way to a bucket. The credentials are always given, so the library never searches for any."""
+"""The settings, client and errors of an S3 bucket.
+
+The credentials are always given explicitly, so the `obstore` library never searches the environment for any.
+"""
 
 import re
 from collections.abc import Iterator
@@ -52,19 +55,21 @@ class BucketSettings:
                 )
 
     def _credentials(self) -> dict[str, str]:
-        given = {
+        credentials = {
             "access_key_id": self.access_key,
             "secret_access_key": self.secret_key,
             "session_token": self.session_token,
         }
         return {
-            name: one if isinstance(one, str) else one.reveal()
-            for name, one in given.items()
-            if one is not None
+            name: credential if isinstance(credential, str) else credential.reveal()
+            for name, credential in credentials.items()
+            if credential is not None
         }
 
     def store(self, timeout: timedelta = timedelta(minutes=30), retries: int = 2) -> S3Store:
-        """Return a client. It retries only briefly, since its user does the waiting. Raises ObjectStoreRefusal."""
+        """Return a client. It retries only briefly, because its callers have their own retries. Raises
+        ObjectStoreRefusal.
+        """
         config: Any = self._credentials() | {"region": self.region}
         options: Any = {"timeout": timeout, "read_timeout": timedelta(seconds=60)}
         if self.endpoint is not None:
@@ -105,7 +110,7 @@ def summary(error: Exception) -> str:
 
 
 def is_refusal(error: Exception) -> bool:
-    """Whether the library's error would come again until a person acts."""
+    """Whether an error of the library is permanent: it would recur until a person acts."""
     by_type = isinstance(error, PermissionDeniedError | UnauthenticatedError | NotSupportedError)
     return bool(by_type or REFUSAL.search(str(error))) and "RequestTimeout" not in str(error)
 

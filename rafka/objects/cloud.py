@@ -30,7 +30,11 @@ _BY_TEXT = (
 
 
 class CloudStore:
-    """An `ObjectStore`. place: the bucket and its folder. Raises ObjectStoreRefusal and BucketSettingError."""
+    """An `ObjectStore` in S3, Azure or Google Cloud.
+
+    `place` is the bucket's name, optionally followed by a slash and a folder. `given` holds the broker's settings.
+    The constructor raises ObjectStoreRefusal and BucketSettingError.
+    """
 
     def __init__(self, scheme: str, place: str, given: Mapping[str, str]) -> None:
         for name in (
@@ -81,17 +85,22 @@ class CloudStore:
 
     def entries(self, folder: str, after: str, count: int) -> list[Entry]:
         """List objects. Some stores ignore the start of a listing."""
-        found: list[Entry] = []
+        listed: list[Entry] = []
         with _errors(missing=StoreFailure.DENIED):
             for page in self._client.list(folder or None, offset=after or None, chunk_size=count):
-                found += (
-                    Entry(one["path"], one["size"], False, int(one["last_modified"].timestamp() * 1000))
-                    for one in page
-                    if one["path"] > after
+                listed += (
+                    Entry(
+                        metadata["path"],
+                        metadata["size"],
+                        False,
+                        int(metadata["last_modified"].timestamp() * 1000),
+                    )
+                    for metadata in page
+                    if metadata["path"] > after
                 )
-                if len(found) >= count:
+                if len(listed) >= count:
                     break
-        return sorted(found, key=lambda entry: entry.name)[:count]
+        return sorted(listed, key=lambda entry: entry.name)[:count]
 
 
 def _s3(bucket: str, prefix: str, given: Mapping[str, str]) -> BucketSettings:
@@ -135,7 +144,10 @@ def _other(
 
 @contextmanager
 def _errors(missing: StoreFailure = StoreFailure.NOT_FOUND) -> Iterator[None]:
-    """Sort the library's errors into kinds. missing: what the status 404 means, unless it blames the bucket."""
+    """Convert the library's errors to StoreRequestError.
+
+    `missing` is the failure that the status 404 stands for, unless the response says that the bucket is missing.
+    """
     try:
         yield
     except (BaseError, FileNotFoundError) as error:
@@ -144,5 +156,7 @@ def _errors(missing: StoreFailure = StoreFailure.NOT_FOUND) -> Iterator[None]:
             failure = StoreFailure.EXISTS
         elif isinstance(error, FileNotFoundError):
             failure = missing
-        failure = next((kind for pattern, kind in _BY_TEXT if pattern.search(str(error))), failure)
+        failure = next(
+            (matched_failure for pattern, matched_failure in _BY_TEXT if pattern.search(str(error))), failure
+        )
         raise StoreRequestError(failure, summary(error)) from error

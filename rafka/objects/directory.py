@@ -1,4 +1,7 @@
-"""A directory as an object store. An object is written and synced under a hidden name, and then gets its own."""
+"""An object store in a local directory.
+
+An object is written and synced under a hidden name (a "draft"), and then renamed or linked to its real name.
+"""
 
 import errno
 import os
@@ -23,7 +26,9 @@ _FAILURES = {
 
 
 class DirectoryStore:
-    """An `ObjectStore`. The directory must exist: one that is made here could hide a volume that is not mounted."""
+    """An `ObjectStore` in a directory. The directory must exist: creating it could hide a volume that is not
+    mounted.
+    """
 
     def __init__(self, root: str) -> None:
         self._root = Path(root)
@@ -61,17 +66,17 @@ class DirectoryStore:
 
     def delete(self, names: Sequence[str]) -> Sequence[str]:
         """Delete objects durably."""
-        left = []
+        undeleted = []
         with self._errors():
             for name in names:
                 try:
                     (self._root / name).unlink(missing_ok=True)
                 except OSError:
-                    left.append(name)
+                    undeleted.append(name)
             for folder in {(self._root / name).parent for name in names}:
                 with suppress(FileNotFoundError):
                     _sync(folder)
-        return left
+        return undeleted
 
     def entries(self, folder: str, after: str, count: int) -> list[Entry]:
         """List objects in the order of their names."""
@@ -81,14 +86,16 @@ class DirectoryStore:
     def _walk(self, prefix: str, after: str) -> Iterator[Entry]:
         try:
             with os.scandir(self._root / prefix) as scan:
-                found = list(scan)
+                children = list(scan)
         except FileNotFoundError:
             return
-        for one in found:
+        for child in children:
             with suppress(OSError):
-                if one.name.startswith(_DRAFT) and one.stat().st_mtime < time.time() - ABANDONED_S:
-                    Path(one).unlink()
-        for name in sorted(prefix + one.name + "/" * one.is_dir() for one in found if one.name[0] != "."):
+                if child.name.startswith(_DRAFT) and child.stat().st_mtime < time.time() - ABANDONED_S:
+                    Path(child).unlink()
+        for name in sorted(
+            prefix + child.name + "/" * child.is_dir() for child in children if child.name[0] != "."
+        ):
             if name.endswith("/"):
                 if name > after or after.startswith(name):
                     yield from self._walk(name, after)

@@ -1,11 +1,11 @@
-"""The errors of an object store, by what their receiver should do."""
+"""The errors of an object store, distinguished by what the caller should do about them."""
 
 from rafka.core.errors import RafkaError
 from rafka.core.store.failures import StoreFailure
 
 
 class BucketSettingError(RafkaError):
-    """A setting of a bucket is wrong. name: its field in `BucketSettings`. The message never quotes a value."""
+    """A setting of a bucket is wrong. `name` is its field in `BucketSettings`. The message never quotes a value."""
 
     def __init__(self, name: str, problem: str) -> None:
         super().__init__(f"{name}: {problem}")
@@ -17,7 +17,7 @@ class ObjectStoreRefusal(RafkaError):
 
 
 class ObjectStoreUnavailable(RafkaError):
-    """Another attempt may succeed. A write that fails so may have been stored."""
+    """Another attempt may succeed. A write that fails with this error may have been stored nevertheless."""
 
 
 class StoreRequestError(RafkaError):

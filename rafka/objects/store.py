@@ -15,7 +15,7 @@ CLOUDS = ("s3", "az", "gs")
 
 
 class ObjectStore(Protocol):
-    """The store effects as blocking calls, for several threads. Each is tried once. Raises StoreRequestError."""
+    """An object store. Its calls block, may come from several threads, never retry, and raise StoreRequestError."""
 
     def put(self, name: str, chunks: Iterator[bytes], size: int, *, is_exclusive: bool) -> None:
         """Store an object of `size` bytes. If `chunks` raises, nothing is stored."""
@@ -51,13 +51,13 @@ def open_store(given: Mapping[str, str]) -> ObjectStore:
 
 
 def _installed_store(scheme: str, given: Mapping[str, str]) -> ObjectStore:
-    """A plug-in gets the store's settings, and none of the broker's other secrets."""
+    """Create a store from a plug-in. The plug-in gets the store's settings, and none of the broker's other secrets."""
     from rafka.plugins import load_plugin
 
-    own = {row.name: given[row.name] for row in STORE_ROWS if row.name in given}
+    store_settings = {row.name: given[row.name] for row in STORE_ROWS if row.name in given}
     try:
-        kind = load_plugin("store", scheme, type)
-        store: ObjectStore | None = None if kind is None else kind(own)
+        store_class = load_plugin("store", scheme, type)
+        store: ObjectStore | None = None if store_class is None else store_class(store_settings)
     except RafkaError as error:
         raise ObjectStoreRefusal(str(error)) from error
     except Exception as error:

@@ -19,15 +19,19 @@ _ENCODINGS: Final = {
     0x1C: ("utf-32-be",),
     0x1E: ("utf-16-be",),
 }
-"""By the tag of a string type. No byte is replaced, since two subjects could then become one user."""
+"""The encodings to try for each string type, by its tag.
+
+Undecodable bytes are never replaced, since two certificate subjects could then become the same user.
+"""
 
 
 class Element(NamedTuple):
-    """One value. encoded: the content with its tag and length."""
+    """One ASN.1 value."""
 
     tag: int
     content: bytes
     encoded: bytes
+    """The whole encoding: tag, length and content."""
 
     @property
     def parts(self) -> "list[Element]":
@@ -37,7 +41,7 @@ class Element(NamedTuple):
     @property
     def octets(self) -> bytes:
         """The bytes of a string, which BER may split into pieces."""
-        return b"".join(one.content for one in self.parts) if self.tag & _CONSTRUCTED else self.content
+        return b"".join(piece.content for piece in self.parts) if self.tag & _CONSTRUCTED else self.content
 
     @property
     def text(self) -> str | None:
@@ -73,11 +77,11 @@ def first_element(data: bytes) -> Element:
 
 def elements(data: bytes) -> list[Element]:
     """Return the elements that follow each other in the data."""
-    found, at = [], 0
-    while at < len(data):
-        found.append(_element_at(data, at, 0))
-        at += len(found[-1].encoded)
-    return found
+    parsed, position = [], 0
+    while position < len(data):
+        parsed.append(_element_at(data, position, 0))
+        position += len(parsed[-1].encoded)
+    return parsed
 
 
 def _element_at(data: bytes, at: int, depth: int) -> Element:

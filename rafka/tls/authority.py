@@ -36,10 +36,11 @@ _HOST: Final = r"(\*\.)?[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*"
 
 
 class TlsDirectory(NamedTuple):
-    """The files of a development authority. written: those that `init_directory` created or replaced."""
+    """The paths of the files of a development certificate authority."""
 
     path: Path
     written: tuple[Path, ...] = ()
+    """The files that `init_directory` created or replaced."""
 
     @property
     def ca(self) -> Path:
@@ -70,10 +71,12 @@ class TlsDirectory(NamedTuple):
         return self.client_settings(SERVER_NAME)
 
     def client_settings(self, name: str | None = None) -> dict[str, str]:
-        """Return a client's ssl.* settings, under Java's names. name: its certificate, if it presents one."""
-        found = {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(self.ca)}
+        """Return a client's ssl.* settings, under Java's names. `name` selects a client certificate to present."""
+        settings = {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(self.ca)}
         return (
-            found if name is None else found | {"ssl.keystore.type": "PEM", KEYSTORE: str(self.client(name))}
+            settings
+            if name is None
+            else settings | {"ssl.keystore.type": "PEM", KEYSTORE: str(self.client(name))}
         )
 
 
@@ -111,7 +114,7 @@ def init_directory(
 def _missing_files(
     files: TlsDirectory, wanted: dict[str, list[str]], days: int, *, renew: bool
 ) -> dict[Path, bytes]:
-    """Return the content of each file to write. wanted: the hosts of each certificate, by its name."""
+    """Return the content of each file to write. `wanted` maps each certificate's name to its hosts."""
     contents: dict[Path, bytes] = {}
     authority = _existing(files.ca_key)
     if authority is None:
@@ -125,16 +128,16 @@ def _missing_files(
         contents[files.ca] = authority.chain[0].public_bytes(Encoding.PEM)
     revoked, _ = _lists_in(files.crl, authority.chain[0])
     for name, hosts in wanted.items():
-        path, known = files.client(name), []
+        path, old_hosts = files.client(name), []
         if (pair := _existing(path)) is not None:
             old = pair.chain[0]
             if old.issuer != authority.chain[0].subject:
                 raise RafkaError(f"{path} is from another authority; remove it, or choose another directory")
-            known = hosts_of(old)
+            old_hosts = hosts_of(old)
             is_usable = old.not_valid_after_utc > _now() + _RENEWAL and old.serial_number not in revoked
-            if not renew and set(hosts) <= set(known) and is_usable:
+            if not renew and set(hosts) <= set(old_hosts) and is_usable:
                 continue
-        contents[path] = as_pem(issue(authority, f"CN={name}", [*known, *hosts], days))
+        contents[path] = as_pem(issue(authority, f"CN={name}", [*old_hosts, *hosts], days))
     return contents
 
 
@@ -147,16 +150,16 @@ def revoke(files: TlsDirectory, certificates: Sequence[Path]) -> int:
     authority = _existing(files.ca_key)
     if authority is None or not isinstance(authority.key, ec.EllipticCurvePrivateKey):
         raise RafkaError(f"{files.path} has no authority of `rafka tls init`; name its directory with --dir")
-    own, now = authority.chain[0], _now()
+    authority_certificate, now = authority.chain[0], _now()
     try:
-        dates, others = _lists_in(files.crl, own)
-        dates = {_serial_of(path, own): now for path in certificates} | dates
-        entries = [x509.RevokedCertificateBuilder(*one).build() for one in dates.items()]
+        dates, others = _lists_in(files.crl, authority_certificate)
+        dates = {_serial_of(path, authority_certificate): now for path in certificates} | dates
+        entries = [x509.RevokedCertificateBuilder(*revocation).build() for revocation in dates.items()]
         builder = x509.CertificateRevocationListBuilder(
-            own.subject, now, own.not_valid_after_utc, [], entries
+            authority_certificate.subject, now, authority_certificate.not_valid_after_utc, [], entries
         )
         lists = [builder.sign(authority.key, SHA256()), *others]
-        replace_file(files.crl, b"".join(one.public_bytes(Encoding.PEM) for one in lists), 0o644)
+        replace_file(files.crl, b"".join(crl.public_bytes(Encoding.PEM) for crl in lists), 0o644)
     except OSError as error:
         raise RafkaError(f"cannot revoke certificates: {error.filename}: {error.strerror}") from error
     return len(dates)
@@ -174,12 +177,12 @@ def _lists_in(
         raise RafkaError(f"{path}: {error.why}") from None
     try:
         lists = list(map(x509.load_der_x509_crl, encoded_lists(store)))
-        entries = [entry for one in lists if one.issuer == authority.subject for entry in one]
-        others = [one for one in lists if one.issuer != authority.subject]
+        entries = [entry for crl in lists if crl.issuer == authority.subject for entry in crl]
+        others = [crl for crl in lists if crl.issuer != authority.subject]
     except (ConfigError, ValueError, x509.InvalidVersion) as error:
         why = f" (it {error.why})" if isinstance(error, ConfigError) else ""
         raise RafkaError(f"{path} is damaged{why}: restore it, or remove it and revoke all again") from None
-    return {one.serial_number: one.revocation_date_utc for one in entries}, others
+    return {entry.serial_number: entry.revocation_date_utc for entry in entries}, others
 
 
 def _serial_of(path: Path, authority: x509.Certificate) -> int:
@@ -211,7 +214,7 @@ def new_authority() -> KeyPair:
 def issue(
     authority: KeyPair, subject: str, hosts: Sequence[str] = (), days: float = CERTIFICATE_DAYS
 ) -> KeyPair:
-    """Return a new key and certificate. subject: such as "CN=alice,O=shop"; hosts: none for a client."""
+    """Return a new key and certificate for a subject such as "CN=alice,O=shop". A client's has no `hosts`."""
     if not isinstance(authority.key, ec.EllipticCurvePrivateKey):
         raise RafkaError("the authority was not made by `rafka tls init`; choose another directory")
     key = ec.generate_private_key(ec.SECP256R1())
@@ -229,16 +232,18 @@ def issue(
 
 def hosts_of(certificate: x509.Certificate) -> list[str]:
     """Return the names and addresses for which a certificate is valid."""
-    found = (
-        one.value for one in certificate.extensions if isinstance(one.value, x509.SubjectAlternativeName)
+    alternative_names = (
+        extension.value
+        for extension in certificate.extensions
+        if isinstance(extension.value, x509.SubjectAlternativeName)
     )
-    return [str(name.value) for names in found for name in names]
+    return [str(name.value) for names in alternative_names for name in names]
 
 
 def as_pem(pair: KeyPair) -> bytes:
     """Return a PEM key store: the unencrypted key, then the chain."""
     key = pair.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    return key + b"".join(one.public_bytes(Encoding.PEM) for one in pair.chain)
+    return key + b"".join(certificate.public_bytes(Encoding.PEM) for certificate in pair.chain)
 
 
 def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:

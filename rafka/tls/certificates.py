@@ -1,7 +1,8 @@
-"""The fields of a certificate that Rafka looks at. Verifying is left to OpenSSL.
+"""Reads the few fields of an X.509 certificate that Rafka needs. Verification is left to OpenSSL.
 
-`cryptography` refuses names that older authorities issue and that OpenSSL and Java accept, such as Latin-1 in a
-TeletexString or a star in a PrintableString.
+The `cryptography` library cannot be used here: it refuses names that older authorities issue and that OpenSSL and
+Java accept, such as Latin-1 in a TeletexString or a star in a PrintableString.
+
 Source: RFC 5280, section 4.1.
 """
 
@@ -24,16 +25,22 @@ _AUTHORITY_KEY: Final = "2.5.29.35"
 
 
 class Certificate(NamedTuple):
-    """encoded, public_key: in DER. issuer, name: `comparable`, the latter of the subject. Times: epoch seconds."""
+    """An X.509 certificate."""
 
     encoded: bytes
+    """The whole certificate, in DER."""
     serial: int
     issuer: str
+    """The issuer's name, normalized by `comparable`."""
     name: str
+    """The subject's name, normalized by `comparable`."""
     subject: Element
     start: float
+    """The start of the validity period, in seconds since the epoch."""
     end: float
+    """The end of the validity period, in seconds since the epoch."""
     public_key: bytes
+    """The public key, in DER."""
 
 
 def read_certificate(data: bytes) -> Certificate:
@@ -53,32 +60,36 @@ def hosts_in(certificate: Certificate) -> set[str]:
     """Return the host names and addresses of a certificate's subjectAltName, as far as it can be read."""
     hosts = set()
     with suppress(ValueError):
-        for names in (one.parts for one in _extensions(certificate, _ALTERNATIVE_NAMES)):
-            hosts |= {one.content.decode("latin-1").lower() for one in names if one.tag == _DNS_NAME}
-            hosts |= {str(ip_address(one.content)) for one in names if one.tag == _IP_ADDRESS}
+        for names in (extension.parts for extension in _extensions(certificate, _ALTERNATIVE_NAMES)):
+            hosts |= {name.content.decode("latin-1").lower() for name in names if name.tag == _DNS_NAME}
+            hosts |= {str(ip_address(name.content)) for name in names if name.tag == _IP_ADDRESS}
     return hosts
 
 
 def key_id_of(certificate: Certificate) -> bytes:
     """Return the identifier of a certificate's key; empty if it has none that can be read."""
     with suppress(ValueError):
-        return b"".join(one.content for one in _extensions(certificate, _SUBJECT_KEY))
+        return b"".join(extension.content for extension in _extensions(certificate, _SUBJECT_KEY))
     return b""
 
 
 def issuer_key_id_of(certificate: Certificate) -> bytes:
     """Return the identifier of the key that signed a certificate; empty if it has none that can be read."""
     with suppress(ValueError):
-        fields = (field for one in _extensions(certificate, _AUTHORITY_KEY) for field in one.parts)
-        if found := b"".join(one.content for one in fields if one.tag == _KEY_IDENTIFIER):
-            return found
+        fields = (
+            field for extension in _extensions(certificate, _AUTHORITY_KEY) for field in extension.parts
+        )
+        if key_id := b"".join(field.content for field in fields if field.tag == _KEY_IDENTIFIER):
+            return key_id
     # A root need not name its own key.
     return key_id_of(certificate) if certificate.issuer == certificate.name else b""
 
 
 def comparable(name: Element) -> str:
-    """Return a text that is equal for two spellings of a name (RFC 5280, section 7.1). Raises ValueError."""
-    attributes = [one.parts for names in name.parts for one in names.parts]
+    """Normalize a distinguished name, so that its spellings compare equal (RFC 5280, section 7.1). Raises
+    ValueError.
+    """
+    attributes = [attribute.parts for names in name.parts for attribute in names.parts]
     texts = [(kind.oid, content.text or content.encoded.hex()) for kind, content in attributes]
     return repr([(kind, text.casefold().split()) for kind, text in texts])
 
@@ -86,8 +97,8 @@ def comparable(name: Element) -> str:
 def _extensions(certificate: Certificate, oid: str) -> Iterator[Element]:
     """Yield the values of a certificate's extensions of one kind. Raises ValueError."""
     signed = first_element(first_element(certificate.encoded).content)
-    lists = [first_element(one.content) for one in signed.parts if one.tag == _EXTENSIONS]
-    for kind, *_, content in (one.parts for extensions in lists for one in extensions.parts):
+    lists = [first_element(field.content) for field in signed.parts if field.tag == _EXTENSIONS]
+    for kind, *_, content in (extension.parts for extensions in lists for extension in extensions.parts):
         if kind.oid == oid:
             yield first_element(content.content)
 

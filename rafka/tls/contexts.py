@@ -32,7 +32,7 @@ _CLIENT_AUTH: Final = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "r
 
 
 def client_context(properties: Mapping[str, str], stores: Stores | None = None) -> ssl.SSLContext:
-    """Return a context for outgoing connections. stores: those of the properties, if they are already read."""
+    """Return a context for outgoing connections. Pass `stores` if the properties' stores are already read."""
     values = _canonical(properties)
     stores = stores or read_stores(values)
     context = _context(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), values, stores)
@@ -45,7 +45,7 @@ def client_context(properties: Mapping[str, str], stores: Stores | None = None) 
 
 
 def server_context(properties: Mapping[str, str], stores: Stores | None = None) -> ssl.SSLContext:
-    """Return a context for a listener. stores: those of the properties, if they are already read."""
+    """Return a context for a listener. Pass `stores` if the properties' stores are already read."""
     values = _canonical(properties)
     stores = stores or read_stores(values)
     context = _context(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), values, stores)
@@ -63,7 +63,7 @@ def server_context(properties: Mapping[str, str], stores: Stores | None = None) 
 
 
 def client_renewal(properties: Mapping[str, str]) -> Renewal[Stores]:
-    """Return the `client_context` of the stores as they are at each connection."""
+    """Return a source of client contexts that rebuilds its context when the store files change."""
     return Renewal(partial(read_stores, properties), partial(client_context, properties))
 
 
@@ -107,20 +107,20 @@ def _limit_versions_and_suites(context: ssl.SSLContext, values: Mapping[str, str
     """Enable each allowed version that has an allowed cipher suite."""
     suites = entries(values[_SUITES])
     versions = entries(values["ssl.enabled.protocols"]) or TLS_VERSIONS
-    newer = [name for name in suites if name in _TLS13_SUITES]
-    older = [_openssl_name(context, name) for name in suites if name not in _TLS13_SUITES]
-    has_older = "TLSv1.2" in versions and bool(older or not suites)
-    has_newer = "TLSv1.3" in versions and bool(newer or not suites)
-    if not has_older and not has_newer:
+    tls13_suites = [name for name in suites if name in _TLS13_SUITES]
+    tls12_suites = [_openssl_name(context, name) for name in suites if name not in _TLS13_SUITES]
+    has_tls12 = "TLSv1.2" in versions and bool(tls12_suites or not suites)
+    has_tls13 = "TLSv1.3" in versions and bool(tls13_suites or not suites)
+    if not has_tls12 and not has_tls13:
         raise ConfigError(_SUITES, values[_SUITES], f"has no suite for {versions[0]}")
-    context.minimum_version = ssl.TLSVersion.TLSv1_2 if has_older else ssl.TLSVersion.TLSv1_3
-    context.maximum_version = ssl.TLSVersion.TLSv1_3 if has_newer else ssl.TLSVersion.TLSv1_2
-    context.set_ciphers(":".join(["@SECLEVEL=2", *(older or [_DEFAULT_SUITES]), "!aNULL", "!eNULL"]))
-    if has_newer and 0 < len(newer) < len(_TLS13_SUITES):
+    context.minimum_version = ssl.TLSVersion.TLSv1_2 if has_tls12 else ssl.TLSVersion.TLSv1_3
+    context.maximum_version = ssl.TLSVersion.TLSv1_3 if has_tls13 else ssl.TLSVersion.TLSv1_2
+    context.set_ciphers(":".join(["@SECLEVEL=2", *(tls12_suites or [_DEFAULT_SUITES]), "!aNULL", "!eNULL"]))
+    if has_tls13 and 0 < len(tls13_suites) < len(_TLS13_SUITES):
         if not hasattr(context, "set_ciphersuites"):
             why = "Python before 3.15 cannot choose among the suites of TLS 1.3"
             raise ConfigError(_SUITES, values[_SUITES], why, f"list all or none of {','.join(_TLS13_SUITES)}")
-        context.set_ciphersuites(":".join(newer))
+        context.set_ciphersuites(":".join(tls13_suites))
 
 
 def _openssl_name(context: ssl.SSLContext, suite: str) -> str:
@@ -135,8 +135,8 @@ def _openssl_name(context: ssl.SSLContext, suite: str) -> str:
 
 
 def _load_trusted(context: ssl.SSLContext, trusted: list[bytes]) -> None:
-    """Hand certificates to `ssl`. It reads the limits on their use only from a file."""
-    if all(first_element(one).encoded == one for one in trusted):
+    """Load trusted certificates. OpenSSL's trust settings, which may follow a certificate, load only from a file."""
+    if all(first_element(certificate).encoded == certificate for certificate in trusted):
         context.load_verify_locations(cadata=b"".join(trusted))
         return
     with temporary_file() as path:
@@ -146,7 +146,7 @@ def _load_trusted(context: ssl.SSLContext, trusted: list[bytes]) -> None:
 
 def pem_text(encoded: Iterable[bytes], label: str = "CERTIFICATE") -> str:
     """Return DER data as PEM blocks."""
-    bodies = (re.sub("(.{1,64})", "\\1\n", base64.b64encode(one).decode()) for one in encoded)
+    bodies = (re.sub("(.{1,64})", "\\1\n", base64.b64encode(der).decode()) for der in encoded)
     return "".join(f"-----BEGIN {label}-----\n{body}-----END {label}-----\n" for body in bodies)
 
 
@@ -155,7 +155,7 @@ def _load_key_pair(context: ssl.SSLContext, pair: KeyEntry) -> None:
     password = os.urandom(32).hex().encode()
     key = pair.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(password))
     with temporary_file() as path:
-        path.write_bytes(key + pem_text(one.encoded for one in pair.chain).encode())
+        path.write_bytes(key + pem_text(certificate.encoded for certificate in pair.chain).encode())
         context.load_cert_chain(path, password=password)
 
 

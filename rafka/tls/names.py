@@ -33,8 +33,8 @@ def subject_of(certificate: bytes) -> str:
 
 
 def name_text(name: Element) -> str:
-    """Return a distinguished name that `comparable` has read."""
-    return ",".join("+".join(map(_attribute, one.parts)) for one in reversed(name.parts))
+    """Format a distinguished name as Java does. The name must have passed `comparable`, which validates it."""
+    return ",".join("+".join(map(_attribute, component.parts)) for component in reversed(name.parts))
 
 
 def _attribute(attribute: Element) -> str:
@@ -44,4 +44,6 @@ def _attribute(attribute: Element) -> str:
         return f"{keyword or kind.oid}=#{content.encoded.hex()}"
     text = re.sub(r'[,=+<>#;"\\]', r"\\\g<0>", text).replace("\0", r"\00")
     start, end = len(text) - len(text.lstrip(" \r")), len(text.rstrip(" \r"))
-    return f"{keyword}=" + "".join(one if start <= at < end else f"\\{one}" for at, one in enumerate(text))
+    return f"{keyword}=" + "".join(
+        character if start <= index < end else f"\\{character}" for index, character in enumerate(text)
+    )

@@ -1,7 +1,9 @@
-"""The entries of a PKCS#12 file, which `cryptography` gives as one key and one list of certificates.
+"""Reads the entries of a PKCS#12 file, which `cryptography` returns only as one key and one list of certificates.
 
-That list mixes trusted entries with the chain of the key. Only the attributes of their bags tell them apart.
-The caller has had the file's password and integrity checked. Malformed data raises ValueError.
+That list mixes trusted entries with the chain of the key. Only the attributes of their containers (PKCS#12 calls
+them "bags") tell them apart. The caller must have checked the file's password and integrity. Malformed data raises
+ValueError.
+
 Sources: RFC 7292, section 4; RFC 8018, appendix A; Java's `PKCS12KeyStore`.
 """
 
@@ -29,21 +31,23 @@ _AES_KEY_BYTES: Final = {f"2.16.840.1.101.3.4.1.{arc}": size for arc, size in ((
 
 
 def key_count(data: bytes) -> int:
-    """Return the number of private keys. A key is encrypted by itself, in a section that is not."""
+    """Return the number of private keys. This needs no password: keys are encrypted singly, in an unencrypted
+    section.
+    """
     plain = (content.octets for kind, content in _sections(data) if kind == _PLAIN)
-    return sum(kind in _KEY_BAGS for one in plain for kind, _, _ in _bags(one))
+    return sum(kind in _KEY_BAGS for section in plain for kind, _, _ in _bags(section))
 
 
 def entry_certificates(data: bytes, password: bytes) -> list[bytes] | None:
     """Return the trusted entries and each key's own certificate; None if they are under a cipher other than AES."""
-    found = []
+    certificates = []
     for kind, content in _sections(data):
         if (plain := content.octets if kind == _PLAIN else _decrypted(content, password)) is None:
             return None
         for bag_kind, bag, attributes in _bags(plain):
-            if bag_kind == _CERTIFICATE_BAG and any(one in _ENTRY_MARKS for one in attributes):
-                found.append(_typed(bag)[1].octets)
-    return found
+            if bag_kind == _CERTIFICATE_BAG and any(attribute in _ENTRY_MARKS for attribute in attributes):
+                certificates.append(_typed(bag)[1].octets)
+    return certificates
 
 
 def _typed(pair: Element) -> tuple[str, Element]:
@@ -60,7 +64,11 @@ def _sections(data: bytes) -> list[tuple[str, Element]]:
 def _bags(section: bytes) -> Iterator[tuple[str, Element, list[str]]]:
     """Yield the type, the value and the types of the attributes of each bag."""
     for bag in first_element(section).parts:
-        attributes = [first_element(one.content).oid for given in bag.parts[2:] for one in given.parts]
+        attributes = [
+            first_element(attribute.content).oid
+            for attribute_set in bag.parts[2:]
+            for attribute in attribute_set.parts
+        ]
         yield *_typed(bag), attributes
 
 
@@ -70,9 +78,9 @@ def _decrypted(section: Element, password: bytes) -> bytes | None:
     scheme, parameters = algorithm.parts
     if scheme.oid != _PBES2:
         return None
-    (derivation, inputs), (cipher, vector) = (one.parts for one in parameters.parts)
+    (derivation, inputs), (cipher, vector) = (parameter.parts for parameter in parameters.parts)
     salt, rounds, *optional = inputs.parts
-    named = (_DIGESTS.get(first_element(one.content).oid) for one in optional if one.tag == SEQUENCE)
+    named = (_DIGESTS.get(first_element(field.content).oid) for field in optional if field.tag == SEQUENCE)
     digest = next(named, "sha1")
     if derivation.oid != _PBKDF2 or digest is None or cipher.oid not in _AES_KEY_BYTES:
         return None

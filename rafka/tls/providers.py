@@ -30,7 +30,9 @@ _REFERENCE: Final = re.compile(r"\$\{([^{}:]*+):(?:([^{}:]*+):)?+([^{}]*+)\}")
 
 
 class _Provider:
-    """One entry of config.providers. own: its settings, by their full names. Raises ConfigError."""
+    """One entry of config.providers. The constructor takes its settings by their full names, and raises
+    ConfigError.
+    """
 
     def __init__(self, name: str, own: Mapping[str, str]) -> None:
         class_key = f"{PROVIDERS}.{name}.class"
@@ -43,7 +45,7 @@ class _Provider:
             raise ConfigError(key, "...", "this provider has no such setting", f"it has {self._limit_key}")
         limit = own.get(self._limit_key)
         self._pattern = self._compiled(limit) if self._kind == _ENVIRONMENT else None
-        self._roots = [self._root(one) for one in entries(limit or "")] if self._pattern is None else []
+        self._roots = [self._root(path) for path in entries(limit or "")] if self._pattern is None else []
         if self._pattern is None and limit and not self._roots:
             raise ConfigError(self._limit_key, limit, "names no path", "remove it to allow all")
         self._files: dict[str, dict[str, str]] = {}
@@ -55,7 +57,7 @@ class _Provider:
         if not path:
             raise RafkaError("it needs a path and a key")
         try:
-            if self._roots and not any(Path(path).resolve().is_relative_to(one) for one in self._roots):
+            if self._roots and not any(Path(path).resolve().is_relative_to(root) for root in self._roots):
                 raise RafkaError(f"the path is outside {self._limit_key}")
             return self._entry(path, key) if self._kind == _FILE else _content(path, key)
         except OSError as error:
@@ -108,8 +110,10 @@ def resolved(settings: Mapping[str, T]) -> dict[str, T | str]:
 
         return _REFERENCE.sub(value_of, text)
 
-    rest = {key: one for key, one in settings.items() if not is_provider_setting(key)}
-    return {key: replace(key, one) if isinstance(one, str) else one for key, one in rest.items()}
+    rest = {key: content for key, content in settings.items() if not is_provider_setting(key)}
+    return {
+        key: replace(key, content) if isinstance(content, str) else content for key, content in rest.items()
+    }
 
 
 def is_provider_setting(key: str) -> bool:
@@ -121,20 +125,26 @@ def stray_references(settings: Mapping[str, str]) -> Iterator[str]:
     """Yield a sentence for each setting that seems to refer to a provider which is not declared."""
     names = entries(settings.get(PROVIDERS, ""))
     for key, text in settings.items():
-        if any(found[1] not in names for found in _REFERENCE.finditer(text)):
+        if any(reference[1] not in names for reference in _REFERENCE.finditer(text)):
             yield f"{key} is taken literally: it looks like a reference, but its provider is not in {PROVIDERS}"
 
 
 def _providers_of(settings: Mapping[str, object]) -> dict[str, _Provider]:
-    own: dict[str, dict[str, str]] = {name: {} for name in entries(str(settings.get(PROVIDERS) or ""))}
+    by_provider: dict[str, dict[str, str]] = {
+        name: {} for name in entries(str(settings.get(PROVIDERS) or ""))
+    }
     for key in filter(is_provider_setting, settings.keys() - {PROVIDERS}):
-        name = max((one for one in own if key.startswith(f"{PROVIDERS}.{one}.")), key=len, default=None)
+        name = max(
+            (provider for provider in by_provider if key.startswith(f"{PROVIDERS}.{provider}.")),
+            key=len,
+            default=None,
+        )
         if name is None:
             raise ConfigError(
-                key, "...", f"its provider is not in {PROVIDERS}", nearest(key.split(".")[2], own)
+                key, "...", f"its provider is not in {PROVIDERS}", nearest(key.split(".")[2], by_provider)
             )
-        own[name][key] = str(settings[key])
-    return {name: _Provider(name, given) for name, given in own.items()}
+        by_provider[name][key] = str(settings[key])
+    return {name: _Provider(name, provider_settings) for name, provider_settings in by_provider.items()}
 
 
 def _content(directory: str, name: str) -> str:

@@ -1,4 +1,4 @@
-"""The references to secrets in a node's settings, which are resolved before anything else reads those."""
+"""Resolves config provider references (see `providers.py`) in a node's settings, before anything else reads them."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -11,28 +11,28 @@ _READ_BY_TOOLS = ("metrics.listen", "listener.security.protocol.map", "authorize
 
 
 def with_references_resolved(settings: Mapping[str, str]) -> dict[str, str]:
-    """Return the settings as a node takes them. Raises ConfigError, which never shows a resolved value.
+    """Return the settings with their references resolved. Raises ConfigError, which never shows a resolved value.
 
-    A name that is no setting keeps its reference, because its refusal shows the value. A setting of free text
-    gets a second entry with its reference, which is described in place of its value.
+    An unknown setting keeps its reference, because the error that refuses it shows the value. A free-text setting
+    gets a second entry that holds its reference, which is shown in place of the value when settings are described.
     """
     if not any(name.startswith("config.providers") for name in settings):
         return dict(settings)
     from rafka.tls.providers import resolved
 
-    found = resolved(settings)
-    for name in [name for name, text in found.items() if text != settings[name]]:
+    resolved_settings = resolved(settings)
+    for name in [name for name, text in resolved_settings.items() if text != settings[name]]:
         if (setting := setting_of(name)) is None:
-            found[name] = settings[name]
+            resolved_settings[name] = settings[name]
             continue
         try:
-            key, _ = canonical_pair(name, setting, found[name])
+            key, _ = canonical_pair(name, setting, resolved_settings[name])
         except ConfigError:
             why = "what it refers to is no valid value of this setting"
             raise ConfigError(name, setting.shown(settings[name]), why) from None
         if _is_free_text(setting):
-            found[REFERENCE_OF + key] = settings[name]
-    return found
+            resolved_settings[REFERENCE_OF + key] = settings[name]
+    return resolved_settings
 
 
 def _is_free_text(setting: Setting) -> bool:
@@ -41,7 +41,9 @@ def _is_free_text(setting: Setting) -> bool:
 
 
 def exposed_secrets(settings: Mapping[str, str], found: Mapping[str, str]) -> Iterator[str]:
-    """Yield a sentence for each setting that is recorded in plain and refers to what is named like a secret."""
+    """Yield a warning for each setting that is recorded in plain text, but refers to a key that is named like a
+    secret.
+    """
     for name, text in found.items():
         setting = setting_of(name)
         if setting is None or text == settings[name] or setting.is_secret:

@@ -10,9 +10,10 @@ T = TypeVar("T")
 
 
 class Renewal(Generic[T]):
-    """A context that is built again when its files differ. At first it raises what `read` and `build` raise.
+    """A TLS context that is rebuilt when its files change.
 
-    Later the old context outlasts their failures, since a file may be half written. report: takes each new one.
+    The constructor raises whatever `read` and `build` raise. After a later failure the old context stays in use,
+    since a file may be half written. `report` is called with each new error message.
     """
 
     def __init__(

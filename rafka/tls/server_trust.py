@@ -1,6 +1,7 @@
-"""What a client beside a listener must trust to accept it.
+"""Determines which certificates a client on the same host must trust to accept a listener.
 
-A listener's trust store names the authorities of its clients, which need not have issued its own certificate.
+The listener's trust store is not always enough: it names the authorities of the listener's clients, which need not
+have issued the listener's own certificate.
 """
 
 from collections.abc import Iterable
@@ -14,15 +15,16 @@ from rafka.tls.validity import path_of
 
 
 class ServerTrust(NamedTuple):
-    """own: the listener's certificate. issuers: those that are known. trusted: the content of the trust store.
-
-    is_covered: whether the trust store, or without one the system's authorities, accept the certificate.
-    """
+    """The result of examining a listener's certificate and stores."""
 
     own: Certificate
+    """The listener's certificate."""
     issuers: list[Certificate]
+    """The issuers of that certificate, as far as they are known."""
     trusted: list[Certificate]
+    """The contents of the trust store."""
     is_covered: bool
+    """Whether the trust store accepts the certificate; without a trust store, whether the system's authorities do."""
     trial: CertificateTrial
 
 
@@ -40,5 +42,5 @@ def server_trust_of(
     trusted = authorities_of(stores, properties)
     own, *issuers = path_of(entry.chain, [*trusted, *others])
     trial = CertificateTrial(properties, stores, own)
-    current = [one for one in issuers if one.end >= own.start]
+    current = [issuer for issuer in issuers if issuer.end >= own.start]
     return ServerTrust(own, current, trusted, trial.by_trust_store() is None, trial)

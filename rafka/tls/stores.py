@@ -47,10 +47,11 @@ _BOUNDARY: Final = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]{1,40})-----")
 
 
 class StoreContent(NamedTuple):
-    """The bytes that a setting supplies. shown: the setting's value in errors."""
+    """The bytes of a key store, trust store or revocation list, and the setting that supplies them."""
 
     setting: str
     shown: str
+    """The setting's value as errors show it: a path, or a placeholder if the value is the content itself."""
     data: bytes
 
     def error(self, why: str, hint: str = "") -> ConfigError:
@@ -85,13 +86,13 @@ class Stores(NamedTuple):
 
 def listener_properties(settings: Mapping[str, str], listener: str) -> dict[str, str]:
     """Return a listener's ssl.* settings. A store of its own replaces the general one, in whichever form."""
-    own = {
+    overrides = {
         row.name: settings[key] for row in TLS_ROWS if (key := override_name(row.name, listener)) in settings
     }
     stores = (KEY_SOURCES, CHAIN_SOURCES, TRUST_SOURCES)
-    replaced = {name for sources in stores if own.keys() & sources for name in sources}
+    replaced = {name for sources in stores if overrides.keys() & sources for name in sources}
     general = {row.name: settings.get(row.name, row.default) for row in TLS_ROWS if row.name not in replaced}
-    return {name: text for name, text in general.items() if text is not None} | own
+    return {name: text for name, text in general.items() if text is not None} | overrides
 
 
 def read_stores(properties: Mapping[str, str]) -> Stores:
@@ -120,15 +121,22 @@ def key_entry_of(stores: Stores, properties: Mapping[str, str]) -> KeyEntry | No
         raise stores.key.error("has no private key", hint)
     try:
         chain = list(map(read_certificate, dict.fromkeys(encoded)))
-        own = next((one for one in chain if load_der_public_key(one.public_key) == key.public_key()), None)
+        leaf = next(
+            (
+                certificate
+                for certificate in chain
+                if load_der_public_key(certificate.public_key) == key.public_key()
+            ),
+            None,
+        )
     except (ValueError, UnsupportedAlgorithm):
         raise stores.chain.error("has a damaged certificate") from None
-    if own is None:
+    if leaf is None:
         raise stores.chain.error("has no certificate that matches the private key")
-    if first_element(own.public_key).parts[0].parts[0].oid == _RSA_PSS:
+    if first_element(leaf.public_key).parts[0].parts[0].oid == _RSA_PSS:
         hint = "request a certificate for a new key: openssl genpkey -algorithm RSA"
         raise stores.key.error("keys that are restricted to RSA-PSS are not supported", hint)
-    return KeyEntry(key, [own, *(one for one in chain if one is not own)])
+    return KeyEntry(key, [leaf, *(certificate for certificate in chain if certificate is not leaf)])
 
 
 def key_pair_of(stores: Stores, properties: Mapping[str, str]) -> KeyPair | None:
@@ -137,7 +145,9 @@ def key_pair_of(stores: Stores, properties: Mapping[str, str]) -> KeyPair | None
     if entry is None or stores.chain is None:
         return None
     try:
-        return KeyPair(entry.key, [x509.load_der_x509_certificate(one.encoded) for one in entry.chain])
+        return KeyPair(
+            entry.key, [x509.load_der_x509_certificate(certificate.encoded) for certificate in entry.chain]
+        )
     except (ValueError, x509.InvalidVersion):
         raise stores.chain.error("has a damaged certificate") from None
 
@@ -145,32 +155,32 @@ def key_pair_of(stores: Stores, properties: Mapping[str, str]) -> KeyPair | None
 def trusted_of(store: StoreContent, properties: Mapping[str, str]) -> list[bytes]:
     """Return the certificates of a trust store, in DER. OpenSSL's limits on its use may follow each."""
     if _pem_blocks(store):
-        found = _pem_certificates(store)
+        certificates = _pem_certificates(store)
     elif store.data[:2] == store.data[4:6] == b"\x30\x82":  # one certificate, as Windows exports it
-        found = [store.data]
+        certificates = [store.data]
     else:
-        found = _pkcs12_trusted(store, properties)
-    if not found:
+        certificates = _pkcs12_trusted(store, properties)
+    if not certificates:
         raise store.error("has no certificate")
-    return found
+    return certificates
 
 
 def authorities_of(stores: Stores, properties: Mapping[str, str]) -> list[Certificate]:
     """Return the trusted certificates, without old roots that break the rules of the format."""
-    found = []
+    certificates = []
     for encoded in () if stores.trust is None else trusted_of(stores.trust, properties):
         with suppress(ValueError):
-            found.append(read_certificate(encoded))
-    return found
+            certificates.append(read_certificate(encoded))
+    return certificates
 
 
 def _source(properties: Mapping[str, str], names: tuple[str, ...]) -> str:
     """Return the one of several alternative settings that is set, or ""."""
-    given = [name for name in names if properties.get(name)]
-    if len(given) > 1:
-        shown = _shown(given[0], properties[given[0]])
-        raise ConfigError(given[0], shown, f"{given[1]} is set too", "keep one of them")
-    return given[0] if given else ""
+    present = [name for name in names if properties.get(name)]
+    if len(present) > 1:
+        shown = _shown(present[0], properties[present[0]])
+        raise ConfigError(present[0], shown, f"{present[1]} is set too", "keep one of them")
+    return present[0] if present else ""
 
 
 def _shown(name: str, text: str) -> str:
@@ -194,8 +204,8 @@ def read_store(name: str, text: str) -> StoreContent:
         raise ConfigError(name, shown, f"is larger than {STORE_BYTES_MAX >> 20} MiB, the limit for a store")
     if data.startswith(_JAVA_MAGICS):
         target = f"{text.removesuffix('.jks')}.p12"
-        words = ["-srckeystore", text, "-destkeystore", target, "-deststoretype", "PKCS12"]
-        hint = f"convert it: keytool -importkeystore {shlex.join(words)}"
+        arguments = ["-srckeystore", text, "-destkeystore", target, "-deststoretype", "PKCS12"]
+        hint = f"convert it: keytool -importkeystore {shlex.join(arguments)}"
         raise ConfigError(name, shown, "is a JKS file, which only Java reads", hint)
     if data.startswith((b"\xff\xfe", b"\xfe\xff")):
         data = data.decode("utf-16", "replace").encode()
@@ -223,11 +233,11 @@ def pem_contents(store: StoreContent, labels: tuple[bytes, ...]) -> list[bytes]:
 
 
 def _pem_certificates(store: StoreContent) -> list[bytes]:
-    found = pem_contents(store, _CERTIFICATE_LABELS)
-    if not found and pem_contents(store, (b"PKCS7",)):
+    certificates = pem_contents(store, _CERTIFICATE_LABELS)
+    if not certificates and pem_contents(store, (b"PKCS7",)):
         hint = f"convert it: openssl pkcs7 -print_certs -in {_file_of(store)}"
         raise store.error("PKCS#7 is not supported", hint)
-    return found
+    return certificates
 
 
 def _file_of(store: StoreContent) -> str:
@@ -270,7 +280,7 @@ def _decoded_key(store: StoreContent, body: bytes) -> bytes:
 def _pkcs12_key(
     store: StoreContent, properties: Mapping[str, str]
 ) -> tuple[PrivateKeyTypes | None, list[bytes]]:
-    found = _pkcs12(store, properties, "ssl.keystore.password")
+    key_and_chain = _pkcs12(store, properties, "ssl.keystore.password")
     try:
         count = key_count(store.data)
     except ValueError:
@@ -278,14 +288,14 @@ def _pkcs12_key(
     if count > 1:
         hint = f"copy one: keytool -importkeystore -srckeystore {_file_of(store)} -srcalias NAME -destkeystore NEW"
         raise store.error("has more than one private key", hint)
-    return found
+    return key_and_chain
 
 
 def _pkcs12_trusted(store: StoreContent, properties: Mapping[str, str]) -> list[bytes]:
     """Return what Java trusts: of a key entry only its own certificate, and not its chain."""
-    key, found = _pkcs12(store, properties, _TRUST_PASSWORD)
-    if key is None or len(found) == 1:
-        return found
+    key, certificates = _pkcs12(store, properties, _TRUST_PASSWORD)
+    if key is None or len(certificates) == 1:
+        return certificates
     try:
         entries = entry_certificates(store.data, properties.get(_TRUST_PASSWORD, "").encode(errors="replace"))
     except ValueError:
@@ -305,8 +315,10 @@ def _pkcs12(
     password = properties.get(password_name, "").encode(errors="replace")
     try:
         with warnings.catch_warnings(action="ignore"):  # about BER, which Java and Windows write
-            key, own, others = pkcs12.load_key_and_certificates(store.data, password or None)
+            key, leaf, others = pkcs12.load_key_and_certificates(store.data, password or None)
     except (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion):
         why = f"{password_name} is {'wrong' if password else 'missing'}, or this is no intact PKCS#12 file"
         raise store.error(why) from None
-    return key, [one.public_bytes(Encoding.DER) for one in (own, *others) if one is not None]
+    return key, [
+        certificate.public_bytes(Encoding.DER) for certificate in (leaf, *others) if certificate is not None
+    ]

@@ -1,4 +1,4 @@
-"""Handshakes in memory, which show what peers would make of a certificate before any of them meets it."""
+"""Runs TLS handshakes in memory, to find out whether peers would accept a certificate before it is put to use."""
 
 import contextlib
 import ssl
@@ -37,7 +37,10 @@ def verify_code_of(failure: ssl.SSLError | None) -> int:
 
 
 class CertificateTrial:
-    """A key store, served to clients that have no certificate. own: its certificate. Raises ConfigError."""
+    """Tests a key store by serving it to in-memory clients that have no certificate of their own.
+
+    `own` is the key store's certificate. The constructor raises ConfigError.
+    """
 
     def __init__(self, properties: dict[str, str], stores: Stores, own: Certificate) -> None:
         passwords = {name: text for name, text in properties.items() if name.endswith(".password")}

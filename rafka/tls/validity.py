@@ -9,16 +9,19 @@ from rafka.tls.stores import Stores, authorities_of, key_entry_of
 
 
 class Validity(NamedTuple):
-    """path: the certificate and its issuers. end: seconds since the epoch, at which `subject` expires as the first.
-
-    outdated: issuers that had expired before the certificate began, such as old cross-certificates. A peer that
-    accepts the certificate has another path, so their dates do not count.
-    """
+    """A certificate's path to its authority, and when that path expires."""
 
     path: list[Certificate]
+    """The certificate, followed by its issuers."""
     end: float
+    """The earliest expiry in the path, in seconds since the epoch."""
     subject: str
+    """The subject of the certificate that expires at `end`."""
     outdated: list[Certificate]
+    """The issuers that had expired before the certificate began, such as old cross-certificates.
+
+    A peer that accepts the certificate has another path, so their dates do not count.
+    """
 
 
 def validity_of(stores: Stores, properties: Mapping[str, str]) -> Validity | None:
@@ -27,15 +30,20 @@ def validity_of(stores: Stores, properties: Mapping[str, str]) -> Validity | Non
     if entry is None:
         return None
     path = path_of(entry.chain, authorities_of(stores, properties))
-    outdated = [one for one in path[1:] if one.end < path[0].start]
-    first = min((one for one in path if one not in outdated), key=lambda one: one.end)
+    outdated = [issuer for issuer in path[1:] if issuer.end < path[0].start]
+    first = min(
+        (certificate for certificate in path if certificate not in outdated),
+        key=lambda certificate: certificate.end,
+    )
     return Validity(path, first.end, name_text(first.subject), outdated)
 
 
 def path_of(chain: Sequence[Certificate], others: Iterable[Certificate]) -> list[Certificate]:
     """Return the first certificate of a chain, and its issuers as far as the chain or the others have them."""
-    known = sorted([*chain, *others], key=lambda one: one.end)
-    by_name = {one.name: one for one in known}  # a renewed authority replaces its predecessor
+    candidates = sorted([*chain, *others], key=lambda certificate: certificate.end)
+    by_name = {
+        certificate.name: certificate for certificate in candidates
+    }  # a renewed authority replaces its predecessor
     path = [chain[0]]
     while path[-1].issuer != path[-1].name and path[-1].issuer in by_name:
         path.append(by_name.pop(path[-1].issuer))

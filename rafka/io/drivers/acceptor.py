@@ -1,4 +1,4 @@
-"""Listening sockets, and accepting from them within the process's file descriptors."""
+"""Listens for clients and accepts them, without exhausting the process's file descriptors."""
 
 import contextlib
 import errno
@@ -21,9 +21,10 @@ ACCEPTS_A_TURN = 64
 
 
 class Acceptor:
-    """Accepts the connections of one engine.
+    """Accepts the incoming connections of one engine (see `engine.py`).
 
-    has_room: whether one more connection is allowed. count: how many are open. take: receives each connection.
+    The engine supplies three callbacks. `has_room` says whether one more connection is allowed, `count` returns how
+    many are open, and `take` receives each accepted connection.
     """
 
     def __init__(
@@ -45,7 +46,9 @@ class Acceptor:
         self._listeners: dict[socket.socket, Listen] = {}
         """The listening sockets and their names."""
         self.acceptable: list[socket.socket] = []
+        """The listening sockets on which clients may be waiting."""
         self.paused_until = 0
+        """The monotonic time in ns until which accepting is paused; 0 if it is not."""
         self._is_refusing = False
         self._last_conn = 0
         self._reserve = spare_descriptor()

@@ -29,10 +29,11 @@ IN_PROGRESS = (errno.EINPROGRESS, errno.EWOULDBLOCK)
 
 
 class Connector:
-    """Opens the outgoing connections of one engine.
+    """Opens the outgoing connections of one engine (see `engine.py`).
 
-    has_room: whether one more connection is allowed. soon: schedules a call from another thread.
-    take: receives each connection, its Dial, whether it is established, and its queued sends.
+    The engine supplies three callbacks. `has_room` says whether one more connection is allowed. `soon` schedules a
+    call on the event loop from another thread. `take` receives each connection, with its Dial, whether it is
+    already established, and its queued sends.
     """
 
     def __init__(
@@ -85,38 +86,38 @@ class Connector:
             return
         try:
             prepare(sock)
-            number = sock.connect_ex((effect.host, effect.port))
+            error_number = sock.connect_ex((effect.host, effect.port))
         except OSError as error:
-            number = error.errno or errno.EINVAL
-        if number and number not in IN_PROGRESS:
+            error_number = error.errno or errno.EINVAL
+        if error_number and error_number not in IN_PROGRESS:
             sock.close()
-            self._failed(effect.conn, os.strerror(number))
+            self._failed(effect.conn, os.strerror(error_number))
             return
-        self._take(SocketConnection(effect.conn, sock), effect, number == 0, [])
+        self._take(SocketConnection(effect.conn, sock), effect, error_number == 0, [])
 
     def _look_up(self, effect: Dial) -> None:
         """Connect to a host name, in a thread."""
-        found: socket.socket | str
+        outcome: socket.socket | str
         try:
-            found = _reached(effect.host, effect.port)
+            outcome = _reached(effect.host, effect.port)
         except OSError as error:
-            found = error.strerror or str(error) or "cannot be reached"
+            outcome = error.strerror or str(error) or "cannot be reached"
         except ValueError as error:  # an invalid host name
-            found = str(error)
+            outcome = str(error)
         with contextlib.suppress(RuntimeError):  # the driver has ended meanwhile
-            self._soon(lambda: self._looked_up(effect, found))
+            self._soon(lambda: self._looked_up(effect, outcome))
             return
-        if isinstance(found, socket.socket):
-            found.close()
+        if isinstance(outcome, socket.socket):
+            outcome.close()
 
     def _looked_up(self, effect: Dial, found: socket.socket | str) -> None:
         conn = effect.conn
-        early = self._early.pop(conn, None)
+        queued_sends = self._early.pop(conn, None)
         if isinstance(found, str):
-            if early is not None:
+            if queued_sends is not None:
                 self._failed(conn, found)
             return
-        if early is None:  # abandoned
+        if queued_sends is None:  # abandoned
             found.close()
             return
         try:
@@ -125,7 +126,7 @@ class Connector:
             found.close()
             self._failed(conn, error.strerror or "gone")
             return
-        self._take(SocketConnection(conn, found), effect, True, early)
+        self._take(SocketConnection(conn, found), effect, True, queued_sends)
 
     def _failed(self, conn: ConnId, reason: str) -> None:
         self._events.append(Disconnected(conn, reason))
@@ -164,9 +165,9 @@ def _is_address(host: str) -> bool:
 
 def failure_of(conn: SocketConnection) -> str | None:
     """Return why a non-blocking connect failed; None if it succeeded."""
-    number = conn.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-    if number:
-        return os.strerror(number)
+    error_number = conn.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+    if error_number:
+        return os.strerror(error_number)
     try:
         conn.sock.getpeername()
     except OSError as error:

@@ -1,4 +1,8 @@
-"""The two sides of a driver: the one that a broker runs, and the one that the engine waits through."""
+"""The two interfaces of a driver, which performs a machine's effects on real sockets and files.
+
+`Driver` is what a broker runs. `Poller` is what the engine (`engine.py`), which all drivers share, uses to wait for
+sockets.
+"""
 
 import socket
 from collections.abc import Callable
@@ -14,12 +18,13 @@ if TYPE_CHECKING:
 
 
 class Driver(Protocol):
-    """Runs one machine on real sockets and files. tally: the driver's counters."""
+    """Runs one machine on real sockets and files."""
 
     tally: Tally
+    """The driver's counters, for metrics."""
 
     def run(self, machine: Machine, data_dir: str, tls: "TlsListeners | None" = None) -> int:
-        """Run turns until the machine issues Stop; return its exit code. data_dir: exists and is locked."""
+        """Run turns until the machine issues Stop, and return its exit code. `data_dir` must exist and be locked."""
 
     def soon(self, call: Callable[[], None]) -> None:
         """As `Poller.soon`, during `run`."""

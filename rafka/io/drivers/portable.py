@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 THREADS = 8
 EDGES_A_TURN = 1024
 HUNG = True
+"""The value of `conn.poll` once epoll has reported that the peer has hung up."""
 ENDED = select.POLLHUP | select.POLLERR | getattr(select, "POLLRDHUP", 0) if hasattr(select, "poll") else 0
 
 

@@ -15,11 +15,12 @@ NAMES = ("auto", "uring", "trio")
 
 @value
 class DriverChoice:
-    """The selected driver and the reason. driver: its factory, which takes the log output."""
+    """The selected driver, and the reason for the choice."""
 
     name: str
     reason: str
     driver: Callable[[LogOutput], Driver]
+    """Creates the driver, given the function that writes log entries."""
 
 
 def choose(name: str = "auto") -> DriverChoice:

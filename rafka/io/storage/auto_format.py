@@ -36,12 +36,12 @@ def is_only_controller(settings: Settings) -> bool:
         return False
     if voters := static_voters(settings.given):
         return list(voters) == [settings.node_id]
-    own = [(one.host, one.port) for one in controller_endpoints(settings)]
-    for one in settings.listeners:
-        if one.name in member.controller_names:
-            is_local = one.host in (*EVERYWHERE, *LOOPBACK)
-            own += [(host, one.port) for host in (LOOPBACK if is_local else [one.host])]
-    return all(address in own for address in member.bootstrap)
+    own_addresses = [(endpoint.host, endpoint.port) for endpoint in controller_endpoints(settings)]
+    for listener in settings.listeners:
+        if listener.name in member.controller_names:
+            is_local = listener.host in (*EVERYWHERE, *LOOPBACK)
+            own_addresses += [(host, listener.port) for host in (LOOPBACK if is_local else [listener.host])]
+    return all(address in own_addresses for address in member.bootstrap)
 
 
 def format_if_standalone(path: str, settings: Settings) -> bool:

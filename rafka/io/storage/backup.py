@@ -1,13 +1,17 @@
-"""Recognises a data directory that was restored from a copy, so that the node skips the original's numbers.
+"""Recognises a data directory that was restored from a copy.
 
-The lock file holds two lines that no copying tool can keep true. The directory is a copy if neither is:
+The node then skips the numbers that the original may have handed out after the copy was made. It learns of the copy
+from a marker file, which this module creates.
+
+The lock file holds a "stamp" of two lines that no copying tool can keep true. The directory is a copy if neither
+is:
 
     the status-change time of meta.properties     a change of owner or mode alters it too
     the inode and birth time of `.started`        that empty file is created anew at each start, so a backup that
                                                   is written over the old files names an earlier one
 
-Without birth times, as on some network file systems, the first line decides. A rolled-back snapshot of the file system
-keeps both: there the operator creates the marker.
+Without birth times, as on some network file systems, the first line decides. A rolled-back snapshot of the file
+system keeps both lines true: there the operator must create the marker.
 """
 
 import contextlib
@@ -26,12 +30,18 @@ _STATX = Struct("=I28xQ40xqI164x")
 
 
 def mark_if_copied(path: str, meta: str, lock: int) -> None:
-    """Create the marker if the directory is a copy. meta: path of meta.properties; lock: the open lock file."""
+    """Create the marker if the directory is a copy. `meta` is the path of meta.properties, `lock` the open lock
+    file.
+    """
     started = f"{path}/{STARTED}"
     with contextlib.suppress(OSError):  # on a full disk the old stamp stays for the next start
         os.lseek(lock, 0, os.SEEK_SET)
-        found = os.read(lock, STAMP_BYTES)
-        if found and found[:LINE_BYTES] != _change_of(meta) and found[LINE_BYTES:] != _birth_of(started):
+        old_stamp = os.read(lock, STAMP_BYTES)
+        if (
+            old_stamp
+            and old_stamp[:LINE_BYTES] != _change_of(meta)
+            and old_stamp[LINE_BYTES:] != _birth_of(started)
+        ):
             with open(f"{path}/{RESTORED}", "wb") as marker:
                 os.fsync(marker.fileno())
         with contextlib.suppress(OSError):

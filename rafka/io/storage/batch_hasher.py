@@ -1,4 +1,6 @@
-"""Performs `HashBatches` in a thread. Reading and SHA-256 release the interpreter's lock for the loop."""
+"""Performs the `HashBatches` effect in a thread. Reading and SHA-256 release the GIL, so the event loop keeps
+running.
+"""
 
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -14,7 +16,7 @@ from rafka.io.storage.positional_io import read_into
 
 
 class BatchHasher:
-    """The thread of one driver. soon: runs a call on the loop."""
+    """Hashes record batches for one driver. `soon` schedules a call on the event loop from another thread."""
 
     def __init__(self, disk: Disk, soon: Callable[[Callable[[], None]], None]) -> None:
         self._disk = disk

@@ -67,16 +67,15 @@ class NotFormatted(DataDirError):
 
 @mutable
 class DataDir:
-    """A data directory that is locked until `close`. path: absolute; node_id: 0 and up.
-
-    is_new: this start created it, so it holds no data.
-    """
+    """A data directory that is locked until `close`."""
 
     path: str
+    """The absolute path."""
     cluster_id: str
     node_id: int
     directory_id: Uuid
     is_new: bool
+    """Whether this start created the directory, so that it holds no data."""
     _lock: int
 
     def mark_if_copied(self) -> None:
@@ -86,7 +85,10 @@ class DataDir:
         mark_if_copied(self.path, f"{self.path}/{META}", self._lock)
 
     def is_upgrading(self) -> bool:
-        """Return whether release 0.1.0 may need the directory. One without metadata is marked as this one's."""
+        """Return whether release 0.1.0 may still need the directory, because an upgrade from it is not finalized.
+
+        A directory that has no metadata log yet is marked as created by this release.
+        """
         marker, metadata = f"{self.path}/{FINALIZED}", f"{self.path}/{CLUSTER_METADATA}-0"
         if os.path.exists(marker):
             return False
@@ -115,10 +117,10 @@ class DataDir:
     def _set_version(self, version: int) -> None:
         meta = f"{self.path}/{META}"
         with open(meta, "rb") as file:
-            found = list(re.finditer(rb"(?m)^\s*version\s*[=:]\s*(\d)\s*$", file.read()))
-        if not found:
+            version_lines = list(re.finditer(rb"(?m)^\s*version\s*[=:]\s*(\d)\s*$", file.read()))
+        if not version_lines:
             raise OSError(errno.EINVAL, f"{META} has no line such as version={VERSION}")
-        if int(found[-1][1]) == version:
+        if int(version_lines[-1][1]) == version:
             return
         from rafka.io.storage.backup import stamp
 
@@ -127,7 +129,7 @@ class DataDir:
         os.fsync(self._lock)
         _sync_names(self.path)
         with open(meta, "r+b", buffering=0) as file:
-            file.seek(found[-1].start(1))
+            file.seek(version_lines[-1].start(1))
             file.write(b"%d" % version)
             os.fsync(file.fileno())
         with contextlib.suppress(OSError):
@@ -151,11 +153,12 @@ class DataDir:
 
 @value
 class MetaProperties:
-    """The contents of meta.properties. directory_id: None in files from before Kafka 3.7."""
+    """The contents of meta.properties."""
 
     cluster_id: str
     node_id: int
     directory_id: Uuid | None
+    """None in files from before Kafka 3.7."""
 
 
 def open_data_dir(
@@ -163,10 +166,12 @@ def open_data_dir(
 ) -> DataDir:
     """Lock the data directory and read its identity, creating both if necessary.
 
-    node_id: the required id; None accepts the stored one, or 1 for a new directory.
-    is_clustered: `format_data_dir` must have prepared the directory.
-    cluster_id: the required id; None accepts the stored one, or generates one.
-    Raises: DataDirError if it is in use, no data directory, another node's, of a newer version, or not writable.
+    `node_id` is the required id; None accepts the stored one, or uses 1 for a new directory. `cluster_id` is the
+    required cluster id; None accepts the stored one, or generates one. With `is_clustered`, `format_data_dir` must
+    have prepared the directory.
+
+    Raises DataDirError if the directory is in use, is no data directory, is another node's, is of a newer version,
+    or is not writable.
     """
     path = os.path.abspath(path)
     with _explained(path):
@@ -184,16 +189,16 @@ def open_data_dir(
         _need_write(path)
         lock = _lock(path)
         try:
-            found = _inspect(path, node_id)
+            existing = _inspect(path, node_id)
             _need_own_journal(path)
-            whole = _completed(found, node_id, cluster_id)
-            if whole != found:
-                _write(path, whole)
+            identity = _completed(existing, node_id, cluster_id)
+            if identity != existing:
+                _write(path, identity)
         except BaseException:
             os.close(lock)
             raise
-    assert whole.directory_id is not None
-    return DataDir(path, whole.cluster_id, whole.node_id, whole.directory_id, found is None, lock)
+    assert identity.directory_id is not None
+    return DataDir(path, identity.cluster_id, identity.node_id, identity.directory_id, existing is None, lock)
 
 
 def identity_of(path: str, node_id: int) -> MetaProperties | None:
@@ -237,15 +242,18 @@ def format_data_dir(
 
 def _need_unformatted(path: str, cluster_id: str, node_id: int, files: Mapping[str, bytes]) -> None:
     """Raise DataDirError unless the directory is missing, empty, or left over from an interrupted format."""
-    found = _inspect(path, None, files)
-    if found is None:
+    existing = _inspect(path, None, files)
+    if existing is None:
         return
-    if found.cluster_id != cluster_id:
+    if existing.cluster_id != cluster_id:
         raise DataDirError(
-            path, f"belongs to node {found.node_id} of cluster {found.cluster_id}: choose another directory"
+            path,
+            f"belongs to node {existing.node_id} of cluster {existing.cluster_id}: choose another directory",
         )
-    if found.node_id != node_id:
-        raise DataDirError(path, f"belongs to node {found.node_id} of this cluster: choose another directory")
+    if existing.node_id != node_id:
+        raise DataDirError(
+            path, f"belongs to node {existing.node_id} of this cluster: choose another directory"
+        )
     raise DataDirError(
         path, f"is formatted already, for node {node_id} of this cluster: start it with `rafka run`"
     )
@@ -294,14 +302,14 @@ def _inspect(
                 "choose an empty or a new one",
             )
         return None
-    found = _identity(path, _meta(path))
-    if node_id not in (None, found.node_id):
+    identity = _identity(path, _meta(path))
+    if node_id not in (None, identity.node_id):
         raise DataDirError(
             path,
-            f"belongs to node {found.node_id}, not to node {node_id}: "
+            f"belongs to node {identity.node_id}, not to node {node_id}: "
             "give that node id, or choose another directory",
         )
-    return found
+    return identity
 
 
 def _meta(path: str) -> dict[str, str]:
@@ -313,8 +321,8 @@ def _is_begun(path: str, name: str, begun: Mapping[str, bytes]) -> bool:
     """Whether an entry, with all its contents, is left over from an interrupted format."""
     if not os.path.isdir(f"{path}/{name}"):
         return name.removesuffix(TEMPORARY) in begun
-    inside = [f"{name}/{one}".removesuffix(TEMPORARY) for one in os.listdir(f"{path}/{name}")]
-    return any(one.startswith(f"{name}/") for one in begun) and all(one in begun for one in inside)
+    inside = [f"{name}/{entry}".removesuffix(TEMPORARY) for entry in os.listdir(f"{path}/{name}")]
+    return any(entry.startswith(f"{name}/") for entry in begun) and all(entry in begun for entry in inside)
 
 
 def _identity(path: str, found: dict[str, str]) -> MetaProperties:
@@ -419,10 +427,10 @@ def is_full(path: str) -> bool:
         return False
     while not os.path.isdir(path):
         path = os.path.dirname(path)
-    room = os.statvfs(path)
+    volume = os.statvfs(path)
     # Some file systems do not count blocks or files: then both numbers are 0.
-    lacks_bytes = room.f_blocks > 0 and room.f_bavail * room.f_frsize < SPACE_BYTES_MIN
-    return lacks_bytes or (room.f_files > 0 and not room.f_favail)
+    lacks_bytes = volume.f_blocks > 0 and volume.f_bavail * volume.f_frsize < SPACE_BYTES_MIN
+    return lacks_bytes or (volume.f_files > 0 and not volume.f_favail)
 
 
 def _need_space(path: str) -> None:
@@ -462,15 +470,15 @@ def _lock_file(fd: int, *, unlocks: bool = False) -> None:
     if set_lock is None or sys.platform != "linux":  # struct flock has another layout elsewhere
         fcntl.flock(fd, fcntl.LOCK_UN if unlocks else fcntl.LOCK_EX | fcntl.LOCK_NB)
         return
-    kind = fcntl.F_UNLCK if unlocks else fcntl.F_WRLCK
+    lock_type = fcntl.F_UNLCK if unlocks else fcntl.F_WRLCK
     # struct flock: type, whence, start, length (0: to the end, wherever it is), pid (must be 0)
-    fcntl.fcntl(fd, set_lock, struct.pack("hhqqi4x", kind, os.SEEK_SET, 0, 0, 0))
+    fcntl.fcntl(fd, set_lock, struct.pack("hhqqi4x", lock_type, os.SEEK_SET, 0, 0, 0))
 
 
 def _completed(found: MetaProperties | None, node_id: int | None, cluster_id: str | None) -> MetaProperties:
     if found is None:
-        fresh = DEFAULT_NODE_ID if node_id is None else node_id
-        return MetaProperties(cluster_id or uuid_text(random_uuid()), fresh, random_uuid())
+        new_node_id = DEFAULT_NODE_ID if node_id is None else node_id
+        return MetaProperties(cluster_id or uuid_text(random_uuid()), new_node_id, random_uuid())
     if found.directory_id is None:
         return evolve(found, directory_id=random_uuid())
     return found

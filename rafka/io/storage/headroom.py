@@ -1,7 +1,8 @@
-"""The file `.reserve`: disk space that is set aside for the small writes that make room on a full disk.
+"""Manages the file `.reserve`: disk space that is set aside so that data can still be deleted on a full disk.
 
-When such a write finds the disk full, the file shrinks and the write is repeated. The file grows back before producers
-get space again. `core/reserve.py` decides which writes may have how much; each start divides what is left anew.
+Deleting needs small writes of its own. When such a write finds the disk full, the file shrinks and the write is
+repeated. The file grows back before producers get space again. `core/reserve.py` decides which writes may have how
+much; each start divides the remaining reserve anew.
 """
 
 import contextlib

@@ -35,5 +35,5 @@ def _allocate(fd: int, position: int, length: int) -> bool:
     call = getattr(library, "fallocate64", None) or getattr(library, "fallocate", None)
     if call is None:
         return False
-    found: int = call(fd, _KEEP_SIZE, ctypes.c_int64(position), ctypes.c_int64(length))
-    return found == 0
+    status: int = call(fd, _KEEP_SIZE, ctypes.c_int64(position), ctypes.c_int64(length))
+    return status == 0

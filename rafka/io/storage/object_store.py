@@ -1,7 +1,8 @@
-"""Performs the store effects in threads, for either driver. It is outside the recorder, which records the answers.
+"""Performs a machine's object store requests (PutObject, GetObject and so on) in threads, for either driver.
 
-Each kind of request has its own threads, so uploads never delay reads. A thread holds a few chunks of an upload.
-The threads end with the process: law 10 lets a stop abandon a request.
+This wrapper is outside the flight recorder, so the recorder sees the answers as input. Each kind of request has its
+own threads, so uploads never delay reads. A thread holds only a few chunks of an upload in memory. The threads end
+with the process: a machine must tolerate that a stop abandons a request (law 10 of the machine's contract).
 """
 
 from collections import deque
@@ -59,7 +60,7 @@ def store_of(settings: Settings) -> ObjectStore:
 
 
 def check_at_start(store: ObjectStore, notes: LogOutput, timeout_s: float = 3.0) -> None:
-    """Raise RafkaError if the store refuses or is unsafe. One that is away, slow or full gets only a warning."""
+    """Raise RafkaError if the store refuses or is unsafe. An unreachable, slow or full store causes only a warning."""
     outcome: list[Exception | None] = []
 
     def check() -> None:
@@ -83,7 +84,7 @@ def check_at_start(store: ObjectStore, notes: LogOutput, timeout_s: float = 3.0)
 
 
 class StoreClient:
-    """Performs store effects for any number of threads. data_dir: has the files of puts."""
+    """Performs store effects, from any number of threads. Uploads read their files from `data_dir`."""
 
     def __init__(self, store: ObjectStore, data_dir: str) -> None:
         self._store = store
@@ -115,7 +116,9 @@ class StoreClient:
                 return Loaded(name, token, store.get(name, effect.position, effect.length))
             case DeleteObjects():
                 left = sorted(store.delete(effect.names))
-                return Listed(name, token, [Entry(one, 0, is_dir=False, modified_ms=0) for one in left])
+                return Listed(
+                    name, token, [Entry(remaining, 0, is_dir=False, modified_ms=0) for remaining in left]
+                )
             case ListObjects():
                 return Listed(name, token, store.entries(name, effect.after, OBJECTS_MAX))
 
@@ -171,7 +174,7 @@ def _chunks_of(piece: FileSlice, data_dir: str) -> Iterator[bytes]:
 
 
 class StoreThreads:
-    """A machine around another, whose store effects it performs and counts."""
+    """Wraps a machine, performs its store effects in threads, and counts them for metrics."""
 
     def __init__(self, machine: Machine, client: StoreClient, driver: Driver) -> None:
         self._machine = machine
@@ -179,7 +182,7 @@ class StoreThreads:
         self._driver = driver
         self._counters = driver.tally.store = {op: StoreCounters() for op in THREADS}
         self._answers: deque[tuple[StoreEffect, DiskEvent, int]] = deque()
-        """Each with its effect, and its duration in ns."""
+        """The answers that wait for the next tick, each with its effect and its duration in ns."""
         threads = THREADS | {AWAITED: 1}
         self._queues: dict[str, SimpleQueue[StoreEffect | None]] = {op: SimpleQueue() for op in threads}
         for op, count in threads.items():
@@ -233,5 +236,6 @@ class StoreThreads:
             answer = self._client.perform(effect)
             self._answers.append((effect, answer, monotonic_ns() - began))
             with suppress(RuntimeError):  # the driver has ended
+                # The empty call only wakes the event loop.
                 self._driver.soon(lambda: None)
         queue.put(None)  # for the next thread

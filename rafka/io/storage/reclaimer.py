@@ -21,7 +21,7 @@ LoopCall = Callable[[], None]
 
 
 def hold(path: str) -> int | None:
-    """Open what is about to lose its name. None: the removal itself has to free it, if it exists."""
+    """Open a file that is about to be removed. Returns None if it cannot be held; the removal then frees it itself."""
     if os.name != "posix":
         return None
     try:
@@ -35,7 +35,7 @@ def hold(path: str) -> int | None:
 
 
 class Reclaimer:
-    """The removed files of one driver. soon: runs a call on the loop."""
+    """Closes the descriptors of removed files in a thread. `soon` schedules a call on the event loop."""
 
     def __init__(self, soon: Callable[[LoopCall], None]) -> None:
         self._soon = soon
@@ -45,7 +45,9 @@ class Reclaimer:
         self._has_ended = False
 
     def release(self, fd: int, then: LoopCall, *, is_urgent: bool) -> None:
-        """Close a descriptor from `hold`, and make a call on the loop afterwards. is_urgent: before the others."""
+        """Close a descriptor from `hold`, and then call `then` on the event loop. An urgent one goes before the
+        others.
+        """
         (self._waiting.appendleft if is_urgent else self._waiting.append)((fd, then))
         self._start()
 

@@ -1,6 +1,7 @@
 """Runs the core's scripts synchronously on real files, for tools that have no broker.
 
-`ReadOnlyRunner` only reads and lists, and opens files read-only. `ReadWriteRunner` performs every disk effect.
+A script is a generator that yields disk effects and receives their answers. `ReadOnlyRunner` only reads and lists,
+and opens files read-only. `ReadWriteRunner` performs every disk effect.
 """
 
 import os
@@ -20,7 +21,7 @@ ASKED = Token(1)
 
 
 class ReadOnlyRunner:
-    """Runs scripts that only read and list. root: the base of their paths."""
+    """Runs scripts that only read and list. Their paths are relative to `root`."""
 
     def __init__(self, root: str) -> None:
         self._files = OpenFiles(root)

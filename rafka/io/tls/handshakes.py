@@ -46,18 +46,20 @@ def _foreign_context(properties: tuple[tuple[str, str], ...]) -> ssl.SSLContext:
 
 @value
 class _Accepted:
-    """An incoming handshake. due: its deadline, in monotonic ns."""
+    """An accepted connection whose handshake is running."""
 
     conn: SocketConnection
     event: Connected
     address: str
     due: int
+    """The handshake's deadline, in monotonic ns."""
 
 
 class Handshakes:
-    """The handshakes of one engine, which supplies the three outcomes of a step.
+    """Runs the TLS handshakes of one engine (see `drivers/engine.py`).
 
-    waits: the socket must become ready. completed: with the event for the machine. failed: with a reason.
+    The engine supplies a callback for each outcome of a step. `waits` is called if the socket must become ready
+    first, `completed` with the event for the machine, and `failed` with a reason.
     """
 
     def __init__(
@@ -80,7 +82,7 @@ class Handshakes:
         self._count_max = max(1, min(listeners.handshakes_max, connections_max // 2))
         self._waits, self._completed, self._failed = waits, completed, failed
         self._accepted: dict[ConnId, _Accepted] = {}
-        """Oldest first, as is each entry of `_by_address`."""
+        """The incoming handshakes, oldest first. Each entry of `_by_address` has the same order."""
         self._by_address: dict[str, dict[ConnId, SocketConnection]] = {}
         self._ready: dict[ConnId, SocketConnection] = {}
         self._warnings = ClientWarnings()
@@ -93,7 +95,9 @@ class Handshakes:
         return len(self._ready) >= BACKLOG
 
     def watch(self, soon: Callable[[Callable[[], None]], None]) -> dict[str, TlsCounters]:
-        """Begin to reload the listeners' stores, and return their counters. soon: runs a call on the loop."""
+        """Begin to reload the listeners' stores, and return their counters. `soon` schedules a call on the event
+        loop.
+        """
         listeners = self._listeners
         if listeners.by_name:
             listeners.watch(
@@ -107,8 +111,10 @@ class Handshakes:
         if listener is None:
             return False
         if len(self._accepted) >= self._count_max:
-            most = max(self._by_address.values(), key=len)
-            self._fail(next(iter(most.values())), f"{self._count_max} are unfinished (ssl.max.handshakes)")
+            busiest_address = max(self._by_address.values(), key=len)
+            self._fail(
+                next(iter(busiest_address.values())), f"{self._count_max} are unfinished (ssl.max.handshakes)"
+            )
         assert listener.contexts.server is not None
         conn.begin_tls(TlsStream(conn.sock, listener.contexts.server, listener.name))
         address, due = (
@@ -122,7 +128,10 @@ class Handshakes:
         return True
 
     def dial(self, conn: SocketConnection, dial: Dial) -> bool:
-        """Prepare an outgoing connection for TLS, if it has it; False if that ends it. The machine limits its time."""
+        """Begin TLS on an outgoing connection that needs it. Returns False if that has ended the connection.
+
+        The machine, and not this class, limits the time of an outgoing handshake.
+        """
         listener, name = self._listeners.by_peer.get(dial.listener), dial.host.removesuffix(".")
         try:
             if dial.login is not None and dial.login.tls is not None:
@@ -194,6 +203,8 @@ class Handshakes:
         except RafkaError as error:
             self._fail(conn, str(error))
         except OSError as error:
+            # Outgoing connections have negative ids. An incoming one that sent nothing, like a health check, is not
+            # logged.
             if stream.has_received or conn.id < 0:
                 self._fail(conn, explain(error))
             else:

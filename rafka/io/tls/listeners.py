@@ -1,4 +1,4 @@
-"""A node's listeners that have TLS, for accepting and for dialling: their settings, and the principals of clients.
+"""A node's TLS listeners, for incoming and outgoing connections: their settings, and the principals of clients.
 
 Source: KIP-684 (client certificates on SASL_SSL).
 """
@@ -42,8 +42,8 @@ class TlsListener(ListenerStores):
         try:
             super().__init__(name, properties, _hosts_of(settings, name), accepts=accepts, dials=dials)
         except ConfigError as error:
-            own = override_name(error.key, name)
-            key = own if own in settings.given else error.key
+            listener_key = override_name(error.key, name)
+            key = listener_key if listener_key in settings.given else error.key
             raise ConfigError(key, error.value, error.why, error.hint) from None
 
     def principal_of(self, certificate: bytes | None) -> str:
@@ -74,14 +74,14 @@ class TlsListener(ListenerStores):
             yield self._note("warning", "certificate has another principal", principal=principal)
 
     def _own_principal(self, contexts: ListenerContexts) -> str:
-        """Return whom a node with the same settings takes this one for by its certificate, or ""."""
+        """Return the principal that a peer with the same settings derives from this node's certificate, or ""."""
         with suppress(RafkaError):
             return self.principal_of(contexts.path[0].encoded) if self._dials and contexts.path else ""
         return ""
 
 
 class TlsListeners:
-    """All listeners of a node that have TLS. by_peer: those that it dials, by `Dial.listener`."""
+    """All TLS listeners of a node."""
 
     def __init__(self, settings: Settings) -> None:
         self.timeout_ms = settings.number(HANDSHAKE_TIMEOUT)
@@ -94,6 +94,7 @@ class TlsListeners:
         }
         peers = {kind: settings.peer_listener(kind) for kind in (BROKER_PEER, CONTROLLER_PEER)}
         self.by_peer = {kind: self.by_name[name] for kind, name in peers.items() if name in dialled}
+        """The listeners through which this node connects to its peers, by `Dial.listener`."""
         self._stopped = threading.Event()
 
     def watch(self, log_output: LogOutput, lists_changed: Callable[[], object]) -> None:
@@ -107,10 +108,10 @@ class TlsListeners:
 
 def _hosts_of(settings: Settings, listener: str) -> list[str]:
     """Return the hosts under which others are told to dial a listener of this node."""
-    hosts = [one.host for one in settings.advertised_listeners if one.name == listener]
+    hosts = [advertised.host for advertised in settings.advertised_listeners if advertised.name == listener]
     addresses = [settings.metrics_listen] if listener == METRICS_LISTENER else []
     if listener == settings.peer_listener(CONTROLLER_PEER):
         addresses.append(static_voters(settings.given).get(settings.node_id))
-    hosts += [found[0] for one in addresses if one and (found := address_of(one))]
-    hosts = hosts or [one.host for one in settings.listeners if one.name == listener]
-    return [one for one in dict.fromkeys(hosts) if one not in EVERYWHERE]
+    hosts += [host_and_port[0] for address in addresses if address and (host_and_port := address_of(address))]
+    hosts = hosts or [bound.host for bound in settings.listeners if bound.name == listener]
+    return [host for host in dict.fromkeys(hosts) if host not in EVERYWHERE]

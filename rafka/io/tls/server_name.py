@@ -24,7 +24,7 @@ def server_name_of(session: ssl.SSLObject) -> str:
 
 @cache
 def _silence_undecodable_names() -> None:
-    """`ssl` fails a handshake whose name is not ASCII, and prints a traceback, with which anyone could fill the log."""
+    """Suppress the traceback that `ssl` prints for a non-ASCII server name, with which anyone could fill the log."""
     previous = sys.unraisablehook
 
     def report(failure: "sys.UnraisableHookArgs") -> None:

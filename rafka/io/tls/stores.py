@@ -1,11 +1,12 @@
-"""The stores of one listener, of a node or of a web server, and their reloading.
+"""The key store, trust store and revocation lists of one listener, and their reloading when the files change.
 
 A thread compares the content of the files, so a slow volume or a slow key derivation does not block the event loop.
 New content is used once two checks in a row have seen it, and only if all of it is valid: the key matches the
-certificate, the certificate is in date, and peers that accept the old one would accept it. Otherwise the old contexts
-stay. Open connections keep the context of their handshake.
+certificate, the certificate is in date, and peers that accept the old one would accept it. Otherwise the old
+contexts stay. Open connections keep the context of their handshake.
 
 Revocation lists are reloaded apart from the other stores, so that a mistake in one does not hold up the other.
+
 Sources: Kafka's `SslFactory`; KIP-226.
 """
 
@@ -39,12 +40,13 @@ SHOWN_MAX: Final = 5
 
 
 class ListenerContexts(NamedTuple):
-    """The result of one reading of the stores. validity: None without a certificate."""
+    """The TLS contexts that were built from one reading of the stores."""
 
     stores: Stores
     server: ssl.SSLContext | None
     client: ssl.SSLContext | None
     validity: Validity | None
+    """The certificate's path and expiry; None if there is no certificate."""
     trusted: list[Certificate]
 
     @property
@@ -63,7 +65,12 @@ class ListenerContexts(NamedTuple):
 
 
 class ListenerStores:
-    """properties: the ssl.* settings. hosts: the names under which peers dial it. Raises ConfigError."""
+    """The current TLS contexts and revocation lists of one listener of a node or a web server.
+
+    `properties` are the ssl.* settings, and `hosts` the names under which peers connect to the listener. `accepts`
+    and `dials` say whether it is used for incoming and for outgoing connections. The constructor raises
+    ConfigError.
+    """
 
     def __init__(
         self, name: str, properties: dict[str, str], hosts: Sequence[str], *, accepts: bool, dials: bool
@@ -74,17 +81,19 @@ class ListenerStores:
         self._properties, self._hosts = properties, hosts
         self._accepts, self._dials = accepts, dials
         self._asks = properties.get(CLIENT_AUTH, "none").lower() != "none"
+        """Whether the listener asks clients for a certificate."""
         self._seen: Stores | None = None
+        """The contents of the stores at the previous check."""
         self._seen_lists: StoreContent | None = None
         self._errors: dict[str, str] = {}
         self._warn_at = self._warn_of_lists_at = 0.0
         self._once_trusted: set[str] = set()
         self._first_end = math.inf
-        """When the first chain expires that `refusal_of` has accepted since the last `recheck`."""
+        """The earliest expiry among the chains that `refusal_of` has accepted since the last `recheck`."""
         self._must_recheck = False
         self._use(self._contexts_of(read_stores(properties)))
         self._findings = list(self._doubts_about_certificate())
-        """What the start has found, for the first check to log."""
+        """The warnings that were found at the start, which the first `check` logs."""
         if properties.get(CRL_LOCATION) and (dials or self._asks):
             self._use_lists(self._lists_of(read_store(CRL_LOCATION, properties[CRL_LOCATION])))
             self._findings += self._doubts_about_lists()
@@ -102,7 +111,7 @@ class ListenerStores:
             return ""
         if why := self.lists.refusal_of(chain.ids):
             return why
-        issuers, serial = {one.issuer for one in chain.ids}, chain.ids[0].serial
+        issuers, serial = {certificate_id.issuer for certificate_id in chain.ids}, chain.ids[0].serial
         if chain.end < wall_s():
             return f"the certificate with serial {serial:X}, or its issuer, has expired"
         if issuers & self._once_trusted and not self.contexts.trusts(chain):
@@ -118,7 +127,9 @@ class ListenerStores:
         return True
 
     def check(self, now: float) -> Iterator[Note]:
-        """Do all that is periodic, and yield the lines to log. now: seconds since the epoch."""
+        """Reload changed files and check expiry dates; yield the entries to log. `now` is in seconds since the
+        epoch.
+        """
         findings, self._findings = self._findings, []
         yield from findings
         yield from self.reload(now)
@@ -168,7 +179,7 @@ class ListenerStores:
         self._use(new)
         if self.lists is not None and new.trusted != old.trusted:
             self._once_trusted = self._once_trusted | {
-                name for one in old.trusted for name in (one.name, one.issuer)
+                name for authority in old.trusted for name in (authority.name, authority.issuer)
             }
             self._must_recheck = True
         yield self._note("info", "certificates reloaded")
@@ -176,7 +187,7 @@ class ListenerStores:
         yield from self._changes(old, new)
 
     def _changes(self, old: ListenerContexts, new: ListenerContexts) -> Iterator[Note]:
-        """Yield what some peers may miss in a certificate that has been taken."""
+        """Yield a warning if the new certificate lacks host names that the old one had."""
         if self._accepts and (lost := sorted(hosts_in(old.path[0]) - hosts_in(new.path[0]))):
             yield self._note("warning", "certificate has lost names", names=_some(lost))
 
@@ -192,10 +203,14 @@ class ListenerStores:
         if server is not None:
             keep_server_names(server)
         if validity is not None and stores.chain is not None:
-            own = validity.path[0]
-            if valid_at is not None and own != self.contexts.path[0] and not own.start <= valid_at < own.end:
-                state = "has expired" if valid_at >= own.end else "is not valid yet"
-                raise stores.chain.error(f"the certificate {name_text(own.subject)} {state}")
+            certificate = validity.path[0]
+            if (
+                valid_at is not None
+                and certificate != self.contexts.path[0]
+                and not certificate.start <= valid_at < certificate.end
+            ):
+                state = "has expired" if valid_at >= certificate.end else "is not valid yet"
+                raise stores.chain.error(f"the certificate {name_text(certificate.subject)} {state}")
             if server is not None and client is not None and (failure := failure_between(client, server)):
                 why = f"nodes with these settings cannot connect to each other on {self.name}: {explain(failure)}"
                 raise stores.chain.error(why)
@@ -212,7 +227,7 @@ class ListenerStores:
         if (failure := after.by_itself()) and not before.by_itself():
             return f"clients would reject it: {explain(failure)}"
         if verify_code_of(after.by_trust_store()) == EXPIRED and not before.by_trust_store():
-            return f"its issuer {name_text(min(new.path, key=lambda one: one.end).subject)} has expired"
+            return f"its issuer {name_text(min(new.path, key=lambda certificate: certificate.end).subject)} has expired"
         needed = (
             self._hosts if self._checks_host and self._properties.get(ALLOW_NAME_CHANGES) != "true" else ()
         )
@@ -241,10 +256,10 @@ class ListenerStores:
         return self._properties.get(HOST_CHECK, "https").lower() == "https"
 
     def _doubts_about_certificate(self) -> Iterator[Note]:
-        for one in () if self.contexts.validity is None else self.contexts.validity.outdated:
+        for issuer in () if self.contexts.validity is None else self.contexts.validity.outdated:
             why = "peers that need it reject the chain; others do without it"
             yield self._note(
-                "warning", "chain has an expired issuer", subject=name_text(one.subject), why=why
+                "warning", "chain has an expired issuer", subject=name_text(issuer.subject), why=why
             )
         if self._accepts and self._dials and self._checks_host and self._hosts:
             trial = self._trial(self.contexts)
@@ -270,9 +285,9 @@ class ListenerStores:
 
     def _lists_of(self, store: StoreContent) -> RevocationLists:
         lists = RevocationLists(store, self.contexts.authorities, self.lists)
-        for one in lists.lists:
-            if one.issued > wall_s() + CLOCK_SKEW_S:  # every later list would count as older
-                why = f"has a list of {one.authority} that is dated in the future"
+        for crl in lists.lists:
+            if crl.issued > wall_s() + CLOCK_SKEW_S:  # every later list would count as older
+                why = f"has a list of {crl.authority} that is dated in the future"
                 raise store.error(why, "check the clocks of this host and of the authority")
         return lists
 
@@ -283,13 +298,15 @@ class ListenerStores:
 
     def _doubts_about_lists(self) -> Iterator[Note]:
         assert self.lists is not None
-        if unknown := [one.authority for one in self.lists.lists if not one.is_verified]:
+        if unknown := [crl.authority for crl in self.lists.lists if not crl.is_verified]:
             why = "its authority is in neither store; it applies without a check of its signature"
             yield self._note("warning", "revocation list not verified", authority=_some(unknown), why=why)
-        if kept := sorted({one.authority for one in self.lists.kept}):
+        if kept := sorted({crl.authority for crl in self.lists.kept}):
             why = "the file no longer has it; the one in use applies until a restart"
             yield self._note("warning", "revocation list is missing", authority=_some(kept), why=why)
-        if bare := [name_text(one.subject) for one in self.lists.without_list(self.contexts.trusted)]:
+        if bare := [
+            name_text(authority.subject) for authority in self.lists.without_list(self.contexts.trusted)
+        ]:
             why = "all its certificates are accepted"
             yield self._note("warning", "authority has no revocation list", authority=_some(bare), why=why)
         if why := self._revocation_of(self.contexts):
@@ -321,4 +338,5 @@ def watch(
 
 
 def _some(names: Sequence[str]) -> str:
+    """Join up to SHOWN_MAX names for a log entry, and count the rest."""
     return "; ".join(names[:SHOWN_MAX]) + (f" and {len(names) - SHOWN_MAX} more" * (len(names) > SHOWN_MAX))

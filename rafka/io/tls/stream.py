@@ -26,11 +26,7 @@ VERSION_ALERT: Final = b"\x15\x03\x03\x00\x02\x02\x46"
 
 
 class TlsStream:
-    """The TLS session of a socket. host: the dialled one; None on an accepted socket.
-
-    has_more: the last receive may have left data, which the poller will not report.
-    peer_chain: known after the handshake, if the listener has revocation lists.
-    """
+    """The TLS session of a socket. `host` is the server's name for an outgoing connection, and None otherwise."""
 
     __slots__ = (
         "_handshake_bytes",
@@ -51,9 +47,11 @@ class TlsStream:
         self._sock = sock
         self.listener = listener
         self.peer_chain: PeerChain | None = None
+        """The peer's certificates. Set after the handshake, and only if the listener has revocation lists."""
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self.session = context.wrap_bio(self._incoming, self._outgoing, host is None, host)
         self.has_more = False
+        """Whether the last receive may have left data, which the poller will not report again."""
         self._unsent = b""
         """Encrypted bytes that the socket has not taken."""
         self._is_buffered = True

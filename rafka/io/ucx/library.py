@@ -1,7 +1,8 @@
-"""A binding of the part of UCX's `libucp` that a byte stream needs, through ctypes.
+"""A ctypes binding of the part of UCX's `libucp` that a byte stream needs.
 
-The structures are the leading fields of those in ucp.h; a mask tells UCX which of them to read. No call waits, so none
-releases the interpreter's lock. UCX may end the process at a malformed address, so only nodes may supply one.
+UCX (Unified Communication X) moves bytes over RDMA or shared memory. The structures are the leading fields of those
+in ucp.h; a mask tells UCX which of them to read. No call waits, so none releases the GIL. UCX may end the process
+at a malformed address, so only other nodes may supply one.
 """
 
 import ctypes
@@ -31,7 +32,10 @@ ENVIRONMENT: Final = {
 }
 """UCX reads these when it is loaded. An operator's values take precedence."""
 FRAGMENTS_MAX: Final = 512
-"""Received and unread. Each holds one of UCX's buffers, and a node has at most 100 requests in flight."""
+"""The most fragments that may be received and unread.
+
+Each holds one of UCX's buffers, and a node has at most 100 requests in flight.
+"""
 PROGRESS_CALLS_MAX: Final = 16
 
 _IN_PROGRESS, _BUSY, _LAST_ERROR = 1, -15, -100
@@ -90,10 +94,7 @@ class _RequestParameters(Structure):
 
 
 class UcxContext:
-    """The library and the devices that it has opened. Raises OSError if either is missing.
-
-    layout: the version and the sizes of the queues in shared memory, in which two nodes must agree.
-    """
+    """The loaded library, and the devices that it has opened. Raises OSError if either is missing."""
 
     def __init__(self) -> None:
         for name, text in ENVIRONMENT.items():
@@ -104,8 +105,13 @@ class UcxContext:
                 raise OSError(errno.ENOSYS, f"{LIBRARY} is too old: it lacks {name}")
             function = getattr(library, name)
             function.restype, function.argtypes = result, arguments
-        sizes = (one for one in os.environ.items() if re.fullmatch(r"UCX_\w*(FIFO|SEG)\w*_SIZE", one[0]))
+        sizes = (
+            variable
+            for variable in os.environ.items()
+            if re.fullmatch(r"UCX_\w*(FIFO|SEG)\w*_SIZE", variable[0])
+        )
         self.layout = " ".join([library.ucp_get_version_string().decode(), *map("=".join, sorted(sizes))])
+        """UCX's version and the sizes of its queues in shared memory. Two nodes must have the same layout."""
         self.handle = c_void_p()
         parameters = _ContextParameters(mask=0b1, features=_STREAM | _WAKEUP)
         self.check(library.ucp_init_version(*API_VERSION, byref(parameters), None, byref(self.handle)))
@@ -121,12 +127,11 @@ class UcxContext:
 
 
 class UcxEndpoint:
-    """One end of a stream, with a worker of its own. Its methods raise OSError.
+    """One end of a stream, with a UCX worker of its own. Its methods raise OSError.
 
-    A worker has one queue in shared memory for all its peers, and one that dies in the middle of a write blocks it for
-    ever. With a worker each, a peer can harm only its own stream, and a stream that is not read holds back its sender.
-
-    address: for the peer's `connect`. fd: becomes readable after `arm` when there is something to do.
+    A worker has one queue in shared memory for all its peers, and a peer that dies in the middle of a write blocks
+    that queue forever. With a worker each, a peer can harm only its own stream, and a stream that is not read holds
+    back its sender.
     """
 
     def __init__(self, context: UcxContext) -> None:
@@ -138,7 +143,7 @@ class UcxEndpoint:
         self._plain = byref(_RequestParameters())
         self._request = 0
         self._sending = b""
-        """UCX reads it until the request is complete."""
+        """The bytes being sent. UCX reads them until the request is complete, so they must be kept alive."""
         self._fragments: deque[tuple[int, int]] = deque()
         """The address and length of each buffer that UCX has lent."""
         self._read = 0
@@ -155,7 +160,9 @@ class UcxEndpoint:
             self.close()
             raise
         self.fd = fd.value
+        """A descriptor that becomes readable after `arm` when there is something to do."""
         self.address = ctypes.string_at(address, self._length.value)
+        """The address to pass to the peer's `connect`."""
         library.ucp_worker_release_address(self._worker, address)
 
     def connect(self, address: bytes) -> None:
@@ -173,8 +180,8 @@ class UcxEndpoint:
         if stream := self._library.fmemopen(text, len(text) - 1, b"w"):
             self._library.ucp_ep_print_info(self._endpoint, stream)
             self._library.fclose(stream)
-        found = re.search(rb"lane\[\d+\]: +\d+:(\S+?)\.\d+ .* am\b", text.value)
-        return found[1].decode() if found else "unknown"
+        matched = re.search(rb"lane\[\d+\]: +\d+:(\S+?)\.\d+ .* am\b", text.value)
+        return matched[1].decode() if matched else "unknown"
 
     @property
     def has_input(self) -> bool:

@@ -24,7 +24,10 @@ from rafka.io.ucx.library import UcxEndpoint
 
 PROBE_NS: Final = 5_000_000_000
 PROBE: Final = Struct(">Q1024x")
-"""The sender's network namespace. It is too long for a slot of the queue, so the peer's buffers are mapped too."""
+"""The test message, which holds the id of the sender's network namespace.
+
+It is padded to be too long for a slot of UCX's queue, so that it also tests that the peer's buffers can be mapped.
+"""
 HELLO: Final = Struct(">HH")
 """The lengths of the layout and of the address, which follow."""
 YES, NO = b"Y", b"N"
@@ -40,23 +43,26 @@ class StreamOwner(Protocol):
         """Poll a stream from now on."""
 
     def settled(self, stream: "UcxStream", refusal: str | None) -> None:
-        """Take the end of the exchange. refusal: why the connection stays on TCP."""
+        """Handle the end of the handshake. `refusal` says why the connection stays on TCP; None if it uses UCX."""
 
 
 class UcxStream:
-    """A socket that moves to UCX. moved_at: when bytes last moved, in monotonic ns."""
+    """A connection that starts on a TCP socket and moves to UCX. It has the same interface as the socket."""
 
     def __init__(self, sock: socket.socket, owner: StreamOwner, *, is_dialler: bool) -> None:
         self._sock = sock
         self._owner = owner
         self.endpoint: UcxEndpoint | None = None
         self.moved_at = 0
+        """When bytes were last sent or received, in monotonic ns."""
         self._exchange: Generator[None, None, str | None] | None = self._shake_hands(is_dialler=is_dialler)
+        """The running handshake; None once it has ended."""
         self._sends_on_tcp = not is_dialler
         """The acceptor's answer to the request for UCX precedes the dialler's hello."""
         self._is_connected = False
         self._is_probing = False
         self._owes_byte = False
+        """Whether `send` has reported its last byte as not taken, although UCX has it."""
         self._failure: OSError | None = None
 
     # ---- the socket's side --------------------------------------------------------------------------
@@ -139,7 +145,9 @@ class UcxStream:
         return self._failure is not None or not self.endpoint.is_sending
 
     def progress(self) -> None:
-        """Let UCX work, unless input waits and nothing is to be sent: then the peer's queue shall fill."""
+        """Let UCX work, unless there is unread input and nothing to send: the queue then fills and holds back the
+        peer.
+        """
         endpoint = self.endpoint
         if endpoint is None or not self._is_connected or self._failure is not None:
             return
@@ -231,7 +239,7 @@ class UcxStream:
         return (yield from self._read(layout_length)), (yield from self._read(address_length))
 
     def _read(self, count: int) -> Generator[None, None, bytes]:
-        """Read exactly so much: what follows may be the machine's."""
+        """Read exactly `count` bytes. The bytes after them may belong to the machine's protocol."""
         data = b""
         while len(data) < count:
             try:

@@ -1,8 +1,9 @@
-"""A driver's connections on UCX: moves them there, polls them, and lets them sleep.
+"""Manages a driver's connections on UCX (see `library.py`): moves them from TCP, polls them, and lets them sleep.
 
 UCX does nothing unless it is polled. A stream that has moved bytes is awake, and is polled before each wait of the
-driver. An idle driver goes on polling until `poll_ns` after the last bytes. Then each stream is armed, and sleeps until
-its descriptor signals. One that cannot be armed, as when its peer's queue is full, is polled by a timer that backs off.
+driver. An idle driver goes on polling until `poll_ns` after the last bytes. Then each stream is armed, and sleeps
+until its descriptor signals. One that cannot be armed, as when its peer's queue is full, is polled by a timer that
+backs off.
 """
 
 import contextlib
@@ -31,7 +32,7 @@ Report = Callable[[SocketConnection], None]
 
 
 class UcxTransport:
-    """The streams of one engine. readable, writable: the engine's, which a poller calls for a socket."""
+    """The UCX streams of one engine. `readable` and `writable` are the engine's callbacks for a ready connection."""
 
     def __init__(self, poller: Poller, log_output: LogOutput, readable: Report, writable: Report) -> None:
         self._poller = poller
