@@ -75,9 +75,12 @@ class _Connection:
     """One client connection, whose requests are answered in turn by the calling thread."""
 
     def __init__(self, sock: socket.socket, limit: ConnectionLimit) -> None:
-        self._sock, self._limit = sock, limit
+        self._sock = sock
+        self._limit = limit
         self._parser = h11.Connection(h11.SERVER, HEAD_BYTES_MAX)
-        self._deadline, self._wants_head = 0.0, True
+        self._deadline = 0.0
+        self._wants_head = True
+        """False for an HTTP/0.9 client, whose response has no status line and no headers."""
 
     def serve(self, answer: _Answer, refuse: _Refuse) -> None:
         while self._exchange(answer, refuse):
@@ -89,7 +92,8 @@ class _Connection:
 
     def _exchange(self, answer: _Answer, refuse: _Refuse) -> bool:
         """Answer one request; return whether another may follow."""
-        self._deadline, method = time.monotonic() + REQUEST_S, ""
+        self._deadline = time.monotonic() + REQUEST_S
+        method = ""
         try:
             if not isinstance(head := self._read_head(), h11.Request):
                 return False

@@ -39,7 +39,8 @@ class ThreadedListener:
             raise
         listener.settimeout(LOOK_S)
         self.port: int = listener.getsockname()[1]
-        self.limit, self._tls = ConnectionLimit(), tls
+        self.limit = ConnectionLimit()
+        self._tls = tls
         self._acceptor: threading.Thread | None = None
 
     def accept(self, converse: Callable[[socket.socket], None]) -> None:

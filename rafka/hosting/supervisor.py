@@ -76,7 +76,8 @@ class SupervisedChild(ABC, Generic[P]):
 
     def tend(self) -> None:
         """Start or kill the process if that is due, and notice its end."""
-        process, now = self.process, time.monotonic()
+        process = self.process
+        now = time.monotonic()
         if process is None:
             if not self.has_ended and now >= self._start_at:
                 self._start_at, self.process = now, self.launch()
@@ -85,7 +86,8 @@ class SupervisedChild(ABC, Generic[P]):
                 self.pause_s = self.pauses_s[0]
             self.process = None
             self.has_ended = not self.note_end(process, code) or self.is_stopping
-            self._start_at, self.pause_s = now + self.pause_s, min(2 * self.pause_s, self.pauses_s[1])
+            self._start_at = now + self.pause_s
+            self.pause_s = min(2 * self.pause_s, self.pauses_s[1])
         elif now >= self._kill_at:
             self.kill(process)
 

@@ -525,7 +525,7 @@ def _check_addresses(settings: Settings) -> None:
             time.sleep(0.05)
 
 
-def _is_free(host: str, port: int, way: str, until: float) -> bool:
+def _is_free(host: str, port: int, remedy: str, until: float) -> bool:
     """Whether an address can be bound. Raises RafkaError, unless it is only in use and `until` has not passed."""
     try:
         bound_socket(host, port).close()
@@ -534,7 +534,7 @@ def _is_free(host: str, port: int, way: str, until: float) -> bool:
             return False
         where = f"{host or '*'}:{port}"
         why = error.strerror or str(error)
-        raise RafkaError(f"cannot listen at {where}: {why}; choose another {way}") from error
+        raise RafkaError(f"cannot listen at {where}: {why}; choose another {remedy}") from error
     return True
 
 

@@ -141,10 +141,10 @@ class FlightRecorder:
         files.begin(1, header_bytes(header), OVERRUN * files.segment_bytes)
         self._writer = SegmentWriter(files)
 
-    def _take(self, room: BlockBuffer) -> None:
+    def _take(self, buffer: BlockBuffer) -> None:
         """Switch to another buffer."""
-        self._room, self._tell = room, room.tell
-        self._write: Callable[[Buffer], int] = room.write
+        self._room, self._tell = buffer, buffer.tell
+        self._write: Callable[[Buffer], int] = buffer.write
         self._quiet_at = 0
         """The buffer position after the last turn. If it is unchanged, no input has arrived since."""
 
@@ -291,7 +291,9 @@ class FlightRecorder:
 
     def _restart_encrypted(self, key: str) -> None:
         """Delete the plain segments, and pause until the machine can be frozen."""
-        self._detector, self._is_paused, self._has_segment = None, True, False
+        self._detector = None
+        self._is_paused = True
+        self._has_segment = False
         self._try_at = self._rest_until = 0
         self._writer.finish()
         try:
@@ -346,7 +348,8 @@ class FlightRecorder:
                     Note("warning", "recording paused", {"turn": self.turn_number, "why": str(reason)})
                 )
             return
-        self._is_paused, self._has_segment = False, True
+        self._is_paused = False
+        self._has_segment = True
         ended = read_clock().mono
         self._rest_until = ended + REST * (ended - began)
         header = self._header = attrs.evolve(  # type: ignore[misc]  # a value is an attrs class

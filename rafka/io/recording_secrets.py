@@ -94,5 +94,7 @@ class SecretDetector:
         receipts = self._services["receipts"]
         if (receipts and receipts.has_secret) or any(key in self._protocol.meters for key in SECRET_APIS):
             return True
-        seen, self._offset = self._offset, self._image.offset
-        return seen != self._offset and bool(self._image.mirror_configs or scram_credentials(self._image))
+        previous_offset = self._offset
+        self._offset = self._image.offset
+        has_new_metadata = previous_offset != self._offset
+        return has_new_metadata and bool(self._image.mirror_configs or scram_credentials(self._image))

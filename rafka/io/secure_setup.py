@@ -112,7 +112,7 @@ class SecureSetup:
         if not (trust.is_covered or trust.issuers or trust.own.issuer == trust.own.name):
             yield "these files trust only the present certificate: append its authority's to the key store"
 
-    def _client_trust(self, given: Mapping[str, str], own: list[Certificate]) -> dict[str, str]:
+    def _client_trust(self, given: Mapping[str, str], own_authorities: list[Certificate]) -> dict[str, str]:
         """Return the ssl.truststore.* properties with which a client accepts the broker.
 
         `own_authorities` holds the certificate of this directory's development CA, if that is used.
@@ -123,7 +123,7 @@ class SecureSetup:
         store = {name: text for name, text in properties.items() if name.startswith("ssl.truststore.")}
         if not any(name.endswith((*KEY_SOURCES, *TRUST_SOURCES)) for name in given):
             return store
-        trust = self._examined = server_trust_of(properties, own)
+        trust = self._examined = server_trust_of(properties, own_authorities)
         if trust.is_covered and export.TRUST_TEXT not in store and "ssl.truststore.password" not in store:
             return store
         wanted = trust.trusted if trust.is_covered else trust.issuers or [trust.own]

@@ -84,18 +84,18 @@ def elements(data: bytes) -> list[Element]:
     return parsed
 
 
-def _element_at(data: bytes, at: int, depth: int) -> Element:
-    tag, size = data[at : at + 2]
-    start = end = at + 2
+def _element_at(data: bytes, position: int, depth: int) -> Element:
+    tag, size = data[position : position + 2]
+    start = end = position + 2
     if size == _INDEFINITE:
         if depth == _DEPTH_MAX:
             raise ValueError("the elements are nested too deeply")
         while data[end : end + 2] != b"\0\0":
             end += len(_element_at(data, end, depth + 1).encoded)
-        return Element(tag, data[start:end], data[at : end + 2])
+        return Element(tag, data[start:end], data[position : end + 2])
     if size > _INDEFINITE:
         start += size - _INDEFINITE
-        size = int.from_bytes(data[at + 2 : start])
+        size = int.from_bytes(data[position + 2 : start])
     if start + size > len(data):
         raise ValueError("an element is cut off")
-    return Element(tag, data[start : start + size], data[at : start + size])
+    return Element(tag, data[start : start + size], data[position : start + size])

@@ -34,16 +34,16 @@ class _Provider:
     ConfigError.
     """
 
-    def __init__(self, name: str, own: Mapping[str, str]) -> None:
+    def __init__(self, name: str, settings: Mapping[str, str]) -> None:
         class_key = f"{PROVIDERS}.{name}.class"
-        self._kind = own.get(class_key, "").strip()
+        self._kind = settings.get(class_key, "").strip()
         if self._kind not in _PARAMETERS:
             hint = f"{_PACKAGE}FileConfigProvider, DirectoryConfigProvider or EnvVarConfigProvider"
             raise ConfigError(class_key, self._kind, "must name one of Kafka's own providers", hint)
         self._limit_key = f"{PROVIDERS}.{name}.param.{_PARAMETERS[self._kind]}"
-        for key in own.keys() - {class_key, self._limit_key}:
+        for key in settings.keys() - {class_key, self._limit_key}:
             raise ConfigError(key, "...", "this provider has no such setting", f"it has {self._limit_key}")
-        limit = own.get(self._limit_key)
+        limit = settings.get(self._limit_key)
         self._pattern = self._compiled(limit) if self._kind == _ENVIRONMENT else None
         self._roots = [self._root(path) for path in entries(limit or "")] if self._pattern is None else []
         if self._pattern is None and limit and not self._roots:

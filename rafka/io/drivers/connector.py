@@ -110,23 +110,23 @@ class Connector:
         if isinstance(outcome, socket.socket):
             outcome.close()
 
-    def _looked_up(self, effect: Dial, found: socket.socket | str) -> None:
+    def _looked_up(self, effect: Dial, outcome: socket.socket | str) -> None:
         conn = effect.conn
         queued_sends = self._early.pop(conn, None)
-        if isinstance(found, str):
+        if isinstance(outcome, str):
             if queued_sends is not None:
-                self._failed(conn, found)
+                self._failed(conn, outcome)
             return
         if queued_sends is None:  # abandoned
-            found.close()
+            outcome.close()
             return
         try:
-            prepare(found)
+            prepare(outcome)
         except OSError as error:
-            found.close()
+            outcome.close()
             self._failed(conn, error.strerror or "gone")
             return
-        self._take(SocketConnection(conn, found), effect, True, queued_sends)
+        self._take(SocketConnection(conn, outcome), effect, True, queued_sends)
 
     def _failed(self, conn: ConnId, reason: str) -> None:
         self._events.append(Disconnected(conn, reason))

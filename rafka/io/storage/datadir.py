@@ -325,8 +325,8 @@ def _is_begun(path: str, name: str, begun: Mapping[str, bytes]) -> bool:
     return any(entry.startswith(f"{name}/") for entry in begun) and all(entry in begun for entry in inside)
 
 
-def _identity(path: str, found: dict[str, str]) -> MetaProperties:
-    version = _number(path, found, "version")
+def _identity(path: str, fields: dict[str, str]) -> MetaProperties:
+    version = _number(path, fields, "version")
     if version > VERSION and version != JOURNAL_VERSION:
         raise DataDirError(
             path, f"has version {version}, and this Rafka knows none above {VERSION}: use a newer Rafka"
@@ -335,14 +335,14 @@ def _identity(path: str, found: dict[str, str]) -> MetaProperties:
         raise DataDirError(
             path, f"has version {version}, of a Kafka with ZooKeeper, which cannot be used: choose another"
         )
-    if not found.get("cluster.id"):
+    if not fields.get("cluster.id"):
         raise _unreadable(path, "cluster.id")
-    directory_id = _uuid(path, found["directory.id"]) if "directory.id" in found else None
-    return MetaProperties(found["cluster.id"], _number(path, found, "node.id"), directory_id)
+    directory_id = _uuid(path, fields["directory.id"]) if "directory.id" in fields else None
+    return MetaProperties(fields["cluster.id"], _number(path, fields, "node.id"), directory_id)
 
 
-def _number(path: str, found: dict[str, str], key: str) -> int:
-    text = found.get(key, "")
+def _number(path: str, fields: dict[str, str], key: str) -> int:
+    text = fields.get(key, "")
     if not (text.isascii() and text.isdigit() and len(text) <= 10):
         raise _unreadable(path, key)
     return int(text)
@@ -475,13 +475,15 @@ def _lock_file(fd: int, *, unlocks: bool = False) -> None:
     fcntl.fcntl(fd, set_lock, struct.pack("hhqqi4x", lock_type, os.SEEK_SET, 0, 0, 0))
 
 
-def _completed(found: MetaProperties | None, node_id: int | None, cluster_id: str | None) -> MetaProperties:
-    if found is None:
+def _completed(
+    existing: MetaProperties | None, node_id: int | None, cluster_id: str | None
+) -> MetaProperties:
+    if existing is None:
         new_node_id = DEFAULT_NODE_ID if node_id is None else node_id
         return MetaProperties(cluster_id or uuid_text(random_uuid()), new_node_id, random_uuid())
-    if found.directory_id is None:
-        return evolve(found, directory_id=random_uuid())
-    return found
+    if existing.directory_id is None:
+        return evolve(existing, directory_id=random_uuid())
+    return existing
 
 
 def _write(path: str, identity: MetaProperties) -> None:

@@ -73,9 +73,8 @@ class Handshakes:
         completed: Callable[[SocketConnection, Connected | Dialled], None],
         failed: Callable[[SocketConnection, str], None],
     ) -> None:
-        self._listeners = listeners = listeners or TlsListeners(
-            Settings.from_pairs({})
-        )  # a mirror's connections need none
+        # A node without TLS listeners still has handshakes: a mirror's connections to another cluster.
+        self._listeners = listeners = listeners or TlsListeners(Settings.from_pairs({}))
         self._log_output = log_output
         self._connections = connections
         self._have_lists_changed = False
@@ -117,10 +116,8 @@ class Handshakes:
             )
         assert listener.contexts.server is not None
         conn.begin_tls(TlsStream(conn.sock, listener.contexts.server, listener.name))
-        address, due = (
-            event.peer.rpartition(":")[0],
-            monotonic_ns() + self._listeners.timeout_ms * 1_000_000,
-        )
+        address = event.peer.rpartition(":")[0]
+        due = monotonic_ns() + self._listeners.timeout_ms * 1_000_000
         self._accepted[conn.id] = _Accepted(conn, event, address, due)
         self._by_address.setdefault(address, {})[conn.id] = conn
         if self.due is None:

@@ -234,16 +234,15 @@ class ListenerStores:
         lost = [host for host in needed if before.names(host) and not after.names(host)]
         return f"is not valid for {_some(lost)}, as the old certificate is" if lost else ""
 
-    def _revocation_of(self, own: ListenerContexts) -> str:
-        return "" if self.lists is None else self.lists.refusal_of(map(id_of, own.path))
+    def _revocation_of(self, contexts: ListenerContexts) -> str:
+        return "" if self.lists is None else self.lists.refusal_of(map(id_of, contexts.path))
 
     def _as_client(self, contexts: ListenerContexts) -> ssl.SSLError | None:
         """Return why a listener with the same settings would reject the certificate from a client."""
         client = client_context(self._properties, contexts.stores)
-        client.check_hostname, client.verify_mode = (
-            False,
-            ssl.CERT_NONE,
-        )  # the listener has another certificate
+        # The trial's server has the client's certificate in place of the real listener's, so it is not verified.
+        client.check_hostname = False
+        client.verify_mode = ssl.CERT_NONE
         if contexts.stores.trust is None:
             return None
         return failure_between(client, server_context(self._properties, contexts.stores))
@@ -339,4 +338,5 @@ def watch(
 
 def _some(names: Sequence[str]) -> str:
     """Join up to SHOWN_MAX names for a log entry, and count the rest."""
-    return "; ".join(names[:SHOWN_MAX]) + (f" and {len(names) - SHOWN_MAX} more" * (len(names) > SHOWN_MAX))
+    shown = "; ".join(names[:SHOWN_MAX])
+    return f"{shown} and {len(names) - SHOWN_MAX} more" if len(names) > SHOWN_MAX else shown

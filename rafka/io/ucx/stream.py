@@ -116,7 +116,7 @@ class UcxStream:
         self._owes_byte = self.endpoint.is_sending
         self.moved_at = monotonic_ns()
         self._owner.wake(self)
-        return len(data) - self._owes_byte
+        return len(data) - 1 if self._owes_byte else len(data)
 
     def _has_ended(self) -> bool:
         """Whether the peer has closed the socket, on which it sends nothing more. Raises OSError."""

@@ -57,7 +57,9 @@ class UcxTransport:
 
     def forget(self, conn: SocketConnection) -> None:
         """Free the stream of a connection, which is a plain socket again."""
-        stream, conn.ucx, conn.stream = conn.ucx, None, conn.sock
+        stream = conn.ucx
+        conn.ucx = None
+        conn.stream = conn.sock
         assert stream is not None
         del self._connections[stream]
         self._awake.pop(stream, None)
