@@ -1,4 +1,4 @@
-"""The cells of a table as JSON values other than strings. A number keeps its digits."""
+"""Converts the text cells of a CSV table to JSON numbers, booleans and documents. A number keeps its exact digits."""
 
 import json
 import re
@@ -15,8 +15,8 @@ _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
 def _number(cell: str) -> str | None:
-    found = NUMBER.fullmatch(cell)
-    return found and f"{found[1] or ''}{found[2] or 0}{found[3] or ''}{found[4] or ''}"
+    matched = NUMBER.fullmatch(cell)
+    return matched and f"{matched[1] or ''}{matched[2] or 0}{matched[3] or ''}{matched[4] or ''}"
 
 
 CASTS: Mapping[str, tuple[Callable[[str], str | None], str]] = {
@@ -32,11 +32,14 @@ CASTS: Mapping[str, tuple[Callable[[str], str | None], str]] = {
     "boolean": (lambda cell: BOOLEANS.get(cell.lower()), "true, false, yes, no, 1 or 0"),
     "json": (lambda cell: without_space(cell) if is_json(cell.encode()) else None, "a JSON document"),
 }
-"""By type: what turns a cell into JSON or refuses it with None, and what the cell must be."""
+"""For each column type: a function that converts a cell to JSON or returns None, and a description of valid cells."""
 
 
 def cast_row(cells: Mapping[str, str | None], casts: Mapping[str, str], line: int) -> str:
-    """Return a row as a JSON object. casts: types by column, in which a blank cell is null. Raises InputError."""
+    """Return a row as a JSON object. Raises InputError.
+
+    `casts` gives the type of each column that is not a string. A blank cell in such a column becomes null.
+    """
     fields = []
     for name, cell in cells.items():
         text: str | None

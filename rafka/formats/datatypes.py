@@ -46,7 +46,10 @@ class NativeType(NamedTuple):
 
 @attrs.frozen(cache_hash=True, slots=False)
 class DataType:
-    """Make one for each table, not for each record: whatever is compiled from a type is looked up by it."""
+    """The type of a column or value, independent of the system that it comes from.
+
+    Create one per table and not per record, because converters are compiled from a type and cached by it.
+    """
 
     kind: TypeKind
     is_optional: bool = attrs.field(default=True, kw_only=True)
@@ -81,7 +84,7 @@ class UnionValue:
 
 
 class ExactDecimal(Decimal):
-    """A decimal that is a number in JSON. Any other is a string there, which no reader rounds."""
+    """A decimal that is written to JSON as a number. Other decimals are written as strings, which no reader rounds."""
 
     __slots__ = ("_text",)
     _text: str
@@ -114,16 +117,18 @@ _KINDS_OF_CLASSES: Sequence[tuple[Any, TypeKind]] = (
 
 
 def type_of_values(values: Sequence[Any]) -> DataType:
-    """Return the narrowest type that holds values of which no source says more; a string if they differ in kind."""
+    """Infer the narrowest type that holds all of these values. Values of different kinds give the type string."""
     kinds: set[TypeKind] = {
-        next((kind for classes, kind in _KINDS_OF_CLASSES if issubclass(found, classes)), "json")
-        for found in set(map(type, values)) - {type(None)}
+        next((kind for classes, kind in _KINDS_OF_CLASSES if issubclass(value_class, classes)), "json")
+        for value_class in set(map(type, values)) - {type(None)}
     }
     if kinds and kinds <= {"int64", "float64", "decimal"}:
         limit = 1 << (53 if "float64" in kinds else 63)
-        is_wide = "decimal" in kinds or any(type(one) is int and not -limit <= one < limit for one in values)
+        is_wide = "decimal" in kinds or any(
+            type(value) is int and not -limit <= value < limit for value in values
+        )
         return DataType("decimal" if is_wide else "float64" if "float64" in kinds else "int64")
-    has_zone = any(getattr(one, "tzinfo", None) for one in values)
+    has_zone = any(getattr(value, "tzinfo", None) for value in values)
     return DataType(kinds.pop(), has_zone=has_zone) if len(kinds) == 1 else DataType("string")
 
 

@@ -72,13 +72,13 @@ class Scanner:
             raise InputError(
                 self.line, f"invalid JSON: {excerpt(content.data.decode() + rest[0])} needs quotes"
             )
-        found = Document(self.line, content, self._text[self._at : end])
+        document = Document(self.line, content, self._text[self._at : end])
         try:
-            found.text.encode()
+            document.text.encode()
         except UnicodeEncodeError as error:
             raise InputError(self.line, NOT_UTF8) from error
         self._advance(end)
-        return found
+        return document
 
     def _parse(self) -> tuple[object, int]:
         while True:
@@ -109,7 +109,10 @@ class Scanner:
         self._at = end
 
     def _read(self) -> bool:
-        """Read on; False at the end. A large document doubles before it is parsed again, which keeps time linear."""
+        """Read more input, and return False at its end.
+
+        The text of a large document is doubled before it is parsed again, which keeps the total time linear.
+        """
         parts = [self._text[self._at :]]
         pending, added = len(parts[0]), 0
         check_size(pending, self.line)

@@ -1,6 +1,6 @@
-"""The encoding of text as editors, spreadsheets and shells save it: UTF-8, UTF-16 or UTF-32.
+"""Detects and decodes the encodings in which editors, spreadsheets and shells save text: UTF-8, UTF-16 or UTF-32.
 
-A byte-order mark decides. Without one, UTF-16 and UTF-32 show by the NUL bytes in their ASCII characters.
+A byte-order mark decides. Without one, UTF-16 and UTF-32 are recognised by the NUL bytes in their ASCII characters.
 Legacy code pages cannot be told from each other, so they are never guessed.
 """
 
@@ -57,7 +57,7 @@ def decode(data: bytes) -> str:
 
 
 def to_utf8(chunks: Iterable[bytes], encoding: str | None = None) -> Iterator[bytes]:
-    """Convert a stream to UTF-8 without a byte-order mark, as its chunks arrive. encoding: None detects it.
+    """Convert a stream to UTF-8 without a byte-order mark, as its chunks arrive. An `encoding` of None is detected.
 
     A stream that is detected as UTF-8 is not checked, so binary data passes. Any other raises EncodingError at an
     invalid byte, after the text before it was yielded.

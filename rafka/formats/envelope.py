@@ -1,9 +1,10 @@
-"""A whole record as a JSON object: written by `consume --json`, read by `produce --json-lines`.
+"""The "envelope": a whole record as a JSON object, written by `consume --json` and read by `produce --json-lines`.
 
 Bytes that are not UTF-8 are shown with backslash escapes, which are ambiguous. Such a field therefore has an exact
 twin, `key_base64`, `value_base64` or `headers_base64`, which wins on input. The objects of `kcat -J` are read too.
-On request, a key or value that is a JSON object or array stands as such. Other JSON stays a string, because the
-input could not tell the JSON string "a" from the text a.
+
+On request, a key or value that is a JSON object or array is embedded as JSON and not as a string. Other JSON stays
+a string, because the input could not tell the JSON string "a" from the text a.
 """
 
 import json
@@ -46,7 +47,11 @@ def write_envelopes(
     delivery_count: int = 0,
     nests: bool = False,
 ) -> bytes:
-    """Return one line of JSON for each record of a partition. nests: keys and values may be JSON."""
+    """Return one line of JSON for each record.
+
+    `place` is the topic and the partition. With `nests`, keys and values that are JSON objects or arrays are
+    embedded.
+    """
     head = f'{{"topic": {_encode(place[0])}, "partition": {place[1]}, "offset": '
     tail = f', "delivery_count": {delivery_count}' if delivery_count else ""
     contents = _all_base64 if is_base64 else partial(_contents, _nested if nests else _text)
@@ -176,7 +181,7 @@ def _headers(content: object, is_base64: bool) -> Headers:
         case dict():
             pairs = list(content.items())
         case list([str(name), *_]) if "=" not in name:  # kcat: names and values alternate
-            pairs = [content[at : at + 2] for at in range(0, len(content), 2)]
+            pairs = [content[index : index + 2] for index in range(0, len(content), 2)]
         case list():
             pairs = content
         case _:

@@ -4,7 +4,10 @@ from rafka.core.errors import RafkaError
 
 
 class HttpError(RafkaError):
-    """A refused request. code: an HTTP status, which two more digits may follow, as in Confluent's APIs."""
+    """An error that an HTTP server sends as its response.
+
+    `code` is an HTTP status, optionally followed by two more digits, as in Confluent's APIs.
+    """
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__(code, message)

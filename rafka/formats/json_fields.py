@@ -30,18 +30,18 @@ def json_object(content: object, about: str, fields: Collection[str] | None = No
 
 def optional(body: Mapping[str, Any], name: str, kind: type[T]) -> T | None:
     """Return a field of an object; None if it is missing or null. Raises HttpError."""
-    found = body.get(name)
-    if found is None:
+    content = body.get(name)
+    if content is None:
         return None
-    if type(found) is not kind or (isinstance(found, int) and abs(found) > INT32_MAX):
+    if type(content) is not kind or (isinstance(content, int) and abs(content) > INT32_MAX):
         raise HttpError(422, f"The field {name} must be {_KINDS[kind]}.")
-    if isinstance(found, str) and _SURROGATE.search(found):
+    if isinstance(content, str) and _SURROGATE.search(content):
         raise HttpError(422, f"The field {name} has half of a surrogate pair.")
-    return found
+    return content
 
 
 def required(body: Mapping[str, Any], name: str, kind: type[T]) -> T:
     """Return a field of an object. Raises HttpError."""
-    if (found := optional(body, name, kind)) is None:
+    if (content := optional(body, name, kind)) is None:
         raise HttpError(422, f"The field {name} is missing.")
-    return found
+    return content

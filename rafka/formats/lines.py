@@ -1,4 +1,4 @@
-"""Lines as records: a value, or a key and a value."""
+"""Converts lines of input to records. A line holds a value, or a key and a value."""
 
 from base64 import b64decode
 from collections.abc import Iterable, Iterator
@@ -9,19 +9,21 @@ from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, excerpt
 
 
 class LineFormat(NamedTuple):
-    """How a line becomes a record. separator: between key and value; null: the value that stands for null."""
+    """The rules by which a line becomes a record."""
 
     separator: bytes | None
+    """The bytes between key and value; None if lines have no keys."""
     null: bytes | None
+    """The value that stands for null, if any."""
     is_base64: bool
     keeps_blank: bool
     is_numbered: bool = False
-    """Whether each record needs its line, as for an error in its content."""
+    """Whether each record needs its line number, for example to report an error in its content."""
 
     def entries(self, blocks: Iterable[tuple[int, list[bytes]]]) -> Iterator[InputRecord | list[bytes]]:
-        """Yield the records of numbered lines; short lines that need no parsing as lists of values.
+        """Yield the records of blocks of lines. Each block comes with the number of its first line.
 
-        Raises InputError.
+        A block whose lines need no parsing is yielded as one list of values. Raises InputError.
         """
         is_plain = self.separator is None and self.null is None and not (self.is_base64 or self.is_numbered)
         for first, lines in blocks:
@@ -41,8 +43,8 @@ class LineFormat(NamedTuple):
         """Return the record of one line. Raises InputError."""
         key, value = None, line
         if self.separator is not None:
-            key, found, value = line.partition(self.separator)
-            if not found:
+            key, separator, value = line.partition(self.separator)
+            if not separator:
                 wanted, shown = (excerpt(part.decode(errors="replace")) for part in (self.separator, line))
                 raise InputError(number, f"no key separator {wanted} in {shown}")
         is_null = value == self.null

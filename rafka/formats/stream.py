@@ -21,7 +21,7 @@ CONTROL = re.compile(rb"[\x00-\x08\n\r]")
 
 
 class InputError(RafkaError):
-    """Input that cannot become a record. line: where it is, from 1."""
+    """Input that cannot become a record. `line` is the number of the offending line, counted from 1."""
 
     def __init__(self, line: int, problem: str) -> None:
         super().__init__(problem)
@@ -37,7 +37,7 @@ class InputRecord(NamedTuple):
 
 
 def chunks_of(source: BinaryIO, before_wait: Callable[[], None]) -> Iterator[bytes]:
-    """Yield a stream's bytes as they arrive. before_wait: called before each read that may block."""
+    """Yield a stream's bytes as they arrive. `before_wait` is called before each read that may block."""
     read = cast("BufferedReader", source).read1
     while True:
         if not _is_ready(source):
@@ -66,7 +66,8 @@ def fraction_read(source: BinaryIO) -> float | None:
 def text_of(chunks: Iterable[bytes], encoding: str | None, *, cr_ends_lines: bool | None) -> Iterator[bytes]:
     """Convert a stream to UTF-8 with LF line ends. Raises InputError.
 
-    cr_ends_lines: whether a CR alone is a line end or data. None: a line end if it ends the first line of a text.
+    `cr_ends_lines` says whether a CR without an LF is a line end or data. With None, it is a line end if a CR ends
+    the first line and no binary data comes before it.
     """
     line, held = 1, b""
     try:

@@ -21,7 +21,7 @@ class JsonText:
 
 
 class ExactFloat(float):
-    """A JSON number that a float would print otherwise. Its text, and so a decimal or an integer of it, is as typed."""
+    """A float that remembers its JSON text, because `repr` would print other digits. `str` and `int` use that text."""
 
     __slots__ = ("_text",)
     _text: str
@@ -56,14 +56,16 @@ def exact_float(text: str) -> float:
 
 
 def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    if len(found := dict(pairs)) < len(pairs):
+    if len(members := dict(pairs)) < len(pairs):
         name = Counter(name for name, _ in pairs).most_common(1)[0][0]
         raise ValueError(f"an object has the name {encode_basestring(name[:40])} twice")
-    return found
+    return members
 
 
 def json_reader(number: Callable[[str], object], *, has_unique_names: bool = False) -> Callable[[str], Any]:
-    """Return a parser that raises ValueError. number: makes the numbers that have a fraction or an exponent."""
+    """Return a JSON parser that raises ValueError. `number` converts the numbers that have a fraction or an
+    exponent.
+    """
     pairs = _unique if has_unique_names else None
     decoder = json.JSONDecoder(parse_constant=_finite, parse_float=number, object_pairs_hook=pairs)
 
@@ -85,9 +87,10 @@ _read_unique = json_reader(exact_float, has_unique_names=True)
 
 
 def load_json(text: str | bytes, *, is_exact: bool = False, has_unique_names: bool = False) -> Any:
-    """Parse JSON. is_exact: `str` and `dump_json` give each number's digits back. Raises ValueError.
+    """Parse JSON. Raises ValueError.
 
-    has_unique_names: be exact, and refuse an object that repeats a name. Parsers differ in the value that they take.
+    With `is_exact`, `str` and `dump_json` reproduce each number's digits. `has_unique_names` implies that, and also
+    refuses an object that repeats a name, since parsers differ in which of its values they take.
     """
     if not isinstance(text, str):
         text = text.decode(json.detect_encoding(text), "surrogatepass")
@@ -144,7 +147,7 @@ def _encode(value: object) -> str:
 
 
 def json_line(value: Any, plain: Callable[[Any], object] = _no_json) -> str:
-    """Return one line of JSON. plain: replaces a value for which JSON has no type.
+    """Return one line of JSON. `plain` converts a value for which JSON has no type.
 
     Raises TypeError, ValueError, RecursionError.
     """
@@ -152,15 +155,15 @@ def json_line(value: Any, plain: Callable[[Any], object] = _no_json) -> str:
     if isinstance(value, dict):
         if _STANDARD.issuperset(map(type, value.values())):
             return _encode(value)
-        for name, one in value.items():
-            text = write(one) if (write := scalar(type(one))) else json_line(one, plain)
+        for name, child in value.items():
+            text = write(child) if (write := scalar(type(child))) else json_line(child, plain)
             parts.append(f"{encode_basestring(name if isinstance(name, str) else json_line(name))}:{text}")
         return f"{{{','.join(parts)}}}"
     if isinstance(value, list | tuple):
         if len(value) > 8 and _STANDARD.issuperset(map(type, value)):
             return _encode(value)
-        for one in value:  # a comprehension would cost a second frame for each level of nesting
-            parts.append(write(one) if (write := scalar(type(one))) else json_line(one, plain))  # noqa: PERF401
+        for child in value:  # a comprehension would cost a second frame for each level of nesting
+            parts.append(write(child) if (write := scalar(type(child))) else json_line(child, plain))  # noqa: PERF401
         return f"[{','.join(parts)}]"
     if write := scalar(type(value)):
         return write(value)

@@ -41,9 +41,10 @@ _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 
 class CsvLayout(NamedTuple):
-    """A way to read a table. rows: how many rows of the sample are as wide as the header."""
+    """One candidate for how to read a CSV file, and how well it fits the first lines (the "sample")."""
 
     rows: int
+    """How many rows of the sample are as wide as the header."""
     columns: int
     separator: str
     header_line: int
@@ -56,16 +57,21 @@ class CsvLayout(NamedTuple):
 
 
 class TableFormat(NamedTuple):
-    """How rows become records. separator, header_line: None detects them; null: the cell that stands for null."""
+    """The rules by which the rows of a CSV file become records."""
 
     separator: str | None
+    """The separator of cells; None to detect it."""
     header_line: int | None
+    """The number of the header's line; None to detect it."""
     key_column: str | None
     null: str | None
+    """The cell that stands for null, if any."""
     misfit: Callable[[InputError, list[str]], InputRecord] | None = None
     """Returns what stands for a row of the wrong width, given its cells. By default such a row is an error."""
     settle: Callable[[CsvLayout], CsvLayout] | None = None
-    """Returns the layout to use, given the detected one. A file that is read in parts must keep that of its first."""
+    """Chooses the layout, given the detected one. A file that is read in parts must keep the layout of its first
+    part.
+    """
     casts: Mapping[str, str] = {}
     """The types of the columns that are no strings, by `cells.CASTS`."""
     quotes: bool = True
@@ -108,7 +114,8 @@ class TableFormat(NamedTuple):
             return False
         lines = [line.decode(errors="replace") for line in head]
         readers = (
-            csv.reader(lines, delimiter=one, quoting=self._quoting) for one in self.separator or SEPARATORS
+            csv.reader(lines, delimiter=separator, quoting=self._quoting)
+            for separator in self.separator or SEPARATORS
         )
         with suppress(csv.Error):
             return any(len(cells) > 1 for cells in chain.from_iterable(readers))
@@ -124,11 +131,18 @@ class TableFormat(NamedTuple):
         sample = [line.decode(errors="replace") + "\n" for line in head[first - 1 : first + SAMPLE_LINES]]
         may_have_title = self.header_line is None
         layouts = [
-            _try(sample, first, one, may_have_title, self._quoting) for one in self.separator or separators
+            _try(sample, first, separator, may_have_title, self._quoting)
+            for separator in self.separator or separators
         ]
         return max(
             layouts,
-            key=lambda one: (one.is_regular, one.begins_regular, one.rows, one.columns, one.separator == ","),
+            key=lambda layout: (
+                layout.is_regular,
+                layout.begins_regular,
+                layout.rows,
+                layout.columns,
+                layout.separator == ",",
+            ),
         )
 
     def _records(
@@ -187,8 +201,10 @@ def _column(wanted: str, names: list[str], line: int) -> str:
         return wanted
     alike = [name for name in names if name.casefold() == wanted.casefold()]
     if len(alike) != 1:
-        known = ", ".join(map(excerpt, names[:30]))
-        raise InputError(line, f"there is no column {wanted!r}: the header has {known} (see --header-line)")
+        available = ", ".join(map(excerpt, names[:30]))
+        raise InputError(
+            line, f"there is no column {wanted!r}: the header has {available} (see --header-line)"
+        )
     return alike[0]
 
 

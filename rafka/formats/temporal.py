@@ -1,6 +1,6 @@
-"""Dates, times and durations between ISO 8601 and counts since 1970, exactly, in any year and at any precision.
+"""Converts dates, times and durations between ISO 8601 text and counts since 1970, exactly and for any year.
 
-A tick is the part of a second that has `digits` places: 3 counts milliseconds, and 9 nanoseconds.
+Times are counted in "ticks". A tick is 10^-`digits` seconds: `digits` is 3 for milliseconds, and 9 for nanoseconds.
 """
 
 import re
@@ -77,9 +77,9 @@ def duration_parts(text: str, digits: int) -> tuple[int, int, int]:
 
 
 def _parts(pattern: re.Pattern[str], text: str, kind: str) -> tuple[str, ...]:
-    if not (found := pattern.fullmatch(text)):
+    if not (matched := pattern.fullmatch(text)):
         raise ValueError(f"it is no {kind} in ISO 8601")
-    return found.groups("")
+    return matched.groups("")
 
 
 def _days(year: str, month: str, day: str) -> int:

@@ -3,15 +3,15 @@
 import re
 
 _UNITS = {"b": 1} | {
-    f"{one}{tail}": base**power
-    for power, one in enumerate("kmgt", 1)
+    f"{prefix}{tail}": base**power
+    for power, prefix in enumerate("kmgt", 1)
     for tail, base in (("b", 1000), ("ib", 1024))
 }
 _SIZE = re.compile(r"(\d{1,20}(?:\.\d+)?) ?([kmgt]i?b|b)(?:/s)?", re.IGNORECASE | re.ASCII)
 
 
 def counted(count: int, one: str, many: str = "") -> str:
-    """Return a count with its noun. many: an irregular plural."""
+    """Return a count with its noun. `one` is the singular, and `many` the plural if that is irregular."""
     return f"{count:,} {one if count == 1 else many or f'{one}s'}"
 
 

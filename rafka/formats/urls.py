@@ -4,7 +4,7 @@ from urllib.parse import urlsplit
 
 
 def url_problem(url: str) -> str | None:
-    """Return why a text is not a URL of HTTP without a login, or None. The answer never quotes it."""
+    """Return why a text is not an HTTP(S) URL without credentials, or None. The answer never quotes the text."""
     try:
         parts = urlsplit(url)
         is_valid = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0

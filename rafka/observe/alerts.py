@@ -5,11 +5,13 @@ from typing import Final, NamedTuple
 
 
 class AlertRule(NamedTuple):
-    """One rule. `JOB` in the query stands for the matcher of the scrape job. wait: Prometheus's `for`."""
+    """One Prometheus alerting rule."""
 
     name: str
     query: str
+    """The PromQL expression. `JOB` in it stands for the matcher of the scrape job."""
     wait: str
+    """How long the expression must hold: Prometheus's `for`."""
     severity: str
     summary: str
     advice: str
@@ -18,7 +20,7 @@ class AlertRule(NamedTuple):
 _NODE = "{{ $labels.instance }}"
 _GROUP = "Group {{ $labels.group }}, topic {{ $labels.topic }}"
 _READERS = '{JOB,group!~"rafka-redrive[.].*"}'
-"""Leaves out the groups in which the console notes redriven letters."""
+"""Leaves out the groups in which the console records which dead letters it has redriven."""
 _LAG = f"max by (job, group, topic) (rafka_group_lag_seconds{_READERS})"
 _REFUSED = "MESSAGE_TOO_LARGE|RECORD_LIST_TOO_LARGE|INVALID_RECORD|INVALID_TIMESTAMP|CORRUPT_MESSAGE"
 _STORE_FAILS = (
@@ -139,16 +141,17 @@ ALERTS: Final = (
 
 
 def _burning(rate: float, long: str, short: str) -> str:
-    """The long window proves that it matters, and the short one that it goes on. Source: Google's SRE workbook.
+    """Return a query for an error budget that is being spent `rate` times too fast. Source: Google's SRE workbook.
 
-    A new tenant has not filled the long window, so its bad events are also held against the present pace of events.
-    A lenient objective would have a limit above 1, which nothing reaches.
+    The long window shows that the loss is significant, and the short one that it is still going on. A new tenant
+    has not filled the long window, so its bad events are also compared with the current rate of events. The
+    threshold is capped, because a lenient objective would put it above 1, which no ratio reaches.
     """
-    each = "by (job, tenant, objective)"
+    grouping = "by (job, tenant, objective)"
     return " and ".join(
-        f"sum {each} (rate(rafka_slo_bad_events_total{{JOB}}[{bad}]))"
-        f" / sum {each} (rate(rafka_slo_events_total{{JOB}}[{whole}]))"
-        f" > clamp_max({rate} * min {each} (rafka_slo_budget_ratio{{JOB}}), 0.9)"
+        f"sum {grouping} (rate(rafka_slo_bad_events_total{{JOB}}[{bad}]))"
+        f" / sum {grouping} (rate(rafka_slo_events_total{{JOB}}[{whole}]))"
+        f" > clamp_max({rate} * min {grouping} (rafka_slo_budget_ratio{{JOB}}), 0.9)"
         for bad, whole in ((long, long), (long, "5m"), (short, short))
     )
 

@@ -1,4 +1,4 @@
-"""The numbers of a node's audit log. They are 0 while it is off."""
+"""The metrics of a node's audit log. They are 0 while it is off."""
 
 from rafka.core.node.node import Node
 from rafka.core.node.services import services_of

@@ -1,4 +1,4 @@
-"""The numbers of SASL. No label comes from a client's input."""
+"""The metrics of SASL logins. No label comes from a client's input."""
 
 from rafka.core.node.node import Node
 from rafka.core.node.services import services_of

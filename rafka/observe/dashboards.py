@@ -10,20 +10,23 @@ _GRID_COLUMNS: Final = 24
 
 
 class GrafanaPanel(NamedTuple):
-    """A chart with a series for each value of `labels`, or a single number without them. unit: Grafana's id."""
+    """One panel: a chart with a series for each value of `labels`, or a single number if there are no labels."""
 
     title: str
     unit: str
+    """Grafana's id of the unit."""
     query: str
     labels: str = ""
 
 
 class GrafanaDashboard(NamedTuple):
-    """A dashboard. variables: labels to filter by, besides the job; metric: the one that supplies their values."""
+    """One dashboard."""
 
     name: str
     variables: tuple[str, ...]
+    """The labels by which the user can filter, besides the job."""
     metric: str
+    """The metric that supplies the values of those labels."""
     panels: tuple[GrafanaPanel, ...]
 
 
@@ -95,7 +98,7 @@ DASHBOARDS: Final = (
 
 def dashboard_model(dashboard: GrafanaDashboard) -> dict[str, Any]:
     """Return the JSON model of a dashboard."""
-    matchers = ", ".join(['job="$job"', *(f'{one}=~"${one}"' for one in dashboard.variables)])
+    matchers = ", ".join(['job="$job"', *(f'{label}=~"${label}"' for label in dashboard.variables)])
     panels, x, y = [], 0, 0
     for number, panel in enumerate(dashboard.panels, 1):
         width, height = (12, 8) if panel.labels else (6, 4)
@@ -112,7 +115,7 @@ def dashboard_model(dashboard: GrafanaDashboard) -> dict[str, Any]:
     variables = [
         {"name": "datasource", "label": "Data source", "type": "datasource", "query": "prometheus"},
         _variable("job", "rafka_build_info"),
-        *(_variable(one, dashboard.metric + '{job="$job"}') | everything for one in dashboard.variables),
+        *(_variable(label, dashboard.metric + '{job="$job"}') | everything for label in dashboard.variables),
     ]
     return {
         "uid": f"rafka-{dashboard.name}",
@@ -144,7 +147,7 @@ def _panel(panel: GrafanaPanel, matchers: str) -> dict[str, Any]:
     target = {
         "refId": "A",
         "expr": panel.query.replace("{}", f"{{{matchers}}}").replace("[]", "[$__rate_interval]"),
-        "legendFormat": " ".join("{{" + one + "}}" for one in panel.labels.split(", ") if one),
+        "legendFormat": " ".join("{{" + label + "}}" for label in panel.labels.split(", ") if label),
         "instant": not panel.labels,
     }
     return {

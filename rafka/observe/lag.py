@@ -1,6 +1,7 @@
-"""The lag of the groups that a node coordinates, by group and topic, and of its mirrors.
+"""The lag metrics of the groups that a node coordinates, by group and topic, and of its mirrors.
 
-Records are counted at the scrape where this broker has an in-sync replica. All else is the monitor's last measurement.
+Where this broker has an in-sync replica, the lag in records is computed at the scrape. All other values are the
+last measurement of the node's lag monitor.
 """
 
 from rafka.core.node.lag.messages import OffsetLag, ReadOffset
@@ -48,9 +49,9 @@ def put_lag(page: Page, node: Node, pairs_max: int) -> CpuSteps[None]:
         if (records := _records(node, offset, image.isr, lag)) is not None:
             pairs[pair].records.append(records)
     rows = {}
-    for pair, one in pairs.items():
-        rows[pair] = _samples(one)
-        yield SAMPLE_NS * (1 + len(one.measured))
+    for pair, topic_lag in pairs.items():
+        rows[pair] = _samples(topic_lag)
+        yield SAMPLE_NS * (1 + len(topic_lag.measured))
     for column, metric in enumerate(
         (of.LAG, of.LAG_SECONDS, of.RETENTION_LEFT, of.LAG_DELETED, of.LAG_UNKNOWN)
     ):
@@ -67,8 +68,8 @@ def put_mirrors(page: Page, node: Node, now: Now) -> None:
     rows = {}
     for name, link in service.links.items() if service else ():
         copiers = link.copiers.values()
-        records = sum(max(one.source_end - one.partition.high_watermark, 0) for one in copiers)
-        age_ns = max((now.mono - one.caught_up_ns for one in copiers), default=0)
+        records = sum(max(copier.source_end - copier.partition.high_watermark, 0) for copier in copiers)
+        age_ns = max((now.mono - copier.caught_up_ns for copier in copiers), default=0)
         rows[name] = records, max(age_ns, 0) / 1e9, link.count_problems(), link.fetched_bytes
     for column, metric in enumerate(
         (of.MIRROR_LAG, of.MIRROR_LAG_SECONDS, of.MIRROR_PROBLEMS, of.MIRROR_BYTES)
@@ -81,9 +82,19 @@ def put_mirrors(page: Page, node: Node, now: Now) -> None:
 def _samples(lag: _TopicLag) -> tuple[float | None, ...]:
     return (
         sum(lag.records) if lag.records else None,
-        max((one.age_ms / 1000 for one in lag.measured if one.age_ms >= 0), default=None),
-        min((one.retention_ms / 1000 for one in lag.measured if one.retention_ms >= 0), default=None),
-        sum(one.deleted for one in lag.measured) if lag.measured else None,
+        max(
+            (measurement.age_ms / 1000 for measurement in lag.measured if measurement.age_ms >= 0),
+            default=None,
+        ),
+        min(
+            (
+                measurement.retention_ms / 1000
+                for measurement in lag.measured
+                if measurement.retention_ms >= 0
+            ),
+            default=None,
+        ),
+        sum(measurement.deleted for measurement in lag.measured) if lag.measured else None,
         lag.unknown,
     )
 

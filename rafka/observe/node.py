@@ -1,7 +1,8 @@
 """A node's metrics of requests, topics, codecs and groups, read from its machines without changing them.
 
 A scrape runs inside the broker's event loop and formats one line per sample. `topics_max` bounds the samples of
-topics and groups. What grows with the node is a `CpuSteps` generator, which copies a table before it walks over it:
+topics and groups. Work that grows with the node is a `CpuSteps` generator, which yields its estimated CPU time so
+that the caller can spread it over several turns. Such a generator copies a table before it walks over it, because
 the node changes between two steps.
 """
 
@@ -50,9 +51,9 @@ def put_requests(page: Page, meters: Mapping[int, Meter], node: Node) -> None:
         if meter.durations.counts:
             page.histogram(meter.durations.counts, meter.durations.total / NS, TIMES, name)
     page.begin(of.ERRORS)
-    own = {"Produce": node.produces.errors, "Fetch": node.fetches.errors}
+    handler_errors = {"Produce": node.produces.errors, "Fetch": node.fetches.errors}
     for name, meter in used:
-        for code, count in sorted(own.get(name, meter.errors).items()):
+        for code, count in sorted(handler_errors.get(name, meter.errors).items()):
             page.sample(count, name, _error_name(code))
 
 
@@ -91,10 +92,10 @@ def put_topics(page: Page, node: Node, labels: TopicLabels) -> CpuSteps[None]:
             sized[label] = numbers[topic_id]
         yield TOPIC_NS
     yield from _put_traffic(page, shown)
-    for at, metric in enumerate((of.TOPIC_PARTITIONS, of.TOPIC_BYTES, of.TOPIC_RECORDS)):
+    for column, metric in enumerate((of.TOPIC_PARTITIONS, of.TOPIC_BYTES, of.TOPIC_RECORDS)):
         page.begin(metric)
         for label, row in sized.items():
-            page.sample(row[at], label)
+            page.sample(row[column], label)
             yield SAMPLE_NS
 
 
@@ -141,10 +142,12 @@ def put_replication(page: Page, node: Node) -> CpuSteps[None]:
     """Add the state of the cluster as this node's metadata shows it."""
     under_replicated = without_leader = 0
     for topic in list(node.image.topics.values()):
-        for one in topic.partitions:
-            without_leader += one.leader == NO_LEADER
-            if one.leader == node.image.node_id:
-                under_replicated += len(one.isr) < len(one.replicas) - len(one.adding_replicas)
+        for partition in topic.partitions:
+            without_leader += partition.leader == NO_LEADER
+            if partition.leader == node.image.node_id:
+                under_replicated += len(partition.isr) < len(partition.replicas) - len(
+                    partition.adding_replicas
+                )
         yield PARTITION_NS * len(topic.partitions)
     page.one(of.UNDER_REPLICATED, under_replicated)
     page.one(of.WITHOUT_LEADER, without_leader)
@@ -156,17 +159,22 @@ def put_replication(page: Page, node: Node) -> CpuSteps[None]:
 
 
 def put_codecs(page: Page, work: Mapping[tuple[str, int, str], CodecCounters]) -> None:
-    """Add the codec counters. work: by topic label ("": no particular topic), codec and operation."""
-    done = {(topic, CODEC_NAMES[codec], operation): one for (topic, codec, operation), one in work.items()}
+    """Add the codec counters. The keys of `work` are the topic label ("" for no particular topic), codec and
+    operation.
+    """
+    done = {
+        (topic, CODEC_NAMES[codec], operation): counters
+        for (topic, codec, operation), counters in work.items()
+    }
     page.begin(of.CODEC_SECONDS)
-    for texts, one in done.items():
-        page.sample(one.cpu_ns / NS, *texts)
+    for texts, counters in done.items():
+        page.sample(counters.cpu_ns / NS, *texts)
     page.begin(of.CODEC_PLAIN)
-    for texts, one in done.items():
-        page.sample(one.plain_bytes, *texts)
+    for texts, counters in done.items():
+        page.sample(counters.plain_bytes, *texts)
     page.begin(of.CODEC_PACKED)
-    for texts, one in done.items():
-        page.sample(one.packed_bytes, *texts)
+    for texts, counters in done.items():
+        page.sample(counters.packed_bytes, *texts)
 
 
 def put_transactions(page: Page, node: Node) -> None:
@@ -193,7 +201,9 @@ def put_groups(page: Page, node: Node) -> None:
         page.sample(count, state.value)
     typed = Counter({("classic", state.value): count for state, count in states.items()})
     typed.update(
-        (one.group_type, one.state) for shard in node.groups.shards.values() for one in shard.modern or ()
+        (modern_group.group_type, modern_group.state)
+        for shard in node.groups.shards.values()
+        for modern_group in shard.modern or ()
     )
     page.begin(of.TYPED_GROUPS)
     for labels, count in typed.items():

@@ -51,7 +51,7 @@ class Page:
         self._metric = metric
 
     def sample(self, number: float, *texts: str) -> None:
-        """Add a sample. texts: the values of the family's labels."""
+        """Add a sample. `texts` are the values of the family's labels."""
         assert self._metric is not None
         labels = _labels(self._metric, texts)
         self._lines.append(
@@ -66,10 +66,11 @@ class Page:
     def histogram(
         self, counts: dict[int, int], total: float, bounds: Sequence[tuple[int, str]], *texts: str
     ) -> None:
-        """Add a histogram. texts: the values of the family's labels.
+        """Add a histogram. `texts` are the values of the family's labels.
 
-        counts: by bit length, not cumulative. bounds: the bit lengths that get a bucket, each with its upper bound as
-        text. Other counts go into the next higher bucket, or only into +Inf.
+        `counts` maps a bit length to the number of observed values that have it; it is not cumulative. `bounds`
+        lists the bit lengths that get a bucket, each with its upper bound as text. Other counts go into the next
+        higher bucket, or only into +Inf.
         """
         assert self._metric is not None
         assert self._metric.kind == HISTOGRAM
@@ -77,17 +78,17 @@ class Page:
         labels = _labels(self._metric, texts)
         before = f"{labels}," if labels else ""
         start, append, count_of = f'{name}_bucket{{{before}le="', self._lines.append, counts.get
-        seen = begun = 0
+        cumulative = next_bit_length = 0
         for index, bound in bounds:
-            while begun <= index:
-                seen += count_of(begun, 0)
-                begun += 1
-            append(f'{start}{bound}"}} {seen}')
-        seen = sum(counts.values())
+            while next_bit_length <= index:
+                cumulative += count_of(next_bit_length, 0)
+                next_bit_length += 1
+            append(f'{start}{bound}"}} {cumulative}')
+        cumulative = sum(counts.values())
         after = f"{{{labels}}}" if labels else ""
-        append(f'{start}+Inf"}} {seen}')
+        append(f'{start}+Inf"}} {cumulative}')
         append(f"{name}_sum{after} {total}")
-        append(f"{name}_count{after} {seen}")
+        append(f"{name}_count{after} {cumulative}")
 
     def text(self) -> bytes:
         """End the page and return it."""

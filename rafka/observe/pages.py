@@ -56,7 +56,7 @@ KINDS = ("file", "directory")
 
 
 class Pages:
-    """Answers requests for pages about one node. build: version, Python's version and the driver's name."""
+    """Renders the HTTP pages of one node. `build` holds Rafka's version, Python's version and the driver's name."""
 
     def __init__(
         self,
@@ -74,9 +74,11 @@ class Pages:
         self._build = build
         self._labels = TopicLabels(topics_max)
         self._pairs_max = LAGS_PER_TOPIC * topics_max
-        user, password = (node.settings.of_listener("", one) for one in (METRICS_USER, METRICS_PASSWORD))
+        user, password = (node.settings.of_listener("", name) for name in (METRICS_USER, METRICS_PASSWORD))
         self.login = password and f"{user}:{password}"
-        """What a request must prove to see names; None: nothing."""
+        """The "user:password" that a request needs to see anything that names a topic; None if no login is
+        required.
+        """
 
     def answer(self, request: HttpRequest, now: Now, process: Process) -> CpuSteps[HttpResponse]:
         """Render the requested page. The caller finishes or drops one page before it begins the next."""

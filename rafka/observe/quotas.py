@@ -16,7 +16,7 @@ def put_quotas(page: Page, node: Node) -> None:
     service = services_of(node.context)["quotas"]
     stage = service.stage if service else None
     usages = (
-        sorted(stage.manager.usage_by_name().items(), key=lambda one: -one[1].throttle_s) if stage else []
+        sorted(stage.manager.usage_by_name().items(), key=lambda entry: -entry[1].throttle_s) if stage else []
     )
     for metric, field in (
         (of.QUOTA_RATE, "rate"),

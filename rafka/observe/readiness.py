@@ -27,11 +27,13 @@ def unready(node: Node, now: Now) -> list[str]:
 
 def out_of_sync(node: Node) -> list[str]:
     """Return a line if replicas of the node are outside their ISR. Those that a move is adding do not count."""
-    own = node.identity.node_id
+    node_id = node.identity.node_id
     behind = [
-        (topic.name, one.index)
+        (topic.name, partition.index)
         for topic in node.image.topics.values()
-        for one in topic.partitions
-        if own in one.replicas and own not in one.isr and own not in one.adding_replicas
+        for partition in topic.partitions
+        if node_id in partition.replicas
+        and node_id not in partition.isr
+        and node_id not in partition.adding_replicas
     ]
     return [f"catching up: {len(behind)} replica(s), such as {name}-{index}" for name, index in behind[:1]]

@@ -1,4 +1,4 @@
-"""The numbers of a node's hash trees. They are 0 while no topic has receipts."""
+"""The metrics of the hash trees behind signed receipts. They are 0 while no topic has receipts."""
 
 from rafka.core.node.node import Node
 from rafka.core.node.services import services_of
@@ -13,4 +13,4 @@ def put_receipts(page: Page, node: Node) -> None:
     page.one(of.RECEIPT_DOCUMENTS, service.counts.documents if service else 0)
     page.one(of.TREE_DIFFERENCES, service.counts.differences if service else 0)
     page.one(of.BROKEN_TREES, service.counts.broken if service else 0)
-    page.one(of.STALLED_TREES, sum(one.copier.is_stalled for one in trees))
+    page.one(of.STALLED_TREES, sum(tree.copier.is_stalled for tree in trees))

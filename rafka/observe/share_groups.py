@@ -1,4 +1,4 @@
-"""The numbers of the share partitions that a broker leads. They are 0 before its first share fetch."""
+"""The metrics of the share partitions that a broker leads. They are 0 before its first share fetch."""
 
 from typing import Final
 
@@ -16,7 +16,7 @@ def put_share_groups(page: Page, node: Node) -> None:
     """Add the metrics of share groups."""
     handler = services_of(node.context)["shares"]
     counters = handler.context.counters if handler else ShareCounters()
-    shares = [one.share for one in handler.manager.leaders() if one.share] if handler else []
+    shares = [leader.share for leader in handler.manager.leaders() if leader.share] if handler else []
     page.one(of.SHARE_SESSIONS, handler.manager.sessions.count if handler else 0)
     page.one(of.SHARE_PARTITIONS, len(shares))
     page.begin(of.SHARE_RECORDS)

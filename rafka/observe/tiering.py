@@ -1,4 +1,4 @@
-"""The numbers of the tiered partitions that a node leads, and of the backup. They are 0 while these are off."""
+"""The metrics of the tiered partitions that a node leads, and of the backup. They are 0 while these are off."""
 
 from rafka.core.node.node import Node
 from rafka.core.node.services import services_of
@@ -38,6 +38,6 @@ def put_tiering(page: Page, node: Node, now: Now) -> CpuSteps[None]:
 def put_backup(page: Page, node: Node, now: Now) -> None:
     """Add the metrics of the backup."""
     service = services_of(node.context)["backup"]
-    found = None if service is None else service.describe(now)
-    page.one(of.BACKUP_AGE, found.age_ms / 1000 if found else 0)
-    page.one(of.BACKUP_DELAY, max(0, found.age_ms - 2 * found.interval_ms) / 1000 if found else 0)
+    status = None if service is None else service.describe(now)
+    page.one(of.BACKUP_AGE, status.age_ms / 1000 if status else 0)
+    page.one(of.BACKUP_DELAY, max(0, status.age_ms - 2 * status.interval_ms) / 1000 if status else 0)

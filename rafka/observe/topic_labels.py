@@ -30,9 +30,9 @@ class TopicLabels:
 
     def update(self, topics: Mapping[Uuid, tuple[str, Traffic]]) -> None:
         """Update the labels from all current topics, each with its name and counters."""
-        for topic_id in [one for one in self._named if one not in topics]:
+        for topic_id in [known_id for known_id in self._named if known_id not in topics]:
             del self._named[topic_id]
-        for topic_id in [one for one in self._others if one not in topics]:
+        for topic_id in [known_id for known_id in self._others if known_id not in topics]:
             self.gone.merge(self._others.pop(topic_id))
         for topic_id, (name, traffic) in topics.items():
             if topic_id in self._named or topic_id in self._others:

@@ -57,17 +57,19 @@ class TimedStep(NamedTuple):
 
 
 class BatchTrace(NamedTuple):
-    """The spans of one batch. parents: the producer's span id by trace id. error: the name of its code, or ""."""
+    """The spans of one produced batch."""
 
     parents: dict[int, int]
+    """The producer's span id for each trace id in the batch."""
     whole: TimedStep
     steps: list[TimedStep]
     attributes: dict[str, str | int]
     error: str
+    """The name of the response's error code, or ""."""
 
 
 class _Allowance:
-    """An amount per second, of which one second's worth can be saved. `left` may become negative."""
+    """A token bucket that saves up to one second's worth. `left` may become negative."""
 
     def __init__(self, per_second: int) -> None:
         self.left: float = per_second
@@ -97,10 +99,10 @@ class TraceSampler:
         if len(batch) <= HEADER_BYTES or not (self._traces.refill(began) and self._time.refill(began)):
             return {}
         parents: dict[int, int] = {}
-        for found in islice(_SAMPLED.finditer(self._records(batch)), HEADERS_MAX):
-            trace_id = int(found[1], 16)
+        for header in islice(_SAMPLED.finditer(self._records(batch)), HEADERS_MAX):
+            trace_id = int(header[1], 16)
             if trace_id % (1 << 64) < self._bound and trace_id not in parents:
-                parents[trace_id] = int(found[2], 16)
+                parents[trace_id] = int(header[2], 16)
                 self._traces.left -= 1
                 if self._traces.left < 1:
                     break
@@ -119,9 +121,10 @@ class TraceSampler:
 
 @mutable
 class _TracedBatch:
-    """A traced batch without a response. topic: its name or id in the request."""
+    """A traced batch whose produce request has not been answered yet."""
 
     topic: str | Uuid
+    """The topic's name or id, as the request gives it."""
     partition: Partition
     parents: dict[int, int]
     attributes: dict[str, str | int]
@@ -136,13 +139,13 @@ class _TracedBatch:
             self.marks[MARKS_MAX:] = [(now_ns, offsets)]
 
     def finish(self, offset: int, error: str, now_ns: int) -> BatchTrace:
-        """Return the spans of the steps that ended before the response. offset: -1 if it has none."""
+        """Return the spans of the steps that ended before the response. `offset` is -1 if the batch got none."""
         steps = [self.queue]
         if offset >= 0:
             self.attributes["messaging.kafka.offset"] = offset
             names = ("append", "sync", "replicate") if self.partition.leading else ("append", "sync")
             for column, name in enumerate(names):
-                end_ns = next((at for at, offsets in self.marks if offsets[column] > offset), None)
+                end_ns = next((time_ns for time_ns, offsets in self.marks if offsets[column] > offset), None)
                 if end_ns is not None:
                     steps.append(TimedStep(name, steps[-1].end_ns, end_ns))
         whole = TimedStep(f"produce {self.partition.topic}", self.queue.start_ns, now_ns)
@@ -150,7 +153,9 @@ class _TracedBatch:
 
 
 class TracedNode:
-    """A node whose sampled produces go to `export`. clock: monotonic ns, as in the turns."""
+    """Wraps a node, and passes the spans of sampled produces to `export`. `clock` returns the driver's monotonic
+    ns.
+    """
 
     def __init__(
         self,
@@ -210,22 +215,22 @@ class TracedNode:
         if len(self._open) >= OPEN_MAX or not (parents := self._sampler.parents(batch)):
             return
         partitions, client = self._node.partitions, self._node.router.clients[request.conn]
-        found = (
+        by_index = (
             partitions.by_name(client.tenant + topic) if isinstance(topic, str) else partitions.by_id(topic)
         )
-        if found is None or index not in found or not found[index].topic.startswith(client.tenant):
+        if by_index is None or index not in by_index or not by_index[index].topic.startswith(client.tenant):
             return
         client_id = request.client_id if isinstance(request, Requested) else request.head.client_id
         attributes: dict[str, str | int] = {
             "messaging.system": "kafka",
-            "messaging.destination.name": found[index].topic,
+            "messaging.destination.name": by_index[index].topic,
             "messaging.destination.partition.id": str(index),
             "messaging.batch.message_count": Header(batch).count,
             "messaging.client.id": (client_id or "")[:CLIENT_ID_CHARS],
             "rafka.request.id": request_id(request.conn, request.correlation),
         }
         traced = _TracedBatch(
-            topic, found[index], parents, attributes, TimedStep("queue", now.mono, self._clock())
+            topic, by_index[index], parents, attributes, TimedStep("queue", now.mono, self._clock())
         )
         self._open.setdefault((request.conn, request.correlation), []).append(traced)
 
@@ -233,17 +238,17 @@ class TracedNode:
         """Remove and yield each batch that the effects answer, with its offset and error code."""
         for effect in effects:
             if isinstance(effect, Acknowledge):
-                for one in effect.produces:
-                    for batch in self._open.pop((one.conn, one.correlation), ()):
-                        yield batch, one.base_offset, 0
+                for produce in effect.produces:
+                    for batch in self._open.pop((produce.conn, produce.correlation), ()):
+                        yield batch, produce.base_offset, 0
             elif isinstance(effect, Reply) and (effect.conn, effect.correlation) in self._open:
                 batches = self._open.pop((effect.conn, effect.correlation))
                 if not isinstance(effect.body, ProduceResponse):
                     continue  # acks=0 does not tell whether the client was authorized
                 results = {
-                    (key, one.index): one
+                    (key, partition_result.index): partition_result
                     for topic in effect.body.responses
-                    for one in topic.partition_responses
+                    for partition_result in topic.partition_responses
                     for key in (topic.name, topic.topic_id)
                 }
                 for batch in batches:

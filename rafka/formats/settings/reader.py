@@ -55,16 +55,18 @@ def suggestion(word: str, known: Iterable[str]) -> str:
 
 @attrs.define
 class SettingsReader:
-    """Reads the tables of one file. secrets: all that it has resolved, for `scrub`.
-
-    takes_references: False for tables of those who may not read this process's files and variables.
-    """
+    """Converts the tables of one file to instances of settings classes."""
 
     folder: Path = Path()
     environment: Mapping[str, str] = os.environ
     takes_plain_secrets: bool = False
     secrets: list[str] = attrs.field(factory=list, repr=False)
+    """All secrets that have been read so far, which `scrub` removes from texts."""
     takes_references: bool = True
+    """Whether `env` and `file` references are allowed.
+
+    Set it to False if the file's author may not read this process's files and environment.
+    """
 
     def read(self, kind: type[T], table: Mapping[str, object]) -> T:
         """Return an instance of a settings class. Raises SettingError."""
@@ -72,16 +74,21 @@ class SettingsReader:
         for name in table:
             if name not in parameters:
                 raise SettingError(name, f"{UNKNOWN}; {suggestion(name, parameters)}")
-        given = {name: self._member(name, hints[name], content) for name, content in table.items()}
+        arguments = {name: self._member(name, hints[name], content) for name, content in table.items()}
         for name, parameter in parameters.items():
             if name not in table and parameter.default is parameter.empty:
                 raise SettingError(name, "this setting is required")
-        return kind(**given)
+        return kind(**arguments)
 
     def scrub(self, text: str) -> str:
         """Return a text without the secrets, be they plain, escaped or part of a URL."""
-        forms = {form for one in self.secrets for form in (one, repr(one)[1:-1], quote(one, safe="")) if form}
-        forms |= {line for one in self.secrets for line in one.splitlines() if len(line) >= 8}
+        forms = {
+            form
+            for secret in self.secrets
+            for form in (secret, repr(secret)[1:-1], quote(secret, safe=""))
+            if form
+        }
+        forms |= {line for secret in self.secrets for line in secret.splitlines() if len(line) >= 8}
         if not forms:
             return text
         return re.sub("|".join(map(re.escape, sorted(forms, key=len, reverse=True))), HIDDEN, text)
@@ -97,7 +104,7 @@ class SettingsReader:
         if hint is Any:
             return content
         if origin in (Union, UnionType):
-            return self._either([one for one in arguments if one is not NoneType], content)
+            return self._either([argument for argument in arguments if argument is not NoneType], content)
         if origin is Literal:
             if content not in arguments:
                 raise SettingError(
@@ -106,13 +113,13 @@ class SettingsReader:
             return content
         if origin in (list, tuple):
             items = content if isinstance(content, list | tuple) else [content]
-            return origin(self._member(index, arguments[0], one) for index, one in enumerate(items))
+            return origin(self._member(index, arguments[0], element) for index, element in enumerate(items))
         if hint in WANTED:
             return self._secret(content) if hint is Secret else self._scalar(hint, content)
         if not isinstance(content, Mapping):
             raise SettingError((), "expected a table, such as { name = … }")
         if origin in (dict, Mapping):
-            return {name: self._member(name, arguments[1], one) for name, one in content.items()}
+            return {name: self._member(name, arguments[1], element) for name, element in content.items()}
         return self.read(hint, content)
 
     def _either(self, hints: list[Any], content: object) -> Any:

@@ -1,4 +1,4 @@
-"""A TOML document, and the line of each of its keys, which `tomllib` does not tell."""
+"""Reads a TOML document, and finds the line of each key for error messages, which `tomllib` does not report."""
 
 import re
 import tomllib
@@ -25,8 +25,8 @@ def read_toml(text: str) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        found = SYNTAX_ERROR.fullmatch(str(error))
-        problem, line = (found[1], found[2] or len(text.splitlines())) if found else (str(error), 1)
+        matched = SYNTAX_ERROR.fullmatch(str(error))
+        problem, line = (matched[1], matched[2] or len(text.splitlines())) if matched else (str(error), 1)
         hint = SYNTAX_HINTS.get(problem, "")
         raise MalformedFile(
             int(line), f"this is not TOML: {problem[:1].lower()}{problem[1:]}{hint}"
@@ -74,6 +74,6 @@ def _lines(text: str) -> dict[tuple[str | int, ...], int]:
             lines.setdefault(table[:1], line)
             lines.setdefault(table, line)
         else:
-            for one in paths:
-                lines.setdefault((*table, *one), line)
+            for key_path in paths:
+                lines.setdefault((*table, *key_path), line)
     return lines

@@ -1,7 +1,7 @@
-"""The documents of a YAML file with the line of each key. It needs the extra `yaml`.
+"""Reads the documents of a YAML file, with the line of each key. It needs the extra `yaml`.
 
-A value is null, true, false or a decimal number only if it is spelt so. What YAML 1.1 would take for a date, an octal
-number or a truth, such as `2024-01-01`, `010` or `no`, stays text. A key may not be repeated.
+A value is null, true, false or a decimal number only if it is spelt so. What YAML 1.1 would take for a date, an
+octal number or a boolean, such as `2024-01-01`, `010` or `no`, stays text. A key may not be repeated.
 """
 
 import re
@@ -31,6 +31,8 @@ class YamlDocument(NamedTuple):
 
 
 class _Converter:
+    """Converts PyYAML's nodes to plain values, and limits the total number of values in a file."""
+
     def __init__(self) -> None:
         self._count = 0
 
@@ -44,7 +46,7 @@ class _Converter:
         if self._count > VALUES_MAX or len(path) > _DEPTH_MAX:
             raise MalformedFile(line, "its aliases stand for too many values")
         if isinstance(node, yaml.SequenceNode):
-            return [self._value(one, (*path, index), lines) for index, one in enumerate(node.value)]
+            return [self._value(child, (*path, index), lines) for index, child in enumerate(node.value)]
         if isinstance(node, yaml.MappingNode):
             return self._table(node, path, lines)
         text: str = node.value
@@ -81,19 +83,19 @@ def read_yaml(text: str) -> list[YamlDocument]:
     converter = _Converter()
     try:
         _check_depth(text)
-        documents = [converter.document(one) for one in yaml.compose_all(text, _LOADER)]
+        documents = [converter.document(node) for node in yaml.compose_all(text, _LOADER)]
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else None
         raise MalformedFile(line, f"this is not YAML: {error.problem}") from None
     except yaml.YAMLError:
-        found = re.search(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f]", text)
-        line = text.count("\n", 0, found.start()) + 1 if found else None
+        control_character = re.search(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f]", text)
+        line = text.count("\n", 0, control_character.start()) + 1 if control_character else None
         raise MalformedFile(line, "this is not YAML: it has a control character") from None
-    return [one for one in documents if one.content is not None]
+    return [document for document in documents if document.content is not None]
 
 
 def _check_depth(text: str) -> None:
-    """The library's compiled composer recurses without a limit."""
+    """Raise MalformedFile if the text is nested too deeply: PyYAML's compiled composer recurses without a limit."""
     depth = 0
     for event in yaml.parse(text, _LOADER):
         depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)

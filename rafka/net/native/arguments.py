@@ -1,4 +1,8 @@
-"""The arguments of a command, read from left to right. Every method raises BadCommand."""
+"""Reads the arguments of a native protocol command from left to right. Every method raises BadCommand.
+
+An argument is an `Item`: an atom (an unquoted word, as `str`), a quoted string (`bytes`), a list in parentheses, or
+NIL (None).
+"""
 
 import re
 from calendar import monthrange, timegm
@@ -30,17 +34,20 @@ class PartitionName(NamedTuple):
 
 
 class HashedPosition(NamedTuple):
-    """The offset of the next record. previous: the hash of the record before it, or b""."""
+    """A client's position in a log: the offset of the next record to read."""
 
     offset: int
     previous: bytes = b""
+    """The hash of the record before that offset, which proves that the client has seen the same log; b"" if
+    unknown.
+    """
 
     def __str__(self) -> str:
         return f"{self.offset}@{self.previous.hex()}" if self.previous else str(self.offset)
 
 
 class Arguments:
-    """selected: the partition of a command that names none."""
+    """A cursor over a command's arguments. `selected` is the partition that applies if the command names none."""
 
     __slots__ = ("_at", "_items", "_selected")
 
@@ -62,7 +69,7 @@ class Arguments:
         return self._items[self._at] if self._at < len(self._items) else None
 
     def item(self, what: str) -> Item:
-        """Take any item. what: its description, for errors."""
+        """Take the next item, of any type. `what` describes it for error messages."""
         if self._at == len(self._items):
             raise BadCommand(f"{what} is missing")
         self._at += 1
@@ -82,11 +89,11 @@ class Arguments:
 
     def options(self, *keywords: str) -> Iterator[str]:
         """Take keywords in any order, each at most once, for as long as there are any."""
-        left = list(keywords)
-        while isinstance(item := self.peek(), str) and (found := item.upper()) in left:
-            left.remove(found)
+        unused = list(keywords)
+        while isinstance(item := self.peek(), str) and (keyword := item.upper()) in unused:
+            unused.remove(keyword)
             self._at += 1
-            yield found
+            yield keyword
 
     def inner(self, what: str) -> "Arguments":
         """Take a list."""
@@ -110,7 +117,10 @@ class Arguments:
         return item if isinstance(item, str) else text_of(item, what)
 
     def partition(self, *, is_before_name: bool = False) -> PartitionName:
-        """Take a partition, or return the selected one. is_before_name: a name with a slash may follow."""
+        """Take a partition, or return the selected one if none is named.
+
+        Set `is_before_name` if the next argument may be a name that has a slash, but is not a partition.
+        """
         item = self.peek()
         is_named = isinstance(item, str) and "/" in item
         if self._selected is None:
@@ -126,27 +136,27 @@ class Arguments:
 
     def hashes(self) -> list[bytes]:
         """Take one hash or more, up to the end."""
-        found: list[bytes] = []
-        while self or not found:
+        digests: list[bytes] = []
+        while self or not digests:
             text = self.atom("a record's hash")
-            found.append(
+            digests.append(
                 bytes.fromhex(text) if _HASH.fullmatch(text) else _expected("64 hexadecimal digits", text)
             )
-        return found
+        return digests
 
     def time(self) -> int:
         """Take a time, and return it in milliseconds since 1970."""
         what = "a time in milliseconds, or such as 2026-01-31T12:00:00Z,"
         text = self.atom(what)
-        found = None if text.isdecimal() else _DATE_TIME.fullmatch(text)
-        if found is None:
+        matched = None if text.isdecimal() else _DATE_TIME.fullmatch(text)
+        if matched is None:
             return number_of(text, what, 0, INT64_MAX)
-        year, month, day, *clock = map(int, found.groups()[:6])
+        year, month, day, *clock = map(int, matched.groups()[:6])
         if year < 1970 or not 0 < day <= monthrange(year, month)[1]:
             _expected("a date since 1970", text)
-        zone = found[8] or "+00"
-        minutes = int(zone) * 60 + int(zone[0] + (found[9] or "0"))
-        milliseconds = int(f"{found[7] or ''}000"[:3])
+        zone = matched[8] or "+00"
+        minutes = int(zone) * 60 + int(zone[0] + (matched[9] or "0"))
+        milliseconds = int(f"{matched[7] or ''}000"[:3])
         return max((timegm((year, month, day, *clock)) - minutes * 60) * 1000 + milliseconds, 0)
 
 
@@ -166,16 +176,16 @@ def text_of(data: bytes, what: str) -> str:
 
 def partition_of(text: str, what: str = _A_PARTITION) -> PartitionName:
     """Read a partition's name."""
-    found = _PARTITION.fullmatch(text) or _expected(what, text)
-    return PartitionName(found[1], int(found[2]))
+    matched = _PARTITION.fullmatch(text) or _expected(what, text)
+    return PartitionName(matched[1], int(matched[2]))
 
 
 def position_of(text: str) -> HashedPosition:
     """Read a position."""
-    found = _POSITION.fullmatch(text) or _expected("an offset, or offset@hash,", text)
-    if found[2] and not int(found[1]):
+    matched = _POSITION.fullmatch(text) or _expected("an offset, or offset@hash,", text)
+    if matched[2] and not int(matched[1]):
         raise BadCommand("no record comes before offset 0: leave the hash out")
-    return HashedPosition(int(found[1]), bytes.fromhex(found[2] or ""))
+    return HashedPosition(int(matched[1]), bytes.fromhex(matched[2] or ""))
 
 
 def _expected(what: str, item: Item) -> NoReturn:

@@ -1,4 +1,6 @@
-"""Keeps a connection of a SASL listener shut until its login, and ends it when a login or a session takes too long."""
+"""Tracks the SASL login of a native connection, and ends the connection if the login is late or the session
+expires.
+"""
 
 from typing import Final
 
@@ -13,11 +15,12 @@ _EXPIRED: Final = "expired", "the session has expired, and the client did not lo
 
 
 class LoginGate:
-    """renews_from_ns: the earliest time of the next login."""
+    """The login state and timers of one connection."""
 
     def __init__(self, connection: NativeConnection, login: ConnectionLogin) -> None:
         self.login = login
         self.renews_from_ns = 0
+        """The earliest monotonic time at which the client may log in again."""
         self._connection = connection
         self._login_timer = self._session_timer = 0
         self._ends_ns: int = NEVER
@@ -38,7 +41,7 @@ class LoginGate:
             self._start_timer(None)
 
     def open(self, subject: Subject) -> int:
-        """Begin a session, and return its lifetime in milliseconds; 0: unlimited."""
+        """Begin a session, and return its lifetime in milliseconds, or 0 if that is unlimited."""
         connection = self._connection
         lifetime_ms = self.login.accept(subject, connection.now)
         connection.cancel(self._login_timer)

@@ -1,4 +1,4 @@
-"""The `WireProtocol` of a native listener."""
+"""Creates the sessions of a listener for Rafka's native protocol (see `commands/command.py`)."""
 
 from rafka.core.config.native import WEBSOCKET_LISTENERS, WEBSOCKET_ORIGINS, native_listeners
 from rafka.core.config.setting import entries
@@ -23,15 +23,17 @@ from rafka.net.native.websocket import WebSocket
 
 @mutable(repr=False)
 class NativeProtocol:
-    """kafka: says whether produces may take the fast path. origins: None unless the listener is for WebSockets."""
+    """The `WireProtocol` of one native listener, and the state that its sessions share."""
 
     listener: str
     node: NodeContext
     kafka: KafkaProtocol
+    """The node's Kafka protocol, which says whether produces may take the fast path."""
     journal: TopicJournal
     members: dict[tuple[str, str], NativeCommand]
     shared: SharedBatches
     origins: tuple[str, ...] | None
+    """The web origins that may connect; None unless the listener is for WebSockets."""
     warnings: ClientWarnings = field(factory=ClientWarnings)
     outcomes: CommandOutcomes = field(factory=CommandOutcomes)
 
@@ -63,14 +65,14 @@ class NativeProtocol:
 
 def native_protocols(node: NodeContext, kafka: KafkaProtocol) -> dict[str, NativeProtocol]:
     """Return the protocol of each native listener of a new node."""
-    given, journal = node.settings.given, TopicJournal(node.image)
+    settings, journal = node.settings.given, TopicJournal(node.image)
     node.add("topic_journal", journal)
     members: dict[tuple[str, str], NativeCommand] = {}
     shared = SharedBatches(node)
-    origins = tuple(entries(given.get(WEBSOCKET_ORIGINS, "").lower()))
+    origins = tuple(entries(settings.get(WEBSOCKET_ORIGINS, "").lower()))
     return {
         name: NativeProtocol(
             name, node, kafka, journal, members, shared, origins if kind == WEBSOCKET_LISTENERS else None
         )
-        for name, kind in native_listeners(given).items()
+        for name, kind in native_listeners(settings).items()
     }

@@ -1,4 +1,4 @@
-"""The answer NO, and its translation from Kafka's error codes."""
+"""Translates Kafka's error codes into the native protocol's negative answer, `NO [code] text`."""
 
 from typing import Final, TypeVar
 
@@ -86,7 +86,7 @@ _ANSWERS: Final[dict[str, tuple[str, str]]] = {
 
 
 class Refused(Exception):
-    """A command that has failed. code: the items between the brackets."""
+    """Raised to end a command with NO. `code` is the text between the answer's brackets."""
 
     def __init__(self, code: str, text: str) -> None:
         super().__init__(text)
@@ -94,7 +94,7 @@ class Refused(Exception):
 
 
 def check(error_code: int, message: str | None = None) -> None:
-    """Raise Refused if a response has an error. message: the broker's own sentence, which is preferred."""
+    """Raise Refused if a response has an error. The broker's own `message`, if any, replaces the standard text."""
     if error_code:
         raise refusal_for(error_code, message)
 
@@ -107,7 +107,10 @@ def refusal_for(error_code: int, message: str | None = None) -> Refused:
 
 
 def only(parts: list[T]) -> T:
-    """Return the part of a response for the one thing that was asked for. Raises Refused if a stage removed it."""
+    """Return the only entry of a response to a request for one thing.
+
+    Raises Refused if there is none, because a stage such as authorization has removed it.
+    """
     if not parts:
         raise Refused("NOPERM", "this user may not do that")
     return parts[0]

@@ -1,4 +1,7 @@
-"""Which topics and partitions have changed since a version, which is an offset of the metadata log."""
+"""Remembers which topics and partitions have changed, so that the LIST command can send only the changes.
+
+A "version" is an offset of the metadata log. This is unrelated to the journal of the storage layer.
+"""
 
 from itertools import islice
 from typing import Final, Protocol
@@ -8,7 +11,7 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import Now
 
 CHANGES_MAX: Final = 10_000
-"""The journal keeps so many, and one more for each topic."""
+"""The journal keeps this many changes, plus one for each topic."""
 WHOLE: Final = -1
 """In place of a partition: the topic was created or deleted, or has grown."""
 
@@ -22,16 +25,18 @@ class JournalFollower(Protocol):
 
 @mutable(repr=False)
 class TopicJournal:
-    """The journal of one node. version: that of the latest change, or -1 before the node has any."""
+    """The recent changes of topics and partition leaders, as one node has seen them."""
 
     image: Image
     version: int = -1
+    """The version of the latest change, or -1 before the node has seen any."""
     followers: dict[JournalFollower, None] = field(factory=dict)
     _known_from: int = -1
+    """The oldest version after which all changes are still known."""
     _changed_at: dict[tuple[str, int], int] = field(factory=dict)
-    """By stored name and partition or WHOLE, the latest last.
+    """The version of the last change of each topic's stored name and partition (or WHOLE), oldest first.
 
-    A node may see a change at a later version than another, never at an earlier.
+    A node may see a change at a later version than another node, but never at an earlier one.
     """
 
     def on_metadata(self, _topics: list[str], _now: Now) -> None:
@@ -59,9 +64,9 @@ class TopicJournal:
         """Return the changed partitions or WHOLE, by stored name; None if the version is not known."""
         if not 0 <= self._known_from <= version:
             return None
-        found: dict[str, list[int]] = {}
+        changes: dict[str, list[int]] = {}
         for (name, number), changed_at in reversed(self._changed_at.items()):
             if changed_at <= version:
                 break
-            found.setdefault(name, []).append(number)
-        return found
+            changes.setdefault(name, []).append(number)
+        return changes

@@ -26,18 +26,19 @@ _VIOLATION: Final = (1002).to_bytes(2)
 
 
 class WebSocket:
-    """One connection. origins: the pages that may connect. output: what it has to say itself."""
+    """The server side of one WebSocket connection. `origins` lists the web origins that may connect."""
 
     def __init__(self, origins: tuple[str, ...]) -> None:
         self.is_open = False
         self.has_closed = False
         self.output: list[bytes] = []
+        """The bytes that the WebSocket itself must send: the handshake's response, pongs and the closing frame."""
         self.may_have_more = False
         self._origins = origins
         self._buffer = bytearray()
         self._mask = b""
         self._missing = 0
-        """Of the payload of the present data frame."""
+        """How many payload bytes of the current data frame have not arrived yet."""
         self._is_fragmented = False
 
     def feed(self, data: Buffer) -> None:
@@ -118,9 +119,9 @@ class WebSocket:
         buffer = self._buffer
         if len(buffer) < 2:
             return False
-        kind, is_final, size = buffer[0] & 0x7F, bool(buffer[0] & _FINAL), buffer[1] & 0x7F
-        is_control = kind in (_CLOSE, _PING, _PONG) and is_final and size < 126
-        if not (buffer[1] & 0x80 and (is_control or kind in _data_kinds(self._is_fragmented))):
+        opcode, is_final, size = buffer[0] & 0x7F, bool(buffer[0] & _FINAL), buffer[1] & 0x7F
+        is_control = opcode in (_CLOSE, _PING, _PONG) and is_final and size < 126
+        if not (buffer[1] & 0x80 and (is_control or opcode in _data_kinds(self._is_fragmented))):
             self.close(_VIOLATION)
             raise RemoteProtocolError("a WebSocket frame is unmasked, out of order or of an unknown kind")
         mask_at = 2 + {126: 2, 127: 8}.get(size, 0)
@@ -133,9 +134,9 @@ class WebSocket:
             self._missing, self._is_fragmented = size, not is_final
             return True
         payload = self._unmasked(size)
-        if kind == _PING:
+        if opcode == _PING:
             self.output.append(_header(_PONG, size) + payload)
-        elif kind == _CLOSE:
+        elif opcode == _CLOSE:
             self.close()
             raise RemoteProtocolError("the client has closed its WebSocket")
         return True

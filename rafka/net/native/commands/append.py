@@ -1,7 +1,8 @@
-"""APPEND and PRODUCER. An APPEND becomes one batch in a Produce; `plain_append.py` has its fast path.
+"""The native protocol's commands APPEND and PRODUCER.
 
-The log knows a repeat by its sequence numbers alone. An acknowledgement names a record by its hash, so the records of a
-repeat are compared with the stored ones first.
+An APPEND becomes one batch in a Produce request; `plain_append.py` has its fast path. The log recognises a retry of
+an idempotent producer (a "repeat") by its sequence numbers alone. But the acknowledgement contains the hash of the
+last record, so the records of a repeat are first compared with the stored ones.
 """
 
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
@@ -33,6 +34,8 @@ from rafka.net.native.syntax import EPOCH_MAX, RECORDS_MAX, BadCommand, string
 
 
 class AppendCommand(NativeCommand):
+    """Appends records to a partition. With AT, it does so only if the log ends at that position."""
+
     usage = (
         'APPEND [partition] [AT position] [SEQUENCE id epoch n] [RECEIPT] record..., where a record is "value" or '
         '(KEY "key" VALUE "value" TIME time HEADERS ("name" "value"))'
@@ -70,19 +73,20 @@ class AppendCommand(NativeCommand):
             self._produce()
 
     def adopt(self, append: ScannedAppend, response: ProduceResponse, *, before: int | None) -> None:
-        """Go on from the response to an APPEND of the fast path: a refusal, or the answer to a repeat.
+        """Take over an APPEND from the fast path, whose response is a refusal or the answer to a repeat.
 
-        before: the number of records before it in a batch that it shares with other APPENDs, or None.
+        If the APPEND shared its batch with others, `before` is the number of records before it in that batch.
         """
         target = append.target
         self._partition = PartitionName(target.head.topic, target.head.index)
         self._producer, self._epoch, self._sequence = target.producer, target.epoch, append.sequence
-        self._records = [_unscanned(one) for one in append.records]
+        self._records = [_unscanned(scanned) for scanned in append.records]
         self._time, self._before = append.records[-1].time, before
         self.overlap()
         self.resume(self._answered, response)
 
     def _verify(self, has_more: bool | None) -> None:
+        """Read the log until the hash that AT names is verified, and then produce."""
         cursor = self._reader.cursor
         cursor.step()
         if cursor.is_verified:
@@ -146,7 +150,9 @@ class AppendCommand(NativeCommand):
         self.connection.read_batch(self._partition, last, self, bind(self._compare, first))
 
     def _compare(self, first: int, batch: memoryview | ErrorCode | None) -> None:
-        """Acknowledge a repeat, unless the log has other records in its place. None: they are deleted by now."""
+        """Acknowledge a repeat, unless the log has other records at its offsets. `batch` is None if they are
+        deleted.
+        """
         if batch is None:
             self._acknowledge(first, self._time)
             return
@@ -161,13 +167,15 @@ class AppendCommand(NativeCommand):
         except CorruptRecord:
             raise _numbers_in_use(first) from None
         for key, value, headers, time, offset in rows:
-            own = sent.get(offset)
-            if own is not None and own != Record(key, value, headers, own.timestamp if is_stamped else time):
+            sent_record = sent.get(offset)
+            if sent_record is not None and sent_record != Record(
+                key, value, headers, sent_record.timestamp if is_stamped else time
+            ):
                 raise _numbers_in_use(offset)
         self._acknowledge(first, header.max_timestamp if is_stamped else self._time)
 
     def _unpacked_bytes_max(self) -> int:
-        """Return a size that the batch of the first attempt has not passed, alone or shared."""
+        """Return an upper bound for the uncompressed size of the first attempt's batch, even if that was shared."""
         return len(build_batch(self._records, timestamp=0)) + SHARED_BYTES_MAX
 
     def _acknowledge(self, first: int, time: int) -> None:
@@ -191,8 +199,8 @@ class AppendCommand(NativeCommand):
 def answer_run(
     context: CommandContext, appender: PlainAppender, correlation: int, response: ProduceResponse
 ) -> None:
-    """Complete the APPENDs of a batch of the fast path that the node has served on its general path."""
-    results = [one for topic in response.responses for one in topic.partition_responses]
+    """Complete the APPENDs of a fast-path batch (a "run") that the node has answered with a full ProduceResponse."""
+    results = [result for topic in response.responses for result in topic.partition_responses]
     run = appender.runs.pop(correlation)
     if results and not results[0].error_code and not is_repeat(results[0]):
         appender.acknowledge(run, results[0].base_offset, results[0].log_append_time_ms)
@@ -263,6 +271,8 @@ def _headers(items: Arguments) -> Headers:
 
 
 class ProducerCommand(NativeCommand):
+    """Obtains a producer id and epoch for idempotent appends."""
+
     usage = "PRODUCER"
 
     def start(self, arguments: Arguments) -> None:

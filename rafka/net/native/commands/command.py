@@ -1,4 +1,12 @@
-"""The life of a command, from its arguments to its one completion."""
+"""The base class of the commands of Rafka's native protocol, a text protocol in the style of IMAP.
+
+A client sends each command with a tag. The command may send data lines, and ends with exactly one completion line:
+OK, NO or BAD. It does its work by sending Kafka requests to its own node, and continues in a callback when the
+response arrives.
+
+A connection runs its commands one at a time, with two exceptions. APPENDs overlap each other. A "standing" command,
+such as IDLE or JOIN, keeps running in the background until it is stopped.
+"""
 
 from typing import ClassVar, Final
 
@@ -28,7 +36,7 @@ STANDING_MAX: Final = 1024
 
 @attrs.frozen(eq=False, repr=False)
 class CommandContext:
-    """The parts of a session that its commands work with. gate: None on a listener without SASL."""
+    """The parts of a session that its commands work with."""
 
     connection: NativeConnection
     transport: NativeTransport
@@ -37,10 +45,11 @@ class CommandContext:
     members: "dict[tuple[str, str], NativeCommand]"
     """The standing JOINs of all connections, by stored group and member id."""
     gate: LoginGate | None
+    """Controls the login; None on a listener without SASL."""
 
     @property
     def capabilities(self) -> str:
-        """The list in the greeting."""
+        """The capabilities that the greeting and the CAPABILITY command list."""
         mechanisms = () if self.gate is None else self.gate.login.listener.mechanisms
         return " ".join(["RAFKA1", "COMPRESS=DEFLATE", *(f"AUTH={name}" for name in mechanisms)])
 
@@ -68,7 +77,7 @@ class NativeCommand:
         """Release what the command holds; called once, however it ends."""
 
     def resume(self, then: Continuation, response: object) -> None:
-        """See `Waiter`."""
+        """Call `then` with a response, and turn a refusal or a mistake that it raises into the completion."""
         if self.is_done:
             return
         try:
@@ -120,7 +129,7 @@ class NativeCommand:
         self.connection.standing[self.tag] = self
 
     def stop(self) -> None:
-        """See `StandingCommand`."""
+        """End a standing command, as DONE asks."""
         self.complete()
 
     # ---- asking the node ---------------------------------------------------------------------------
@@ -135,7 +144,7 @@ class NativeCommand:
         self._timer = self.connection.sleep(delay_ms, self, then)
 
     def find_offset(self, partition: PartitionName, time: int, then: Continuation) -> None:
-        """Pass on the first committed offset from a time, EARLIEST or LATEST; -1 if there is none."""
+        """Call `then` with the first committed offset at a time, or at EARLIEST or LATEST; -1 if there is none."""
         self.ask(list_offsets([partition], time), bind(self._offset_found, (partition, then)))
 
     def is_served(self, partition: PartitionName, error_code: int, message: str | None = None) -> bool:
@@ -147,7 +156,9 @@ class NativeCommand:
         return True
 
     def leader_of(self, partition: PartitionName, response: MetadataResponse) -> int:
-        """Return a partition's leader or -1, if the response for its topic lets the client know."""
+        """Return a partition's leader, or -1. Raises Refused if the response does not let the client see the
+        partition.
+        """
         check(only(response.topics).error_code)
         partitions = self.connection.partitions_of(partition.topic)
         if not partitions:
@@ -158,9 +169,9 @@ class NativeCommand:
 
     def _offset_found(self, asked: tuple[PartitionName, Continuation], response: ListOffsetsResponse) -> None:
         partition, then = asked
-        found = only(only(response.topics).partitions)
-        if self.is_served(partition, found.error_code):
-            then(found.offset)
+        result = only(only(response.topics).partitions)
+        if self.is_served(partition, result.error_code):
+            then(result.offset)
 
     def _refer(self, partition: PartitionName, response: MetadataResponse) -> None:
         node, leader = self.connection.node, self.leader_of(partition, response)
@@ -181,7 +192,7 @@ def referral(node_id: int, host: str, port: int, role: str) -> Refused:
 def metadata_of(topics: list[str]) -> MetadataRequest:
     """Return the request that describes the brokers, and these topics without their partitions."""
     return MetadataRequest(
-        topics=[MetadataRequestTopic(name=one) for one in topics], allow_auto_topic_creation=False
+        topics=[MetadataRequestTopic(name=topic) for topic in topics], allow_auto_topic_creation=False
     )
 
 

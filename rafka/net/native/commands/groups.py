@@ -1,4 +1,9 @@
-"""JOIN, CONFIRM, STORE and POSITION. For a JOIN the session is a member (KIP-848, KIP-932) on the client's behalf."""
+"""The native protocol's commands for groups: JOIN, CONFIRM, STORE and POSITION.
+
+During a JOIN the broker's session acts as a member of a consumer group (KIP-848) or share group (KIP-932) on the
+client's behalf, and sends the heartbeats. CONFIRM acknowledges an assignment. STORE commits an offset, and POSITION
+fetches the committed one.
+"""
 
 import re
 from typing import Final
@@ -68,16 +73,18 @@ class _GroupCommand(NativeCommand):
         self.sleep(RETRY_MS, self.send)
 
     def _located(self, response: FindCoordinatorResponse) -> None:
-        found = only(response.coordinators)
-        if found.error_code not in _ELSEWHERE:
-            check(found.error_code, found.error_message)
-            if found.node_id != self.connection.node.image.node_id:
-                raise referral(found.node_id, found.host, found.port, "coordinates the group")
+        coordinator = only(response.coordinators)
+        if coordinator.error_code not in _ELSEWHERE:
+            check(coordinator.error_code, coordinator.error_message)
+            if coordinator.node_id != self.connection.node.image.node_id:
+                raise referral(
+                    coordinator.node_id, coordinator.host, coordinator.port, "coordinates the group"
+                )
         self.retry(ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
 
 class JoinCommand(_GroupCommand):
-    """owned: the partitions that the client may still be reading, which are those assigned since its last CONFIRM."""
+    """A standing command that keeps the client in a group, and sends it each new assignment."""
 
     usage = "JOIN group (topic...) [SHARE] [MEMBER id]"
     epoch = 0
@@ -97,8 +104,12 @@ class JoinCommand(_GroupCommand):
         arguments.end()
         self.member = self.member or uuid_text(Uuid(self.connection.node.entropy.bytes(16)))
         self.owned: dict[PartitionName, Uuid] = {}
+        """The partitions that the client may still be reading, with their topic ids: all assigned since its last
+        CONFIRM.
+        """
         self._assigned: dict[PartitionName, Uuid] = {}
         self._generation = 0
+        """The number of the latest assignment that was sent to the client."""
         self.send(None)
 
     def send(self, _: None) -> None:
@@ -158,7 +169,7 @@ class JoinCommand(_GroupCommand):
         self.epoch, self._is_asking = response.member_epoch, False
         self.stand()
         if response.assignment is not None:
-            self._assign({one.topic_id: one.partitions for one in response.assignment.topic_partitions})
+            self._assign({topic.topic_id: topic.partitions for topic in response.assignment.topic_partitions})
         self.sleep(0 if self._has_news else min(response.heartbeat_interval_ms, HEARTBEAT_MS_MAX), self.send)
 
     def _assign(self, partitions: dict[Uuid, list[int]]) -> None:
@@ -214,8 +225,12 @@ class StoreCommand(_GroupCommand):
     def _member(self) -> JoinCommand | None:
         """Return the member that has the partition; None if this connection has never joined the group."""
         standing = self.connection.standing.values()
-        joins = [one for one in standing if isinstance(one, JoinCommand) and one.group == self.group]
-        owner = next((one for one in joins if self._partition in one.owned), None)
+        joins = [
+            command
+            for command in standing
+            if isinstance(command, JoinCommand) and command.group == self.group
+        ]
+        owner = next((command for command in joins if self._partition in command.owned), None)
         if owner is None and joins:
             raise Refused("FENCED", f"{self._partition} is not assigned to this member")
         return owner
@@ -248,9 +263,9 @@ class PositionCommand(_GroupCommand):
     def _answered(self, response: OffsetFetchResponse) -> None:
         group = only(response.groups)
         if self.is_coordinated(group.error_code):
-            found = only(only(group.topics).partitions)
-            check(found.error_code)
-            offset, stored = found.committed_offset, _STORED_HASH.fullmatch(found.metadata or "")
+            result = only(only(group.topics).partitions)
+            check(result.error_code)
+            offset, stored = result.committed_offset, _STORED_HASH.fullmatch(result.metadata or "")
             position = HashedPosition(offset, bytes.fromhex(stored[1]) if stored and offset else b"")
             self.complete(f"OK [POSITION {'NIL' if offset < 0 else position}]")
 

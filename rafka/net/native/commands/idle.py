@@ -1,4 +1,8 @@
-"""IDLE on a partition's log, and the commands that steer the standing ones."""
+"""The native protocol's IDLE command, which pushes records to the client, and the commands that control it.
+
+The client limits the pushed records by granting credit with CREDIT, and ends a standing command with DONE. ACK,
+NACK and EXTEND accept, release or reject, and renew the records of a share group.
+"""
 
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW
@@ -12,10 +16,11 @@ from rafka.net.native.refusals import Refused
 
 
 class IdleCommand(NativeCommand):
-    """share: its subscription if it reads for a share group."""
+    """A standing command that pushes a partition's records to the client as they arrive."""
 
     usage = "IDLE [partition] (position | * | SHARE group) [CREDIT n]"
     share: ShareSubscription | None = None
+    """The subscription, if the command reads for a share group."""
     partition: PartitionName | None = None
     _log: "_LogSubscription | None" = None
 
@@ -26,8 +31,11 @@ class IdleCommand(NativeCommand):
         self._start = None if group or arguments.has("*") else arguments.position()
         credit += arguments.number("a credit") if arguments.has("CREDIT") else 0
         arguments.end()
-        others = [one for one in self.connection.standing.values() if isinstance(one, IdleCommand)]
-        if sum(bool(one.share) if group else one.partition == partition for one in others) >= SUBSCRIBERS_MAX:
+        others = [other for other in self.connection.standing.values() if isinstance(other, IdleCommand)]
+        if (
+            sum(bool(other.share) if group else other.partition == partition for other in others)
+            >= SUBSCRIBERS_MAX
+        ):
             what = "for share groups" if group else "of one partition"
             raise Refused("LIMIT", f"a connection has at most {SUBSCRIBERS_MAX} IDLEs {what}: open another")
         self.partition = partition
@@ -55,7 +63,7 @@ class IdleCommand(NativeCommand):
 
 
 class _LogSubscription:
-    """A `FeedSubscriber`."""
+    """The `FeedSubscriber` (see `feed.py`) of an IDLE that reads a partition's log directly, without a share group."""
 
     def __init__(self, reader: LogReader) -> None:
         self._reader = reader

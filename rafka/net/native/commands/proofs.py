@@ -1,4 +1,9 @@
-"""HEAD, PROVE, CONSIST and KEYS, which pass on the node's signed documents."""
+"""The native protocol's commands HEAD, PROVE, CONSIST and KEYS.
+
+They return the documents of Rafka's receipts feature: the signed head of a partition's hash tree, a proof that a
+record is in the tree, a proof that one tree extends another, and the public keys. The node serves these through
+extra fields of DescribeProducers.
+"""
 
 from typing import Final
 
@@ -35,7 +40,7 @@ class _ProofCommand(NativeCommand):
         self.ask(request, self._answered)
 
     def _answered(self, response: DescribeProducersResponse) -> None:
-        errors = [one.error_code for topic in response.topics for one in topic.partitions]
+        errors = [partition.error_code for topic in response.topics for partition in topic.partitions]
         if errors and errors[0] in MOVED:
             topic = self._request.topics[0]
             self.is_served(PartitionName(topic.name, topic.partition_indexes[0]), errors[0])

@@ -1,4 +1,7 @@
-"""FETCH and SEARCH: reads that end at the end of the log. They give way to other clients after each step."""
+"""The native protocol's commands FETCH and SEARCH, which read up to the end of the log and never wait for records.
+
+They work in short steps, and let other clients run between two steps.
+"""
 
 from typing import Final
 
@@ -33,23 +36,24 @@ FOUND_MAX: Final = 1000
 
 
 class LogReader:
-    """Fills the cursor of a command. end: the end of the committed records, as last seen."""
+    """Fetches a partition's committed records into a cursor, on behalf of a command."""
 
     def __init__(self, command: NativeCommand, partition: PartitionName, start: HashedPosition) -> None:
         self.command = command
         self.partition = partition
         self.cursor = RecordCursor(start, command.connection.node.codecs)
         self.end = INT64_MAX
+        """The last stable offset, as of the latest fetch; INT64_MAX before the first."""
         self.fetched_bytes = 0
         self._leadership = self._current_leadership()
 
     def fetch(self, then: Continuation, max_bytes: int = FETCH_BYTES) -> None:
-        """Fetch without waiting, and pass on whether there may be more."""
+        """Fetch without waiting, and call `then` with whether there may be more records."""
         request = fetch_of({self.partition: self.cursor.fetch_offset}, 0, max_bytes)
         self.command.ask(request, bind(self._fetched, then))
 
     def load(self, data: PartitionData, then: Continuation) -> None:
-        """Take the partition's part of a response, and pass on whether the cursor has got anything."""
+        """Load the partition's part of a Fetch response, and call `then` with whether the cursor has got anything."""
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             self.command.find_offset(self.partition, EARLIEST, bind(self._out_of_range, then))
         elif self.command.is_served(self.partition, data.error_code):
@@ -94,10 +98,12 @@ class FetchCommand(NativeCommand):
             INT64_MAX if last == "*" else number_of(last, "the last offset") if colon else start.offset
         )
         self._records = arguments.number("a limit", 1) if arguments.has("LIMIT") else INT64_MAX
+        """How many more records the answer may have."""
         arguments.end()
         if self._last < start.offset:
             raise BadCommand("the range ends before it begins")
         self._bytes = ANSWER_BYTES_MAX
+        """How many more bytes the answer may have."""
         self._reader = LogReader(self, partition, start)
         self._reader.fetch(self._step)
 
@@ -154,24 +160,27 @@ class SearchCommand(NativeCommand):
         self.find_offset(self._partition, self._since, bind(self._begin, end))
 
     def _begin(self, end: int, first: int) -> None:
-        """Begin at the first record that is late enough, or at the end as it was before that was looked for."""
+        """Start at the first record that is late enough. If there is none, start at `end`, the log's end before the
+        search.
+        """
         start = min(max(self._from, end if first < 0 else first), max(end, first))
         self._reader = LogReader(self, self._partition, HashedPosition(start))
         self._reader.fetch(self._step)
 
     def _step(self, has_more: bool | None) -> None:
-        reader, found = self._reader, self._found
+        reader, offsets = self._reader, self._found
         cursor = reader.cursor
         cursor.step()
-        while cursor.entries and len(found) < self._limit:
+        while cursor.entries and len(offsets) < self._limit:
             entry = cursor.entries.popleft()
+            # An entry is a tuple of key, value, headers, timestamp and offset.
             if isinstance(entry, Vanished) or not self._since <= entry[3] < self._before:
                 continue
             if not self._keys or entry[0] in self._keys:
-                found.append(entry[4])
+                offsets.append(entry[4])
         is_spent = cursor.fetch_offset >= reader.end or reader.fetched_bytes >= SEARCH_BYTES_MAX
-        if has_more is False or len(found) >= self._limit or (cursor.is_empty and is_spent):
-            self.data(b"FOUND" + b"".join([b" %d" % offset for offset in found]))
+        if has_more is False or len(offsets) >= self._limit or (cursor.is_empty and is_spent):
+            self.data(b"FOUND" + b"".join([b" %d" % offset for offset in offsets]))
             self.complete(f"OK [NEXT {cursor.next_offset} END {reader.end}]")
         elif cursor.is_empty:
             reader.fetch(self._step)

@@ -1,4 +1,4 @@
-"""The commands about the connection itself."""
+"""The native protocol's commands that concern the connection itself: login, compression, client name and logout."""
 
 from base64 import b64decode, b64encode
 
@@ -61,7 +61,7 @@ class CompressCommand(NativeCommand):
 
 
 class AuthenticateCommand(NativeCommand):
-    """Any failure ends the connection, after connection.failed.authentication.delay.ms."""
+    """A SASL login. Any failure ends the connection, after connection.failed.authentication.delay.ms."""
 
     usage = "AUTHENTICATE mechanism [base64]"
 

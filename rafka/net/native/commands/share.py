@@ -1,4 +1,7 @@
-"""An IDLE for a share group: a share session (KIP-932) with one partition, whose records are known by their hashes.
+"""Implements the native protocol's IDLE command for a share group.
+
+Each such IDLE is a share session (KIP-932) with one partition. The client names the records that it acknowledges by
+their hashes, which this module maps back to offsets.
 
 A new request of the session ends its waiting fetch, so acknowledgements never wait for records.
 """
@@ -39,7 +42,7 @@ HELD_MAX: Final = 10_000
 
 
 class ShareSubscription:
-    """The `FeedSubscriber` of an IDLE, which it begins."""
+    """The `FeedSubscriber` (see `feed.py`) of an IDLE for a share group. Creating it opens the share session."""
 
     def __init__(self, command: NativeCommand, partition: PartitionName, group: str) -> None:
         node = command.connection.node
@@ -55,7 +58,9 @@ class ShareSubscription:
         self._gaps: list[share_fetch_request.AcknowledgementBatch] = []
         """The locked offsets that turned out to have no record."""
         self._held: dict[bytes, int] = {}
-        """The offsets of the unacknowledged records. The share partition knows which are still locked."""
+        """The offset of each pushed and unacknowledged record, by its hash. The share partition knows which are
+        still locked.
+        """
         command.ask(metadata_of([partition.topic]), self._described)
 
     @property
@@ -97,14 +102,14 @@ class ShareSubscription:
 
     def acknowledge(self, command: NativeCommand, hashes: list[bytes], kind: int) -> None:
         """Send an acknowledgement, and complete its command. Raises Refused."""
-        for one in hashes:
-            if one not in self._held or self._has_lost(self._held[one]):
-                raise Refused("NOTHELD", f"this IDLE holds no record with the hash {one.hex()}")
+        for digest in hashes:
+            if digest not in self._held or self._has_lost(self._held[digest]):
+                raise Refused("NOTHELD", f"this IDLE holds no record with the hash {digest.hex()}")
         batches = [
             share_acknowledge_request.AcknowledgementBatch(
-                first_offset=one, last_offset=one, acknowledge_types=[kind]
+                first_offset=offset, last_offset=offset, acknowledge_types=[kind]
             )
-            for one in sorted({self._held[one] for one in hashes})
+            for offset in sorted({self._held[one] for one in hashes})
         ]
         part = AcknowledgePartition(partition_index=self._partition.number, acknowledgement_batches=batches)
         request = self._acknowledgement(self._next_epoch())
@@ -113,7 +118,11 @@ class ShareSubscription:
             kind == RENEW,
         )
         # A released record may be pushed again before the response, so it is forgotten now.
-        given_up = () if kind == RENEW else tuple((one, self._held.pop(one)) for one in dict.fromkeys(hashes))
+        given_up = (
+            ()
+            if kind == RENEW
+            else tuple((digest, self._held.pop(digest)) for digest in dict.fromkeys(hashes))
+        )
         command.ask(request, bind(self._acknowledged, (command, given_up)))
 
     def close(self) -> None:
@@ -149,7 +158,7 @@ class ShareSubscription:
     def _acquired_by(self, is_first: bool, response: ShareFetchResponse) -> None:
         command = self._command
         check(response.error_code, response.error_message)
-        for data in (one for topic in response.responses for one in topic.partitions):
+        for data in (partition for topic in response.responses for partition in topic.partitions):
             if data.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 raise Refused(
                     "UNAVAILABLE", f"the group has not assigned {self._partition} to anybody yet: JOIN it"
@@ -192,7 +201,11 @@ class ShareSubscription:
         return 0
 
     def _has_lost(self, offset: int) -> bool:
-        """Return whether a lock has ended. Kafka's protocol lets anyone acknowledge what the group has finished."""
+        """Return whether this member's lock on a record has ended.
+
+        This needs its own check, because Kafka's protocol lets anyone acknowledge a record that the group has
+        finished.
+        """
         connection = self._command.connection
         shares = services_of(connection.node)["shares"]
         key = (self._topic_id, self._partition.number)
@@ -200,7 +213,7 @@ class ShareSubscription:
         if not isinstance(leader, SharePartitionLeader) or leader.share is None:
             return False
         ranges = leader.share.in_flight.overlapping(offset, offset)
-        return not any(one.state == ACQUIRED and one.member_id == self._member for one in ranges)
+        return not any(locked.state == ACQUIRED and locked.member_id == self._member for locked in ranges)
 
     def _hold(self, digest: bytes, offset: int) -> None:
         self._held.pop(digest, None)

@@ -1,4 +1,4 @@
-"""CREATE, LIST, SELECT and STATUS."""
+"""The native protocol's commands about topics and partitions: CREATE, LIST, SELECT and STATUS."""
 
 from typing import Final
 
@@ -52,7 +52,11 @@ class CreateCommand(NativeCommand):
 
 
 class ListCommand(NativeCommand):
-    """A page of topics in each turn. Metadata decides what the client may see; the leaders come from the image."""
+    """Lists the brokers, the topics and their leaders. With FOLLOW it stays running and reports changes.
+
+    It handles one page of topics per turn. A Metadata request decides what the client may see; the leaders come
+    from the node's metadata image.
+    """
 
     usage = "LIST [pattern] [SINCE version] [FOLLOW]"
 
@@ -72,7 +76,7 @@ class ListCommand(NativeCommand):
         arguments.end()
         if pattern.count("*") > WILDCARDS_MAX:
             raise BadCommand(f"a pattern has at most {WILDCARDS_MAX} stars")
-        followers = sum(isinstance(one, ListCommand) for one in self.connection.standing.values())
+        followers = sum(isinstance(command, ListCommand) for command in self.connection.standing.values())
         if self._follows and followers >= FOLLOWERS_MAX:
             raise Refused("LIMIT", f"a connection follows at most {FOLLOWERS_MAX} lists")
         self._begin(None)
@@ -98,8 +102,8 @@ class ListCommand(NativeCommand):
         if self._changes is None:
             self.data(b"RESET")
         self._names = sorted(image.topics if self._changes is None else self._changes, reverse=True)
-        for one in response.brokers:
-            self.data(f"BROKER {one.node_id} {one.host} {one.port}".encode())
+        for broker in response.brokers:
+            self.data(f"BROKER {broker.node_id} {broker.host} {broker.port}".encode())
         self._next_page(None)
 
     def _next_page(self, _: None) -> None:
@@ -133,7 +137,7 @@ class ListCommand(NativeCommand):
         )
 
     def _described(self, response: MetadataResponse) -> None:
-        shown = {one.node_id: str(one.node_id) for one in response.brokers}
+        shown = {broker.node_id: str(broker.node_id) for broker in response.brokers}
         for topic in response.topics:
             name = str(topic.name)
             atom = f'"{name}"' if name.upper() == "NIL" else name
@@ -142,11 +146,13 @@ class ListCommand(NativeCommand):
                 [WHOLE] if self._changes is None else self._changes[self.connection.client.tenant + name]
             )
             if partitions and WHOLE in changed:
-                leaders = " ".join([shown.get(one.leader, "-1") for one in partitions])
+                leaders = " ".join([shown.get(partition.leader, "-1") for partition in partitions])
                 self.data(f"TOPIC {atom} {uuid_text(topic.topic_id)} ({leaders})".encode())
             elif partitions:
                 moved = [partitions[number] for number in sorted(changed) if number < len(partitions)]
-                pairs = " ".join([f"{one.index} {shown.get(one.leader, -1)}" for one in moved])
+                pairs = " ".join(
+                    [f"{partition.index} {shown.get(partition.leader, -1)}" for partition in moved]
+                )
                 self.data(f"LEADERS {atom} ({pairs})".encode())
             elif topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and self._changes is not None:
                 self.data(f"DELETED {atom}".encode())
@@ -165,18 +171,23 @@ class ListCommand(NativeCommand):
 
 
 def _matches(name: str, parts: list[str]) -> bool:
-    """Match the texts between a pattern's stars. `fnmatch` would compile clients' patterns, and keep 32,768 of them."""
+    """Match a name against a pattern that was split at its stars.
+
+    `fnmatch` is not used, because it would compile clients' patterns and cache 32,768 of them.
+    """
     if len(parts) == 1:
         return name == parts[0]
-    at = len(parts[0])
+    position = len(parts[0])
     for part in parts[1:-1]:
-        if (at := name.find(part, at)) < 0:
+        if (position := name.find(part, position)) < 0:
             return False
-        at += len(part)
-    return name.startswith(parts[0]) and name.endswith(parts[-1], at)
+        position += len(part)
+    return name.startswith(parts[0]) and name.endswith(parts[-1], position)
 
 
 class SelectCommand(NativeCommand):
+    """Makes a partition the default for later commands, and reports its first and last offset."""
+
     usage = "SELECT topic/partition"
 
     def start(self, arguments: Arguments) -> None:
@@ -196,12 +207,15 @@ class SelectCommand(NativeCommand):
 
 
 class StatusCommand(NativeCommand):
-    """The other partitions are reported even if one of them makes it end with NO."""
+    """Reports the offsets of several partitions. If one partition fails, the others are still reported before the
+    NO.
+    """
 
     usage = "STATUS partition[:end]..."
 
     def start(self, arguments: Arguments) -> None:
         self._known: dict[PartitionName, int] = {}
+        """The end offset that the client knows for each partition, or -1. Unchanged partitions are not reported."""
         while arguments or not self._known:
             name, colon, end = arguments.atom("a partition such as orders/0").partition(":")
             self._known[partition_of(name)] = number_of(end, "an offset") if colon else -1
@@ -214,15 +228,21 @@ class StatusCommand(NativeCommand):
 
     def _ends_known(self, *responses: ListOffsetsResponse) -> None:
         starts, ends = (
-            {(topic.name, one.partition_index): one for topic in response.topics for one in topic.partitions}
+            {
+                (topic.name, result.partition_index): result
+                for topic in response.topics
+                for result in topic.partitions
+            }
             for response in responses
         )
         failures: list[tuple[PartitionName, int]] = []
-        for partition, known in self._known.items():
-            start, end = (only([found[partition]] if partition in found else []) for found in (starts, ends))
+        for partition, known_end in self._known.items():
+            start, end = (
+                only([results[partition]] if partition in results else []) for results in (starts, ends)
+            )
             if code := start.error_code or end.error_code:
                 failures.append((partition, code))
-            elif end.offset != known:
+            elif end.offset != known_end:
                 self.data(f"STATUS {partition} {start.offset} {end.offset}".encode())
         if not failures or self.is_served(*failures[0]):
             self.complete()
