@@ -61,7 +61,8 @@ class Scanner:
     def take(self, char: str) -> bool:
         """Consume a character if it is next."""
         is_next = self.peek() == char
-        self._at += is_next
+        if is_next:
+            self._at += 1
         return is_next
 
     def document(self) -> Document:

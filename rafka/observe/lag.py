@@ -99,8 +99,10 @@ def _samples(lag: _TopicLag) -> tuple[float | None, ...]:
     )
 
 
-def _records(node: Node, at: ReadOffset, isr: tuple[int, ...], measured: OffsetLag | None) -> int | None:
-    topic, index, offset = at
+def _records(
+    node: Node, committed: ReadOffset, isr: tuple[int, ...], measured: OffsetLag | None
+) -> int | None:
+    topic, index, offset = committed
     partition = node.partitions.find(topic, index)
     if partition is not None and (node.image.node_id in isr or measured is None):
         return max(0, partition.high_watermark - max(offset, partition.log.earliest_offset))

@@ -151,9 +151,8 @@ def put_replication(page: Page, node: Node) -> CpuSteps[None]:
         yield PARTITION_NS * len(topic.partitions)
     page.one(of.UNDER_REPLICATED, under_replicated)
     page.one(of.WITHOUT_LEADER, without_leader)
-    role = (
-        node.quorum.raft.role
-    )  # the leader's id would not do: it outlives the leader until the next election
+    # The known leader's id would not do, because it outlives the leader until the next election.
+    role = node.quorum.raft.role
     follows = isinstance(role, Follower) and role.has_fetched and not role.is_overdue
     page.one(of.KNOWN_CONTROLLERS, int(follows or isinstance(role, Leader)))
 

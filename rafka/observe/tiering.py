@@ -20,8 +20,10 @@ def put_tiering(page: Page, node: Node, now: Now) -> CpuSteps[None]:
             unlisted += 1
             continue
         lag = archiver.lag(now.wall)
-        size_bytes, extents = size_bytes + archiver.extents.size_bytes, extents + len(archiver.extents)
-        lag_bytes, lag_ms = lag_bytes + lag.size_bytes, max(lag_ms, lag.age_ms)
+        size_bytes += archiver.extents.size_bytes
+        extents += len(archiver.extents)
+        lag_bytes += lag.size_bytes
+        lag_ms = max(lag_ms, lag.age_ms)
         yield ARCHIVER_NS
     page.one(of.REMOTE_BYTES, size_bytes)
     page.one(of.REMOTE_SEGMENTS, extents)

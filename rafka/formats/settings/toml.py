@@ -41,7 +41,10 @@ def _statements(text: str) -> Iterator[tuple[int, str]]:
     """Yield each header and each pair of key and value, with its first line."""
     line, start, depth = 1, 0, 0
     for token in TOKEN.finditer(text + "\n"):
-        depth += (token[0] in ("[", "{")) - (token[0] in ("]", "}"))
+        if token[0] in ("[", "{"):
+            depth += 1
+        elif token[0] in ("]", "}"):
+            depth -= 1
         if token[0] == "\n" and depth == 0:
             statement = text[start : token.end()]
             yield line, statement
@@ -69,7 +72,8 @@ def _lines(text: str) -> dict[tuple[str | int, ...], int]:
         paths = list(_paths(tomllib.loads(statement)))
         if statement.lstrip().startswith("["):
             first, *rest = paths[-1]
-            arrays[first] += statement.lstrip().startswith("[[") and not rest
+            if statement.lstrip().startswith("[[") and not rest:
+                arrays[first] += 1
             table = (first, arrays[first] - 1, *rest) if arrays[first] else (first, *rest)
             lines.setdefault(table[:1], line)
             lines.setdefault(table, line)

@@ -98,6 +98,9 @@ def _check_depth(text: str) -> None:
     """Raise MalformedFile if the text is nested too deeply: PyYAML's compiled composer recurses without a limit."""
     depth = 0
     for event in yaml.parse(text, _LOADER):
-        depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
+        if isinstance(event, yaml.CollectionStartEvent):
+            depth += 1
+        elif isinstance(event, yaml.CollectionEndEvent):
+            depth -= 1
         if depth > _DEPTH_MAX:
             raise MalformedFile(event.start_mark.line + 1, TOO_DEEP)

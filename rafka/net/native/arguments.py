@@ -84,7 +84,8 @@ class Arguments:
         """Take the next item if it is this keyword."""
         item = self.peek()
         is_there = isinstance(item, str) and item.upper() == keyword
-        self._at += is_there
+        if is_there:
+            self._at += 1
         return is_there
 
     def options(self, *keywords: str) -> Iterator[str]:

@@ -162,8 +162,8 @@ def _data_kinds(is_fragmented: bool) -> tuple[int, ...]:
     return (_CONTINUATION,) if is_fragmented else (_TEXT, _BINARY)
 
 
-def _header(kind: int, size: int) -> bytes:
+def _header(opcode: int, size: int) -> bytes:
     if size < 126:
-        return bytes((_FINAL | kind, size))
+        return bytes((_FINAL | opcode, size))
     width = 2 if size < 1 << 16 else 8
-    return bytes((_FINAL | kind, 126 if width == 2 else 127)) + size.to_bytes(width)
+    return bytes((_FINAL | opcode, 126 if width == 2 else 127)) + size.to_bytes(width)

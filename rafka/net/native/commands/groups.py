@@ -95,7 +95,8 @@ class JoinCommand(_GroupCommand):
         self._topics = [topics.name("a topic")]
         while topics:
             self._topics.append(topics.name("a topic"))
-        self._is_share, self.member = False, ""
+        self._is_share = False
+        self.member = ""
         for option in arguments.options("SHARE", "MEMBER"):
             if option == "SHARE":
                 self._is_share = True
@@ -117,7 +118,8 @@ class JoinCommand(_GroupCommand):
             raise Refused("FENCED", "the member has been silent: send a NOOP every 10 seconds")
         if self.epoch and self.context.members.get(self._key) is not self:
             raise Refused("FENCED", "the member has joined again on another connection")
-        self._is_asking, self._has_news = True, False
+        self._is_asking = True
+        self._has_news = False
         self.ask(self._heartbeat(self.epoch), self._answered)
 
     def confirm(self, generation: int) -> None:
@@ -166,7 +168,8 @@ class JoinCommand(_GroupCommand):
             return
         if not self.epoch:
             self.context.members[self._key] = self
-        self.epoch, self._is_asking = response.member_epoch, False
+        self.epoch = response.member_epoch
+        self._is_asking = False
         self.stand()
         if response.assignment is not None:
             self._assign({topic.topic_id: topic.partitions for topic in response.assignment.topic_partitions})

@@ -36,7 +36,8 @@ def document_of(response: DescribeProducersResponse) -> bytes:
 class _ProofCommand(NativeCommand):
     def request(self, request: DescribeProducersRequest, arguments: Arguments) -> None:
         arguments.end()
-        self._request, request.proof_wait_ms = request, PROOF_WAIT_MS
+        self._request = request
+        request.proof_wait_ms = PROOF_WAIT_MS
         self.ask(request, self._answered)
 
     def _answered(self, response: DescribeProducersResponse) -> None:

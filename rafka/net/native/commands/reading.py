@@ -140,7 +140,10 @@ class SearchCommand(NativeCommand):
     def start(self, arguments: Arguments) -> None:
         self._partition = arguments.partition()
         self._keys: list[bytes | None] = []
-        self._since, self._before, self._from, self._limit = EARLIEST, INT64_MAX, 0, FOUND_MAX
+        self._since = EARLIEST
+        self._before = INT64_MAX
+        self._from = 0
+        self._limit = FOUND_MAX
         for option in arguments.options("KEY", "SINCE", "BEFORE", "FROM", "LIMIT"):
             if option == "KEY":
                 self._keys = [arguments.data("a key")]

@@ -109,14 +109,12 @@ class ShareSubscription:
             share_acknowledge_request.AcknowledgementBatch(
                 first_offset=offset, last_offset=offset, acknowledge_types=[kind]
             )
-            for offset in sorted({self._held[one] for one in hashes})
+            for offset in sorted({self._held[digest] for digest in hashes})
         ]
         part = AcknowledgePartition(partition_index=self._partition.number, acknowledgement_batches=batches)
         request = self._acknowledgement(self._next_epoch())
-        request.topics, request.is_renew_ack = (
-            [AcknowledgeTopic(topic_id=self._topic_id, partitions=[part])],
-            kind == RENEW,
-        )
+        request.topics = [AcknowledgeTopic(topic_id=self._topic_id, partitions=[part])]
+        request.is_renew_ack = kind == RENEW
         # A released record may be pushed again before the response, so it is forgotten now.
         given_up = (
             ()

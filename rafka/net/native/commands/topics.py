@@ -191,9 +191,8 @@ class SelectCommand(NativeCommand):
     usage = "SELECT topic/partition"
 
     def start(self, arguments: Arguments) -> None:
-        self.connection.selected = (
-            None  # as in IMAP: the commands behind a failed SELECT must not use the last one
-        )
+        # As in IMAP: the commands after a failed SELECT must not use the partition that was selected before.
+        self.connection.selected = None
         self._partition = partition_of(arguments.atom("a partition such as orders/0"))
         arguments.end()
         self.find_offset(self._partition, EARLIEST, self._start_known)
