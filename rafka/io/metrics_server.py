@@ -8,7 +8,7 @@ several turns.
 Limits:
 - Connections beyond `CONNECTIONS_MAX` are closed at once.
 - A connection is closed if a request takes more than `REQUEST_NS` to arrive in full, or after `IDLE_NS` without one.
-- `rafka.net.http` limits sizes. A client that does not read its response is not read from (law 7).
+- `rafka.net.http` limits sizes. A client that does not read its response is not read from (`core/effects.py`, law 7).
 If the listener cannot be opened, an error is logged and the broker runs without it.
 """
 

@@ -174,7 +174,7 @@ def _mirror(
     api: NamespaceApi, cluster: ManagedCluster, resource: ApiObject, name: str
 ) -> OperatorSteps[Declaration]:
     spec = spec_of(resource, MirrorResourceSpec)
-    settings = {key: setting_text(("spec", "config", key), one) for key, one in spec.config.items()}
+    settings = {key: setting_text(("spec", "config", key), content) for key, content in spec.config.items()}
     texts, secrets = {}, []
     for setting, source in spec.secrets.items():
         secret = yield from api.read("Secret", source.name)

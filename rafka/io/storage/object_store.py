@@ -2,7 +2,7 @@
 
 This wrapper is outside the flight recorder, so the recorder sees the answers as input. Each kind of request has its
 own threads, so uploads never delay reads. A thread holds only a few chunks of an upload in memory. The threads end
-with the process: a machine must tolerate that a stop abandons a request (law 10 of the machine's contract).
+with the process: a machine must tolerate that a stop abandons a request (`core/effects.py`, law 10).
 """
 
 from collections import deque
@@ -99,7 +99,7 @@ class StoreClient:
             failure, text = error.failure, str(error)
         except ObjectStoreRefusal as error:
             failure, text = StoreFailure.DENIED, str(error)
-        except Exception as error:  # noqa: BLE001 – of the library; law 1 still demands an answer
+        except Exception as error:  # noqa: BLE001 – whatever the library raises, each effect needs an answer
             failure, text = StoreFailure.UNAVAILABLE, type(error).__name__
         return Failed(File(effect.name), effect.token, effect.op, int(failure), text)
 

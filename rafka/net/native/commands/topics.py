@@ -186,7 +186,7 @@ def _matches(name: str, parts: list[str]) -> bool:
 
 
 class SelectCommand(NativeCommand):
-    """Makes a partition the default for later commands, and reports its first and last offset."""
+    """Makes a partition the default for later commands, and reports its start and end offsets."""
 
     usage = "SELECT topic/partition"
 
