@@ -20,8 +20,10 @@ HEAD = """# Settings
 
 <!-- Written by tools/generate_configuration.py from rafka/core/config. Change it there. -->
 
-Settings have the same names, types, ranges and meanings as in Apache Kafka. "Rafka only" marks a setting that Kafka
-does not have. `rafka run` and `rafka format` read settings from the sources below. You can repeat `--config`: a later
+Settings have the same names, types, ranges and meanings as in Apache Kafka. Some
+[defaults differ](coming-from-kafka.md#defaults-that-differ). "Rafka only" marks a setting that Kafka does not have.
+
+`rafka run` and `rafka format` read settings from the sources below. You can repeat `--config`: a later
 source overrides an earlier one, and `--set` overrides them all.
 
 | source | content |
@@ -65,20 +67,39 @@ variable's name, `_` stands for a dot, `__` for an underscore and `___` for a hy
 | variable | meaning |
 |---|---|
 | `KAFKA_LOG_RETENTION_MS` | Sets `log.retention.ms`. |
-| `KAFKA_CFG_LOG_RETENTION_MS` | Bitnami's form, which takes precedence. An unknown name is an error. |
+| `KAFKA_CFG_LOG_RETENTION_MS` | Bitnami's form, which takes precedence. In this form, an unknown name is an error. |
 | `CLUSTER_ID`, `KAFKA_KRAFT_CLUSTER_ID` | Sets `cluster.id`. |
 | `KAFKA_HEAP_OPTS`, `KAFKA_SERVICE_HOST`, … | Variables of the JVM and of Kubernetes are skipped. |
-| any other `KAFKA_…` | The variable is skipped with a warning. |
+| any other `KAFKA_…` | A variable that names no setting is skipped with a warning. |
 
 ## Listeners without a host
 
 `PLAINTEXT://:9092` listens on all IPv4 and IPv6 addresses. If `advertised.listeners` is not set, the advertised address
 depends on the kind of node:
 
-- A standalone broker tells each client the address that the client connected to.
-- A node with `process.roles` advertises the machine's host name, as Kafka does. Its controller listener advertises the
-  node's entry in `controller.quorum.voters`, if there is one.
-- In a cluster of several brokers, a listener that does have a host is advertised with that host.
+- A standalone broker, which is one whose configuration does not set `process.roles`, tells each client the address that
+  the client connected to.
+- A node that sets `process.roles` advertises the machine's host name, as Kafka does. Its controller listener
+  advertises the node's entry in `controller.quorum.voters`, if there is one.
+
+In a cluster of several brokers, a listener that does have a host, such as `PLAINTEXT://broker-1:9092`, is
+advertised with that host.
+
+## Related pages
+
+Some settings below belong to features that have their own pages:
+
+| term in the tables | page |
+|---|---|
+| object store | [Tiered topics](tiering.md), [diskless topics](diskless.md) and [backups](backup.md) |
+| erasure, legal hold | [Erasing personal data](erasure.md) |
+| pure build, compiled build | [The compiled build](quickstart.md#the-compiled-build) |
+| native protocol | [Rafka's own protocol](native-protocol.md), which is separate from Kafka's |
+| flight recording | [Recording and replaying a broker's inputs](replay.md) |
+| `rafka why` | [The history of a record](diagnosis.md#the-history-of-a-record) |
+| tenant | [Tenants](tenants.md) |
+| topic policy | [Bounds on topic settings](topic-bounds.md) |
+| UCX | [Replication over the UCX communication library](ucx.md) |
 """
 
 TOPICS = """
@@ -92,8 +113,9 @@ GROUPS = """
 ## Group settings
 
 You can override these settings for a single consumer, share or streams group, even before the group exists. Use
-`rafka group config GROUP --set KEY=VALUE` or any admin client. A change applies from the group's next request. The
-broker settings `group.*.min.*` and `group.*.max.*` limit a group's values, but not the broker's own default.
+`rafka group config GROUP --set KEY=VALUE` or any admin client. A change applies from the group's next request. Broker
+settings such as `group.consumer.min.session.timeout.ms` and `group.consumer.max.session.timeout.ms` limit the values
+that you can set for a group. They do not limit the broker setting in the last column, which is the default for groups.
 """
 
 BROKER = """
@@ -126,7 +148,8 @@ These are the other broker settings:
 REFUSED = """
 ## Refused
 
-Rafka accepts only the default value of these Kafka settings. A name that ends in a dot stands for all settings with
+Rafka accepts only the default value of these Kafka settings. The default follows the `=`, and is empty if nothing
+follows. A name that ends in a dot stands for all settings with
 that prefix.
 """
 

@@ -111,8 +111,8 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "advertised.listeners",
         ConfigType.LIST,
         None,
-        "The addresses that clients are told to use. If unset, each client is told the address that it "
-        "connected to.",
+        "The addresses that clients are told to use. If unset, a standalone broker tells each client the "
+        "address that it connected to, and other nodes advertise their host.",
     ),
     Setting(
         "listener.security.protocol.map",
@@ -121,7 +121,12 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "The security protocol of each listener name.",
         check=_protocols,
     ),
-    Setting("log.dirs", ConfigType.LIST, None, "The data directory."),
+    Setting(
+        "log.dirs",
+        ConfigType.LIST,
+        None,
+        "The data directory. The type is a list, as in Kafka, but Rafka supports only one directory.",
+    ),
     Setting(
         CORDONED,
         ConfigType.LIST,
@@ -164,9 +169,10 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         UNPACK_LIMIT,
         ConfigType.INT,
         str(UNPACK_BYTES),
-        "The largest record that the broker decompresses, and the largest size to which compression.type "
-        "may grow a batch. Topic settings cannot raise this limit. If unset, it is at least 32 times the "
-        "message.max.bytes that the broker was started with, within the allowed range. Rafka only.",
+        "Limits two sizes: that of a record that the broker decompresses, and that of a batch that it "
+        "recompresses for compression.type. Topic settings cannot raise this limit. If unset, the default "
+        "rises to 32 times the message.max.bytes that the broker was started with, if that is larger, but "
+        "stays within the allowed range. Rafka only.",
         low=1 << 20,
         high=UNPACK_BYTES_HIGH,
     ),
@@ -174,7 +180,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         VALIDATION_BUILD,
         ConfigType.STRING,
         "pure",
-        "The build whose speed record.validation=auto assumes. With compiled, the broker checks all "
+        "Which build's behaviour record.validation=auto follows. With compiled, the broker checks all "
         "produced records. A compiled broker sets this automatically. Rafka only.",
         choices=("pure", "compiled"),
     ),
@@ -277,8 +283,9 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "offsets.topic.replication.factor",
         ConfigType.SHORT,
         "1",
-        "The replication factor of __consumer_offsets. In a cluster the default is 3, except on a broker "
-        "that is the only static voter.",
+        "The replication factor of __consumer_offsets. The default of 1 is for a single broker, which "
+        "includes a broker that is the only entry in controller.quorum.voters. In any other cluster, the "
+        "default is 3.",
         low=1,
     ),
     Setting(
@@ -330,8 +337,8 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "record.history.bytes",
         ConfigType.INT,
         "1048576",
-        "The memory for the history of writers, syncs and deliveries that `rafka why` shows. 0 turns the "
-        "history off. Rafka only.",
+        "The memory in which the broker remembers who wrote recent records, when they were synced, and "
+        "who received them. `rafka why` shows this history. 0 turns the history off. Rafka only.",
         low=0,
         high=8 << 20,
     ),
@@ -483,8 +490,9 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         AUTO_UPGRADE,
         ConfigType.BOOLEAN,
         "true",
-        "Whether a new cluster, or a single node, enables transactions and the newer group types "
-        "automatically. Rafka only.",
+        "Whether a new cluster, or a single node, raises its feature levels automatically. The levels "
+        "enable transactions and the newer group types, such as share groups. If false, use `rafka "
+        "feature upgrade`. Rafka only.",
     ),
     *GROUP_PROTOCOL_SETTINGS.values(),
     *COORDINATOR_ROWS,

@@ -160,7 +160,8 @@ _VALUES: Final = table(
         "group.streams.rack.aware.assignment.tags",
         ConfigType.LIST,
         "",
-        "The client tags that members are told to have; the sticky assignor ignores their values.",
+        "The client tags that every member should set. A member that lacks one gets the status "
+        "MISSING_CLIENT_TAGS. The sticky assignor ignores the tags' values.",
     ),
 )
 

@@ -42,12 +42,17 @@ def _check_origins(text: str) -> str | None:
 
 
 NATIVE_ROWS: Final = (
-    Setting(NATIVE_LISTENERS, ConfigType.LIST, "", "The listeners that speak the native protocol over TCP."),
+    Setting(
+        NATIVE_LISTENERS,
+        ConfigType.LIST,
+        "",
+        "The listeners that speak Rafka's native protocol, instead of Kafka's, over TCP. Rafka only.",
+    ),
     Setting(
         WEBSOCKET_LISTENERS,
         ConfigType.LIST,
         "",
-        "The listeners that speak the native protocol in a WebSocket.",
+        "The listeners that speak Rafka's native protocol, instead of Kafka's, in a WebSocket. Rafka only.",
     ),
     Setting(
         WEBSOCKET_ORIGINS,

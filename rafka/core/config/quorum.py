@@ -87,7 +87,8 @@ ROWS: Final = (
         VOTERS,
         ConfigType.LIST,
         "",
-        "The controllers as id@host:port, used as bootstrap servers; `rafka format` and `rafka quorum` set the voters.",
+        "The controllers that a node contacts first, as id@host:port. Changing this list does not change "
+        "the quorum's voters: `rafka format` sets them, and `rafka quorum` changes them.",
         check=_voters,
     ),
     Setting(
@@ -115,14 +116,15 @@ ROWS: Final = (
         TRANSPORT,
         ConfigType.STRING,
         TCP,
-        "The transport for replication between nodes. UCX is used only if both nodes choose it. Rafka only.",
+        "The transport for replication between nodes: TCP, or the communication library UCX. UCX is used "
+        "only if both nodes choose it. Rafka only.",
         choices=(TCP, UCX),
     ),
     Setting(
         UCX_POLL,
         ConfigType.INT,
         "0",
-        "How long an idle node polls UCX after the last bytes, before it sleeps. Rafka only.",
+        "How long a node keeps polling UCX after its last UCX traffic, before it sleeps. Rafka only.",
         low=0,
         high=10_000,
     ),
@@ -138,7 +140,8 @@ ROWS: Final = (
         ConfigType.STRING,
         None,
         "The listener for replication. If unset, it is the first one that is not a controller listener. "
-        "A controller-only node sends its audit entries to this listener.",
+        "On a controller-only node, it names the brokers' listener to which the node sends its audit "
+        "entries.",
     ),
     Setting(
         "controller.quorum.election.timeout.ms",

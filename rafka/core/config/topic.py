@@ -39,7 +39,7 @@ MIRROR_MARKS = {
     MIRROR_NAME: "The mirror that has copied the topic.",
     MIRROR_ORIGINS: "The ids of the clusters through which the copied records have come.",
     MIRROR_SOURCE: "The id of the topic that was copied, in hexadecimal.",
-    MIRROR_STATE: "Whether the topic is mirroring, stopping in a failover, or stopped and takes writes.",
+    MIRROR_STATE: "One of mirroring, stopping (during a failover) and stopped (the topic accepts writes).",
 }
 """The settings that only the controller writes, with their documentation."""
 SHOWN_IF_SET = frozenset((RECEIPTS, READ_ONLY, LEGAL_HOLD, DISKLESS, *MIRROR_MARKS))
@@ -127,8 +127,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         DISKLESS,
         ConfigType.BOOLEAN,
         "false",
-        "Whether records are acknowledged once they are in the object store, instead of being "
-        "replicated. It can be set only when the topic is created.",
+        "Whether records are acknowledged once they are in the object store at remote.storage.url, "
+        "instead of being replicated. It can be set only when the topic is created.",
     ),
     Setting(
         "file.delete.delay.ms",
@@ -151,7 +151,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "flush.messages",
         ConfigType.LONG,
         NEVER,
-        "The maximum number of unsynced records. Setting any limit implies flush=fsync.",
+        "In Kafka, the maximum number of unsynced records. In Rafka, any value but the default acts as "
+        "flush=fsync, so every batch is synced.",
         low=1,
         synonyms=("log.flush.interval.messages",),
     ),
@@ -159,7 +160,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "flush.ms",
         ConfigType.LONG,
         NEVER,
-        "The maximum time that records stay unsynced. Setting any limit implies flush=fsync.",
+        "In Kafka, the maximum time that records stay unsynced. In Rafka, any value but the default acts "
+        "as flush=fsync, so every batch is synced.",
         low=0,
         synonyms=("log.flush.interval.ms",),
     ),
@@ -189,8 +191,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         LEGAL_HOLD,
         ConfigType.BOOLEAN,
         "false",
-        "Whether requests to erase keys are refused. Retention, compaction and deletion still apply. "
-        "Rafka only.",
+        "Whether `rafka erase`, which removes all records with a given key, is refused for this topic. "
+        "Retention, compaction and deletion still apply. Rafka only.",
     ),
     Setting(
         "local.retention.bytes",
@@ -315,8 +317,9 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         ConfigType.STRING,
         "auto",
         "Which produced batches the broker checks record by record. With full, it checks all. With auto, "
-        "the compiled build checks all, and the pure build as many as 3 % of a core allows. With header, "
-        "it checks a batch only if another setting or a suspicious header requires that. Rafka only.",
+        "the compiled build checks all, and the pure Python build checks batches until that takes 3 % of "
+        "one core's time. With header, it checks a batch only if another setting requires that, or if the "
+        "batch's header looks wrong, for example in its timestamps. Rafka only.",
         choices=("auto", "full", "header"),
         synonyms=("record.validation",),
     ),
@@ -384,8 +387,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "segment.index.bytes",
         ConfigType.INT,
         "10485760",
-        "The maximum size of a segment's index. A full index rolls the segment. A value above 10 MiB is "
-        "capped at the log.index.size.max.bytes that the broker was started with.",
+        "The maximum size of a segment's index. A full index rolls the segment. The value is capped at 10 "
+        "MiB, or at the log.index.size.max.bytes that the broker was started with if that is larger.",
         low=4,
         synonyms=("log.index.size.max.bytes",),
     ),

@@ -30,7 +30,7 @@ _REFUSED = {
     "GSSAPI (Kerberos) is not supported": """
     sasl.kerberos.
     """,
-    "a node gets its own token by a client secret or from a file": """
+    "a node gets its OAuth token with a client secret or from a file, not with a signed assertion": """
     sasl.oauthbearer.assertion.
     """,
     "uploads and reads of the object store have no quota": """
@@ -46,10 +46,10 @@ _REFUSED = {
     "this broker loads no classes; topic.ceilings and topic.floors bound the settings of topics": """
     alter.config.policy.class.name= create.topic.policy.class.name=
     """,
-    "providers belong in the settings that a node starts with, and never apply to a later change": """
+    "config providers work in the settings that a node starts with, but not in a change to a running node": """
     config.providers= config.providers.
     """,
-    "this broker has one limit of connections for all addresses": """
+    "this broker applies the same max.connections.per.ip to every address": """
     max.connections.per.ip.overrides=
     """,
     "this broker keeps all data in one directory, --data-dir": """
@@ -58,13 +58,13 @@ _REFUSED = {
     "this broker keeps its metadata itself, without ZooKeeper": """
     zookeeper.
     """,
-    "controllers join when they are told to, by AddRaftVoter": """
+    "a controller joins the quorum only when you add it, with `rafka quorum add` or AddRaftVoter": """
     controller.quorum.auto.join.enable=false
     """,
-    "this broker serves no drafts of the protocol": """
+    "this broker serves no unstable API versions or feature levels": """
     unstable.api.versions.enable=false unstable.feature.versions.enable=false
     """,
-    "compaction is always on; set cleanup.policy=delete on a topic to keep it out": """
+    "compaction is always on; set cleanup.policy=delete on a topic that must not be compacted": """
     log.cleaner.enable=true
     """,
     "this broker does not slow compaction down": """
@@ -85,7 +85,7 @@ _HARMLESS = {
     "the scope of a token grants nothing": """
     sasl.oauthbearer.scope.claim.name
     """,
-    "key stores are reloaded when their files change, with any subject that leaves the node a super user": """
+    "a reloaded certificate may have any subject, as long as the node remains a super user": """
     ssl.allow.dn.changes
     """,
     "one thread does this work here": """

@@ -132,8 +132,9 @@ BACKUP_ROWS: Final = (
         BACKUP_SEGMENT,
         ConfigType.LONG,
         "0",
-        "After this many bytes, a backup stores a partition that is not tiered as a segment, which a "
-        "restored cluster can serve at once. 0 turns this off. Rafka only.",
+        "Each time a partition that is not tiered has grown by this many bytes, the backup stores the new "
+        "records in the format of tiered topics. A restored cluster can serve such records without "
+        "downloading them first. 0 turns this off. Rafka only.",
         low=0,
         dynamic=True,
     ),

@@ -40,7 +40,8 @@ TIERING_ROWS: Final = (
         SYSTEM_ENABLE,
         ConfigType.BOOLEAN,
         "false",
-        f"If true, the node refuses to start without {STORE_URL}. Tiered topics need only that URL.",
+        f"If true, the node refuses to start without {STORE_URL}. "
+        "Unlike in Kafka, tiered topics do not need this setting, but only that URL.",
     ),
     Setting(
         TASK_INTERVAL,
@@ -95,8 +96,9 @@ TIERING_ROWS: Final = (
         TAIL_INTERVAL,
         ConfigType.LONG,
         "300000",
-        "How often a diskless partition's newest records are uploaded as an object of their own, so that "
-        "the shared objects (bundles) that held them can be deleted. Rafka only.",
+        "New records of diskless partitions first go into objects that several partitions share "
+        "(bundles). At this interval, each partition's records are uploaded again as an object of their "
+        "own, so that the bundles can be deleted. Rafka only.",
         low=1,
     ),
 )

@@ -71,7 +71,7 @@ def _oauth(name: str, kind: ConfigType, default: str | None, text: str, **bounds
 
 _STRING, _LONG, _BOOLEAN = ConfigType.STRING, ConfigType.LONG, ConfigType.BOOLEAN
 GROUP_DELIMITERS: Final = {"none": "", "comma": ",", "semicolon": ";", "space": " "}
-_BUILT_IN: Final = "Accepted if it names Kafka's own class."
+_BUILT_IN: Final = "Has no effect, because Rafka loads no classes. Only Kafka's built-in class is accepted."
 
 SASL_ROWS: Final = (
     Setting(
@@ -225,8 +225,9 @@ SASL_ROWS: Final = (
         RECORDING_KEY,
         _STRING,
         None,
-        "The key file that encrypts a flight recording. If unset, a recording in DIR that holds secrets "
-        "uses DIR.key. Rafka only.",
+        "The key file that encrypts a flight recording, which records a broker's inputs for `rafka "
+        "replay`. If unset, a recording that holds secrets is encrypted with the file DIR.key, where DIR "
+        "is the recording's directory. Rafka only.",
     ),
     Setting(MAX_LIFETIME, _LONG, "604800000", "The age beyond which a token cannot be renewed.", low=1),
     Setting(RENEW_PERIOD, _LONG, "86400000", "The time after which a token needs renewal.", low=1),

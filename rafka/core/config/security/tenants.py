@@ -38,7 +38,9 @@ TENANT_ROWS: Final = (
         TENANT_LISTENERS,
         ConfigType.LIST,
         "",
-        "The listeners that serve only tenants: NAME:tenant, NAME:@sni or NAME:@user.",
+        "The listeners that serve only tenants. NAME:acme gives every client of the listener NAME the "
+        "tenant acme. NAME:@sni takes the tenant from the TLS server name, and NAME:@user from the "
+        "authenticated user. Rafka only.",
         check=_check_listeners,
     ),
     Setting(

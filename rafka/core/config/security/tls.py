@@ -62,7 +62,7 @@ TLS_CLIENT_ROWS: Final = (
     _row(
         "ssl.keystore.location", None, "A PEM or PKCS#12 file with the private key and its certificate chain."
     ),
-    _row("ssl.keystore.type", None, "PEM or PKCS12; the content of the file decides.", _STORE_TYPE),
+    _row("ssl.keystore.type", None, "Has no effect: the content tells PEM from PKCS12.", _STORE_TYPE),
     _secret("ssl.keystore.password", "The password of a PKCS#12 key store."),
     _secret("ssl.keystore.key", "The private key as PEM text."),
     _secret("ssl.keystore.certificate.chain", "The certificate chain as PEM text."),
@@ -74,7 +74,7 @@ TLS_CLIENT_ROWS: Final = (
         None,
         "A PEM or PKCS#12 file of trusted certificates. If unset, the system's CAs are trusted.",
     ),
-    _row("ssl.truststore.type", None, "PEM or PKCS12; the content of the file decides.", _STORE_TYPE),
+    _row("ssl.truststore.type", None, "Has no effect: the content tells PEM from PKCS12.", _STORE_TYPE),
     _secret("ssl.truststore.password", "The password of a PKCS#12 trust store."),
     _secret("ssl.truststore.certificates", "The trusted certificates as PEM text."),
     _row(
@@ -114,8 +114,8 @@ TLS_ROWS: Final = (
     _row(
         CLIENT_AUTH,
         "none",
-        "Whether client certificates are required, requested or not used (none). A SASL_SSL listener "
-        "needs its own value.",
+        "Whether client certificates are required, requested or not used (none). For a SASL_SSL listener, "
+        "set listener.name.NAME.ssl.client.auth instead.",
         _one_of("required", "requested", "none"),
     ),
     _row(

@@ -133,7 +133,8 @@ BOUND_ROWS: Final = tuple(
         name,
         ConfigType.LIST,
         "",
-        f"The {extreme} values that the topic policy allows, as a list of name:value. Rafka only.",
+        f"The {extreme} values that the topic policy allows for a topic's settings, "
+        "as a list of name:value, such as min.insync.replicas:2. Rafka only.",
         check=_wrong_with,
         dynamic=True,
     )
