@@ -23,7 +23,7 @@ class Unserved:
 
 # Refused names by reason, each with its default after an equals sign.
 _REFUSED = {
-    "TLS is OpenSSL's here, without Java's providers and algorithms": """
+    "TLS is OpenSSL's here, so Java's security providers and algorithms cannot be chosen": """
     security.providers= ssl.engine.factory.class= ssl.keymanager.algorithm=SunX509 ssl.provider=
     ssl.secure.random.implementation= ssl.trustmanager.algorithm=PKIX
     """,
