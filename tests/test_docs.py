@@ -251,11 +251,6 @@ def links(page):
     return [((page.parent / path).resolve() if path else page, heading) for path, heading in found]
 
 
-def headings(page):
-    titles = re.findall(r"^#+ (.*)$", FENCE.sub("", page.read_text("utf-8")), re.MULTILINE)
-    return {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in titles}
-
-
 def test_the_architecture_page_names_files_that_exist():
     paths = re.findall(r"`(\w+/[\w/.]*)`", (ROOT / "ARCHITECTURE.md").read_text("utf-8"))
     assert "core/node/node.py" in paths
@@ -274,9 +269,3 @@ def test_every_page_is_listed():
 def test_the_index_for_language_models_has_the_pages_of_the_manual():
     pages = {path for path, _ in links(INDEX)}.intersection(PAGES)
     assert {path for path, _ in links(ROOT / "llms.txt")} == {ROOT / "README.md", *pages}
-
-
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-def test_links_to_files_lead_somewhere(page):
-    assert [path for path, _ in links(page) if not path.exists()] == []
-    assert [(path, name) for path, name in links(page) if name and name not in headings(path)] == []

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tools.source_tree import ROOT, module_name
 
-PAGE_TESTS = ("test_the_examples_of_a_page_print_what_it_shows", "test_links_to_files_lead_somewhere")
+EXAMPLES_TEST = "test_the_examples_of_a_page_print_what_it_shows"
 
 
 def changed_files(commit: str) -> list[Path]:
@@ -29,7 +29,8 @@ def changed_files(commit: str) -> list[Path]:
 def nearest_tests(path: Path) -> Iterator[str]:
     top, *rest = path.parts
     if path.suffix == ".md" and (top == "docs" or not rest):
-        yield from (f"tests/test_docs.py::{test}[{path}]" for test in PAGE_TESTS)
+        yield f"tests/test_docs.py::{EXAMPLES_TEST}[{path}]"
+        yield "tests/docs/test_rendering.py"
     elif top == "tests" and path.name.startswith("test_"):
         yield str(path)
     elif top in ("rafka", "tests"):

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from tests import test_docs
-from tools.affected_tests import PAGE_TESTS, nearest_tests
+from tools.affected_tests import EXAMPLES_TEST, nearest_tests
 
 
 def chosen(path):
@@ -21,5 +21,6 @@ def test_a_module_without_tests_of_its_own_gets_the_nearest_folder():
 
 def test_a_test_gets_itself_and_a_page_its_examples():
     assert chosen("tests/net/test_frame.py") == ["tests/net/test_frame.py"]
-    assert [test.partition("[")[2] for test in chosen("docs/cli.md")] == ["docs/cli.md]"] * 2
-    assert all(hasattr(test_docs, name) for name in PAGE_TESTS)
+    examples = f"tests/test_docs.py::{EXAMPLES_TEST}[docs/cli.md]"
+    assert chosen("docs/cli.md") == [examples, "tests/docs/test_rendering.py"]
+    assert hasattr(test_docs, EXAMPLES_TEST)
