@@ -214,7 +214,7 @@ class MetricsServer:
             return (yield from self._pages.answer(request, now, process()))
         except Exception as error:  # noqa: BLE001 – the error is logged
             self._note("error", "page not made", path=request.path, reason=repr(error))
-            return HttpResponse(500, b"this page failed to render; see the broker's log output\n")
+            return HttpResponse(500, b"this page failed to render; see the broker's logs\n")
 
     def _close(self, conn: ConnId, client: _HttpClient, reason: str) -> None:
         if not client.is_closing:

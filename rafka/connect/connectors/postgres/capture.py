@@ -116,7 +116,7 @@ class TableCapture:
                 raise
             if not self.known or table.label in self._known_tables:
                 raise FatalError(f"{error}; or name the table in exclude") from None
-            self._warn(f"{table.label} is left out until this is mended: {error}")
+            self._warn(f"{table.label} is left out until this is fixed: {error}")
             return False
         return True
 

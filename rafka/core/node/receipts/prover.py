@@ -382,7 +382,7 @@ def _removed(offset: int) -> ProofRefusal:
 
 
 def _because(trouble: str) -> str:
-    return " (its log output has the cause)" if trouble else ""
+    return " (its logs have the cause)" if trouble else ""
 
 
 def _in_hex(hashes: list[bytes]) -> list[str]:
