@@ -1,6 +1,8 @@
-"""Copies of truncated batches that may have been committed. They stay in the log's directory until they are removed.
+"""Cut files: copies of the batches that a follower truncates although they may have been committed.
 
-`cut-<leader epoch>-<first offset>` holds whole batches, as a segment does. A segment that goes entirely is renamed.
+A cut file is named `cut-<leader epoch>-<first offset>`, lies in the log's directory, and holds whole batches as a
+segment does. A segment that is truncated entirely is renamed instead of copied. The files stay until someone
+removes them, so that the records can still be recovered.
 """
 
 from rafka.core.effects import MakeDir, Read, Rename, Sync, SyncDir, Unlink, Write
@@ -26,9 +28,9 @@ def copy_from(log: LogState, location: BatchLocation, prefix: str) -> Script[Non
     segment = log.segments[log.segment_index(location.base_offset)]
     copy = File(prefix + file_name(location.base_offset, ""))
     try:
-        for at in range(location.position, segment.size_bytes, COPY_BYTES):
-            loaded = yield Read(segment.file, at, min(COPY_BYTES, segment.size_bytes - at))
-            ensure((yield Write(copy, at - location.position, [data_of(loaded)])))
+        for position in range(location.position, segment.size_bytes, COPY_BYTES):
+            loaded = yield Read(segment.file, position, min(COPY_BYTES, segment.size_bytes - position))
+            ensure((yield Write(copy, position - location.position, [data_of(loaded)])))
         ensure((yield Sync(copy, NO_ANSWER)))
         ensure((yield SyncDir(log.directory)))
     except StorageError:
@@ -37,7 +39,10 @@ def copy_from(log: LogState, location: BatchLocation, prefix: str) -> Script[Non
 
 
 def remove_segments(log: LogState, gone: list[Segment], prefix: str | None) -> Script[None]:
-    """Take segments out of the log like `file_deletion.remove_segments`. prefix: of their copies; None keeps none."""
+    """Remove segments as `file_deletion.remove_segments` does, but keep each as a cut file.
+
+    `prefix` is the result of `cut_prefix`. If it is None, nothing is kept.
+    """
     for segment in reversed(gone):
         if prefix is not None and segment.size_bytes:
             yield from file_deletion.sync_names(log)
@@ -46,14 +51,16 @@ def remove_segments(log: LogState, gone: list[Segment], prefix: str | None) -> S
 
 
 def rescue(log: LogState) -> Script[None]:
-    """Move the copies to a stray directory, because the log's is about to be deleted. Raises StorageError."""
-    names = [one.name for one in (yield from entries_of(log.directory)) or [] if one.name.startswith(CUT)]
+    """Move the cut files to a `-stray` directory before the log's directory is deleted. Raises StorageError."""
+    names = [
+        entry.name for entry in (yield from entries_of(log.directory)) or [] if entry.name.startswith(CUT)
+    ]
     if not names:
         return
-    aside = name_aside(log.directory, log.identity[0])
-    ensure((yield MakeDir(aside)))
+    stray_directory = name_aside(log.directory, log.identity[0])
+    ensure((yield MakeDir(stray_directory)))
     ensure((yield SyncDir(ROOT)))
     for name in names:
-        ensure((yield Rename(File(f"{log.directory}/{name}"), File(f"{aside}/{name}"))))
-    ensure((yield SyncDir(aside)))
-    log.out.note("warning", "log cut: copies moved", log=log.directory, directory=aside)
+        ensure((yield Rename(File(f"{log.directory}/{name}"), File(f"{stray_directory}/{name}"))))
+    ensure((yield SyncDir(stray_directory)))
+    log.out.note("warning", "log cut: copies moved", log=log.directory, directory=stray_directory)

@@ -25,11 +25,12 @@ from rafka.core.types import NO_ANSWER, ZERO_UUID, File, Uuid, uuid_text
 
 IDENTITY = "partition.metadata"
 RECEIPTS_PREFIX = "receipts"
-"""The beginning of the names of a hash tree's files."""
+"""The prefix of the files that hold the Merkle tree for a topic's receipts."""
 DELETED = "-delete"
 STRAY = "-stray"
 NAME_BYTES_MAX = 255
 ROOT = File("")
+"""The data directory. All paths are relative to it."""
 
 
 def ensure(event: DiskEvent) -> None:
@@ -46,7 +47,7 @@ def data_of(event: DiskEvent) -> bytes:
 
 
 def entries_of(directory: File) -> Script[list[Entry] | None]:
-    """List a directory; None: it is not there. Raises StorageError."""
+    """List a directory; None if it does not exist. Raises StorageError."""
     listed = yield List(directory)
     if isinstance(listed, Failed) and listed.errno == ENOENT:
         return None
@@ -66,7 +67,10 @@ def content(file: File, size_bytes: int) -> Script[bytes]:
 
 
 def make(directory: File, topic_id: Uuid) -> Script[Failed | None]:
-    """Create the directory with its `partition.metadata`. Everything but that file's name is durable afterwards."""
+    """Create a log's directory with its `partition.metadata`. Return the first failure, if there is one.
+
+    Afterwards everything is durable except the directory entry of that file.
+    """
     identity = File(f"{directory}/{IDENTITY}")
     for effect in (
         MakeDir(directory),
@@ -82,8 +86,8 @@ def make(directory: File, topic_id: Uuid) -> Script[Failed | None]:
 
 def belongs_to(directory: File, entries: Iterable[Entry], topic_id: Uuid) -> Script[bool | None]:
     """Return whether the directory belongs to `topic_id`; None if it has no topic id."""
-    found = yield from owner_of(directory, entries)
-    return None if found is None else found in (topic_id, ZERO_UUID)
+    owner_id = yield from owner_of(directory, entries)
+    return None if owner_id is None else owner_id in (topic_id, ZERO_UUID)
 
 
 def owner_of(directory: File, entries: Iterable[Entry]) -> Script[Uuid | None]:
@@ -113,12 +117,15 @@ def topic_id_in(text: bytes) -> Uuid | None:
 
 
 def deleted_name(directory: File, topic_id: Uuid) -> File:
-    """Return the name for a deleted log. The topic id makes it unique, and a shortened name keeps its partition."""
+    """Return the name that a deleted log's directory gets.
+
+    The topic id makes the name unique. If the name would be too long, only the topic's name is shortened.
+    """
     return _marked(directory, topic_id, DELETED)
 
 
 def name_aside(directory: File, topic_id: Uuid) -> File:
-    """Return the name for a stray directory."""
+    """Return the `-stray` name for a directory that is no longer a log, but is kept for the operator."""
     return _marked(directory, topic_id, STRAY)
 
 

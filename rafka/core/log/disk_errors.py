@@ -22,8 +22,8 @@ RETRY_NS = 1_000_000_000
 
 def on_failed(log: LogState, event: Failed, now: Now) -> None:
     """Handle a failed effect of the writer or of a rollback."""
-    is_ours = any(chunk.token == event.token for chunk in log.in_flight)
-    if event.op == "write" and not is_ours:
+    is_in_flight = any(chunk.token == event.token for chunk in log.in_flight)
+    if event.op == "write" and not is_in_flight:
         return  # the rollback of an earlier write covered it
     if event.errno == ENOENT and event.op in ("sync", "truncate") and _is_unwritten(log, event.file):
         _forget_absent(log, event.token)
@@ -57,15 +57,15 @@ def _roll_back(log: LogState, now: Now) -> None:
     if not log.in_flight:  # the creation of the directory failed
         log.keep_segments(0)
         return
-    broken = log.in_flight[0].segment
+    failed_segment = log.in_flight[0].segment
     log.in_flight.clear()
-    log.keep_segments(log.segments.index(broken) + 1)
-    position = 0 if broken.base_offset == end else log.written_position
-    broken.truncate(position, end, log.written_chain)
-    if broken is log.unnamed and broken.size_bytes == 0:
+    log.keep_segments(log.segments.index(failed_segment) + 1)
+    position = 0 if failed_segment.base_offset == end else log.written_position
+    failed_segment.truncate(position, end, log.written_chain)
+    if failed_segment is log.unnamed and failed_segment.size_bytes == 0:
         log.unnamed = None
     log.rollback_token = log.out.token(log)
-    log.out.effects.append(Truncate(broken.file, broken.size_bytes, log.rollback_token))
+    log.out.effects.append(Truncate(failed_segment.file, failed_segment.size_bytes, log.rollback_token))
 
 
 def continue_rollback(log: LogState, event: DiskEvent) -> None:

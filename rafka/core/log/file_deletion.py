@@ -17,7 +17,10 @@ from rafka.core.types import File, MonoNs, Now
 
 
 def schedule(log: LogState, files: list[File], now: Now) -> None:
-    """Set the deadline of files. It is never before an earlier deadline, even if the delay was shortened."""
+    """Schedule files for deletion after file.delete.delay.ms.
+
+    The deadlines stay in order: a new one is never before an earlier one, even if the delay was shortened.
+    """
     due = now.mono + log.config.file_delete_delay_ms * 1_000_000
     scheduled = _deletions(log).scheduled
     scheduled.append((max(due, scheduled[-1][0]) if scheduled else due, files))

@@ -22,10 +22,13 @@ from rafka.core.types import NO_ANSWER, File, MonoNs, Now
 
 
 def delete_before(log: LogState, offset: int, now: Now) -> Script[ErrorCode | None]:
-    """Raise log_start_offset to `offset` durably and delete the whole segments below it.
+    """Raise log_start_offset to `offset` durably, and delete the whole segments below it.
 
-    The caller checks `offset` against the high watermark. Above durable_offset the result is OFFSET_OUT_OF_RANGE.
-    After KAFKA_STORAGE_ERROR the records may reappear in a crash. REQUEST_TIMED_OUT: a hold keeps the records.
+    The caller checks `offset` against the high watermark. The result is None or one of these errors:
+
+    - OFFSET_OUT_OF_RANGE: `offset` is above durable_offset.
+    - REQUEST_TIMED_OUT: a feature still needs the records, and has placed a hold on them.
+    - KAFKA_STORAGE_ERROR: the new start is not durable, so the records may reappear after a crash.
     """
     if log.is_offline or log.is_truncating:
         return ErrorCode.KAFKA_STORAGE_ERROR
@@ -64,7 +67,7 @@ def skip_to(log: LogState, offset: int) -> Script[bool]:
     finally:
         log.start_checkpoint.updates -= 1
     file_deletion.delete_later(
-        log, [File(f"{log.directory}/{name}") for one in log.segments for name in log.names_of(one)]
+        log, [File(f"{log.directory}/{name}") for segment in log.segments for name in log.names_of(segment)]
     )
     log.clear(offset, {})
     log.invalidate_lookups()
@@ -163,6 +166,7 @@ def _save_start(log: LogState, offset: int) -> Script[None]:
     file = File(f"{log.directory}/{LOG_START}")
     temporary = yield from prepare(file, log_start_text(log.directory, offset), log.attempt())
     while log.start_checkpoint.is_renaming:
+        # A script can wait only for an effect of its own; the result does not matter.
         yield SyncDir(log.directory)
     if offset <= log.start_checkpoint.offset:
         ensure((yield Unlink(temporary)))
@@ -194,7 +198,9 @@ def drop_segments(log: LogState, now: Now) -> None:
 
 def _delete_files(log: LogState, count: int, now: Now) -> None:
     """Schedule the deletion of the files of the first `count` segments."""
-    files = [File(f"{log.directory}/{name}") for one in log.segments[:count] for name in log.names_of(one)]
+    files = [
+        File(f"{log.directory}/{name}") for segment in log.segments[:count] for name in log.names_of(segment)
+    ]
     newest = log.file(log.points.snapshot[0], SNAPSHOT)  # the last link names it; the next save deletes it
     file_deletion.schedule(log, [file for file in files if file != newest], now)
     log.out.alarms.set(log.tick, MonoNs(0))
@@ -203,7 +209,13 @@ def _delete_files(log: LogState, count: int, now: Now) -> None:
 def _drop_snapshots(log: LogState) -> None:
     """Delete the producer snapshots that only an earlier log start offset needed."""
     former = {offset for offset in log.start_checkpoint.snapshots if offset < log.log_start_offset}
-    log.start_checkpoint.snapshots = tuple(one for one in log.start_checkpoint.snapshots if one not in former)
-    useless = [at for at in sorted(former) if at != log.points.snapshot[0] and not log.has_segment_at(at)]
+    log.start_checkpoint.snapshots = tuple(
+        offset for offset in log.start_checkpoint.snapshots if offset not in former
+    )
+    useless = [
+        offset
+        for offset in sorted(former)
+        if offset != log.points.snapshot[0] and not log.has_segment_at(offset)
+    ]
     if useless:
-        file_deletion.delete_later(log, [log.file(at, SNAPSHOT) for at in useless])
+        file_deletion.delete_later(log, [log.file(offset, SNAPSHOT) for offset in useless])

@@ -43,8 +43,8 @@ def retain(log: LogState, high_watermark: int, now: Now) -> Script[int]:
     refused = yield from log_start.delete_before(log, end, now)
     if refused is not None:
         return 0
-    open_at = {} if log.transactions is None else log.transactions.open
-    if producers := [producer_id for producer_id, first in open_at.items() if start <= first < end]:
+    open_transactions = {} if log.transactions is None else log.transactions.open
+    if producers := [producer_id for producer_id, first in open_transactions.items() if start <= first < end]:
         log.out.note("warning", "retention reached open transactions", log=log.directory, producers=producers)
     return size_bytes
 
@@ -63,10 +63,10 @@ def expired(
         return 0
     ends = [segment.base_offset for segment in segments[1:]] + [log_end_offset]
     count = 0
-    spare = sum(segment.size_bytes for segment in segments) - config.retention_bytes
+    excess_bytes = sum(segment.size_bytes for segment in segments) - config.retention_bytes
     while config.retention_bytes >= 0 and count < len(segments) and ends[count] <= high_watermark:
-        spare -= segments[count].size_bytes
-        if spare < 0:
+        excess_bytes -= segments[count].size_bytes
+        if excess_bytes < 0:
             break
         count += 1
     while config.retention_ms >= 0 and count < len(segments) and ends[count] <= high_watermark:
@@ -80,7 +80,7 @@ def time_left_ms(segments: Sequence[Segment], offset: int, config: LogConfig, wa
     """Return the time until the segment of an offset expires if nothing is appended to it; None: no time limit."""
     if not config.cleanup_delete or config.retention_ms < 0:
         return None
-    times = [latest_ms(one, wall_ms) for one in segments if one.base_offset <= offset]
+    times = [latest_ms(segment, wall_ms) for segment in segments if segment.base_offset <= offset]
     return max(0, max(times) + config.retention_ms - wall_ms) if times else 0
 
 
@@ -93,7 +93,9 @@ def bytes_left(segments: Sequence[Segment], offset: int, config: LogConfig) -> i
     if offset >= segments[-1].base_offset:  # the active segment fills up first
         return config.retention_bytes + max(0, config.segment_bytes - segments[-1].size_bytes)
     return max(
-        0, config.retention_bytes - sum(one.size_bytes for one in segments if one.base_offset > offset)
+        0,
+        config.retention_bytes
+        - sum(segment.size_bytes for segment in segments if segment.base_offset > offset),
     )
 
 

@@ -55,11 +55,15 @@ def destroy(log: LogState, *, keeps_copies: bool = False) -> Script[None]:
 
     `directory.leftovers` finds the remains of a crash or an error at the next start. A Write in flight may recreate
     its file in the directory of the next log, so an Unlink is queued behind it.
-    keeps_copies: the replica stays, so its copies of truncated records do too.
+
+    `keeps_copies` is for a replica that stays on this broker: its copies of truncated records (`cut_files.py`) are
+    kept.
     """
     _retire(log)
-    late = [segment.file for segment in log.segments if log.end_of(segment) > log.written_offset]
-    log.out.effects += map(Unlink, late)
+    files_being_written = [
+        segment.file for segment in log.segments if log.end_of(segment) > log.written_offset
+    ]
+    log.out.effects += map(Unlink, files_being_written)
     try:
         if keeps_copies:
             yield from cut_files.rescue(log)

@@ -27,7 +27,7 @@ from rafka.core.script import Script, until
 from rafka.core.types import NO_ANSWER, File
 
 NOT_COPIED = ErrorCode.REPLICA_NOT_AVAILABLE
-"""The result of a truncation whose copy the disk did not take. The log is unchanged."""
+"""The result of a truncation that could not write its copy of the records. The log is unchanged."""
 START_PASSED = ErrorCode.OFFSET_OUT_OF_RANGE
 """The result of a truncation whose offset was deleted while it waited. The log is unchanged, and needs `restart_at`."""
 
@@ -35,9 +35,11 @@ START_PASSED = ErrorCode.OFFSET_OUT_OF_RANGE
 def truncate_to(
     log: LogState, offset: int, copies: str | None = None, *, needs_copy: bool = True
 ) -> Script[ErrorCode | None]:
-    """Remove the batch that holds `offset` and all later batches. copies: their prefix, if they are to be kept.
+    """Remove the batch that holds `offset` and all later batches.
 
-    Without `needs_copy` a full disk does not stop it, since space may come back only after this replica has caught up.
+    If the batches are to be kept in cut files, `copies` is the prefix of their paths. If `needs_copy` is false, a
+    full disk does not stop the truncation, since space may come back only after this replica has caught up.
+
     No write may be queued, in flight or in the journal, and the log takes no append until the script ends.
     """
     assert log.leave_journal()
@@ -56,8 +58,10 @@ def restart_at(
 ) -> Script[ErrorCode | None]:
     """Empty the log and start it at `offset`, because the leader's records do not continue it.
 
+    `copies` is as in `truncate_to`, and `producers` is a snapshot of the producer state at `offset`.
+
     No write may be queued, in flight or in the journal, and the log takes no append until the script ends. A crash
-    leaves the old log, a prefix of it, or an empty log at `offset`. producers: a snapshot of their state there.
+    leaves the old log, a prefix of it, or an empty log at `offset`.
     """
     assert log.leave_journal()
     assert not log.queue
@@ -78,6 +82,7 @@ def _truncate_to(
     log: LogState, offset: int, copies: str | None, *, needs_copy: bool
 ) -> Script[ErrorCode | None]:
     location: BatchLocation | None = None
+    # The lookup and the copy take several turns. Both are repeated if the segments have changed meanwhile.
     while (
         location is None
         or log.is_swapping
@@ -88,10 +93,10 @@ def _truncate_to(
         if offset >= log.log_end_offset:
             log.epochs.truncate(log.log_end_offset)  # drops an epoch without records
             return None
-        found = offsets.find(log, offset) or (yield from offsets.lookup(log, offset))
-        if isinstance(found, ErrorCode):
-            return found
-        location = found
+        lookup_result = offsets.find(log, offset) or (yield from offsets.lookup(log, offset))
+        if isinstance(lookup_result, ErrorCode):
+            return lookup_result
+        location = lookup_result
         if copies is not None:
             try:
                 yield from cut_files.copy_from(log, location, copies)
@@ -111,16 +116,17 @@ def _truncate_to(
 
 
 def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str | None) -> Script[None]:
+    """Truncate the log at a batch: first in memory, then in the files, and finally in the producer state."""
     end, position = location.base_offset, location.position
-    kept = log.segment_index(end) + 1
+    kept_count = log.segment_index(end) + 1
     if end < log.log_start_offset:  # the batch is partly deleted already, so no batch remains
-        end, kept = log.log_start_offset, 0
+        end, kept_count = log.log_start_offset, 0
     yield from recovery_point.wait_for_save(log)
     recovery_point.abandon(log, end)
     chain = log.seed
-    if kept:
+    if kept_count:
         # If compaction left a gap before the batch, the log ends before the gap, which has nothing to read.
-        chain, before = yield from search.chain_before(log, log.segments[kept - 1], position)
+        chain, before = yield from search.chain_before(log, log.segments[kept_count - 1], position)
         end = max(min(before, offset), log.log_start_offset)
     if log.first_dirty_offset > end:
         yield from _reset_cleaner_offset(log)
@@ -129,12 +135,12 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
     yield from log.erasure.truncate(log.directory, -1 if copies_covered else end)
     idle = _idle_producers(log, end)
     yield from _reopen_transactions(log, end)
-    if kept:
-        yield from _load_between_saves(log, log.segments[kept - 1])
+    if kept_count:
+        yield from _load_between_saves(log, log.segments[kept_count - 1])
         recovery_point.abandon(log, end)  # a rebuild of the indexes may have left a point unsaved
     log.points.snapshot = (UNKNOWN, 0)
-    gone = log.segments[kept:]
-    log.keep_segments(kept)
+    removed_segments = log.segments[kept_count:]
+    log.keep_segments(kept_count)
     if log.active is not None:
         log.active.mark_unsaved()
         log.active.truncate(position, end, chain)
@@ -142,9 +148,9 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
         log.active.checked |= 1 << len(log.active.link_positions) - 1  # the lookup has checked it
     log.rewind(end)
     log.mark_written()
-    if not kept:  # under flush=os the next segment would wait for the sync of one that is gone
+    if not kept_count:  # under flush=os the next segment would wait for the sync of one that is gone
         log.mark_synced(end)
-    yield from cut_files.remove_segments(log, gone, copies)
+    yield from cut_files.remove_segments(log, removed_segments, copies)
     if log.active is not None:  # links and indexes first, because they cover the truncated batches
         derived = [file_name(log.active.base_offset, suffix) for suffix in DERIVED_SUFFIXES]
         if log.transactions is not None:
@@ -176,7 +182,7 @@ def _restart(
     yield from log.erasure.truncate(log.directory, -1)
     yield from recovery_point.wait_for_save(log)
     recovery_point.abandon(log, 0)
-    gone = list(log.segments)
+    removed_segments = list(log.segments)
     is_above = offset > log.log_end_offset
     log.clear(offset, states)
     log.invalidate_lookups()
@@ -191,7 +197,7 @@ def _restart(
         log.mark_directory_created()
     if not is_above:  # old segments at or above the new start offset must go before the checkpoint is written
         yield from file_deletion.delete_pending(log)  # those files would be part of a log that starts earlier
-        yield from cut_files.remove_segments(log, gone, copies)
+        yield from cut_files.remove_segments(log, removed_segments, copies)
     yield from log.removals.truncate(log.directory, offset, log.attempt)
     if states:
         yield from log_start.save_producers(log, offset)
@@ -199,54 +205,62 @@ def _restart(
     yield from replace(start, log_start_text(log.directory, offset), log.attempt())
     log.start_checkpoint.offset = offset
     if is_above:
-        yield from file_deletion.remove_segments(log, gone)
+        yield from file_deletion.remove_segments(log, removed_segments)
 
 
 def _read_producers(log: LogState, end: int, idle: dict[int, ProducerStateEntry]) -> Script[None]:
     """Rebuild the producer state at `end` from memory or, where that has no batch left, from batch headers."""
-    unknown = {key: at for key, at in log.producers.truncate(end).items() if key not in idle}
+    unknown = {
+        producer_id: append_ms
+        for producer_id, append_ms in log.producers.truncate(end).items()
+        if producer_id not in idle
+    }
     if log.transactions is not None and log.active is not None:
         for producer in log.transactions.open:
             if (
                 log.producers.epoch_of(producer) < 0
             ):  # a snapshot has the transactions of known producers only
                 unknown.setdefault(producer, log.active.modified_ms)
-    found = yield from search_producers(log, unknown)
-    log.producers.load(log.producers.states() | idle | found)
+    rebuilt = yield from search_producers(log, unknown)
+    log.producers.load(log.producers.states() | idle | rebuilt)
     log.producers.is_changed = True
 
 
 def _idle_producers(log: LogState, end: int) -> dict[int, ProducerStateEntry]:
     """Return the producers whose state is just a marker that is known to lie below `end`."""
-    known = log.transactions
-    if known is None or end < known.settled_offset:
+    transactions = log.transactions
+    if transactions is None or end < transactions.settled_offset:
         return {}
-    marked = {producer for offset, producer, _ in known.ended if offset >= end}
-    return {key: one for key, one in log.producers.states().items() if not one[1] and key not in marked}
+    marked = {producer for offset, producer, _ in transactions.ended if offset >= end}
+    return {
+        producer_id: state
+        for producer_id, state in log.producers.states().items()
+        if not state[1] and producer_id not in marked
+    }
 
 
 def _reopen_transactions(log: LogState, end: int) -> Script[None]:
     """Find the transactions that were open at `end`, if settled markers are about to be truncated."""
-    known = log.transactions
-    if known is None or end >= known.settled_offset:
+    transactions = log.transactions
+    if transactions is None or end >= transactions.settled_offset:
         return
-    found: dict[int, int] = {}
+    first_offsets: dict[int, int] = {}
 
     def take(header: Header) -> bool:
         if header.base_offset >= end:
             return True
         if header.resets_producers:
-            found.clear()
+            first_offsets.clear()
         elif header.is_control:
-            found.pop(header.producer_id, None)
+            first_offsets.pop(header.producer_id, None)
         elif header.is_transactional:
-            found.setdefault(header.producer_id, header.base_offset)
+            first_offsets.setdefault(header.producer_id, header.base_offset)
         return False
 
     for segment in log.segments[: log.segment_index(end - 1) + 1]:
         yield from search.find_header(log, segment, 0, take)
-    known.open, known.settled_offset = found, end
-    known.ended.clear()
+    transactions.open, transactions.settled_offset = first_offsets, end
+    transactions.ended.clear()
 
 
 def _reset_cleaner_offset(log: LogState) -> Script[None]:

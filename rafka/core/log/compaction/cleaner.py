@@ -55,18 +55,20 @@ GROWING_BYTES_MAX = 1 << 30
 """Plain batches of a larger segment stay plain: encrypted, they might outgrow the positions of an index."""
 
 BatchThinner = Callable[[memoryview, Header], CpuSteps[Buffer]]
-"""Returns what is left of a stored batch, at least its header."""
+"""A function that filters one stored batch for an erasure. It returns what is left, which is at least the header."""
 
 
 @value
 class LogToClean:
-    """The cleanable range of a log, from first_dirty_offset to end_offset."""
+    """The part of one log that a cleaning would compact: the offsets from `first_dirty_offset` to `end_offset`."""
 
     log: Log
     first_dirty_offset: int
     end_offset: int
     clean_bytes: int
+    """The size of the closed segments that earlier cleanings have compacted."""
     dirty_bytes: int
+    """The size of the segments that have records in the range."""
     is_overdue: bool
     """Whether a dirty record is older than max.compaction.lag.ms."""
 
@@ -79,8 +81,8 @@ class LogToClean:
     @property
     def is_due(self) -> bool:
         """Whether the log is to be cleaned now."""
-        enough = self.dirty_ratio > self.log.config.min_cleanable_dirty_ratio
-        return self.dirty_bytes > 0 and (enough or self.is_overdue)
+        is_dirty_enough = self.dirty_ratio > self.log.config.min_cleanable_dirty_ratio
+        return self.dirty_bytes > 0 and (is_dirty_enough or self.is_overdue)
 
 
 @value
@@ -109,34 +111,44 @@ def survey(log: Log, last_stable_offset: int, wall_ms: int) -> LogToClean:
     dirty = [segment for segment, end in zip(closed, ends, strict=True) if end > start]
     limit = last_stable_offset
     lag_ms = log.config.min_compaction_lag_ms
-    young = (s.base_offset for s in dirty if lag_ms > 0 and latest_ms(s, wall_ms) > wall_ms - lag_ms)
-    limit = min(limit, next(young, limit), ends[-1] if ends else start)
-    firsts = [s.first_timestamp for s in dirty if s.first_timestamp > 0]
+    young_offsets = (
+        segment.base_offset
+        for segment in dirty
+        if lag_ms > 0 and latest_ms(segment, wall_ms) > wall_ms - lag_ms
+    )
+    limit = min(limit, next(young_offsets, limit), ends[-1] if ends else start)
+    first_timestamps = [segment.first_timestamp for segment in dirty if segment.first_timestamp > 0]
     return LogToClean(
         log=log,
         first_dirty_offset=start,
         end_offset=max(start, limit),
-        clean_bytes=sum(s.size_bytes for s, end in zip(closed, ends, strict=True) if end <= start),
-        dirty_bytes=sum(s.size_bytes for s in dirty if s.base_offset < limit) if start < limit else 0,
-        is_overdue=bool(firsts) and min(firsts) < wall_ms - log.config.max_compaction_lag_ms,
+        clean_bytes=sum(
+            segment.size_bytes for segment, end in zip(closed, ends, strict=True) if end <= start
+        ),
+        dirty_bytes=sum(segment.size_bytes for segment in dirty if segment.base_offset < limit)
+        if start < limit
+        else 0,
+        is_overdue=bool(first_timestamps)
+        and min(first_timestamps) < wall_ms - log.config.max_compaction_lag_ms,
     )
 
 
 def dirtiest(surveys: Iterable[LogToClean]) -> LogToClean | None:
     """Choose the log to clean next; None if no log is due."""
     best: LogToClean | None = None
-    for one in surveys:
-        if one.is_due and (best is None or one.dirty_ratio > best.dirty_ratio):
-            best = one
+    for candidate in surveys:
+        if candidate.is_due and (best is None or candidate.dirty_ratio > best.dirty_ratio):
+            best = candidate
     return best
 
 
 def clean(
     found: LogToClean, map_bytes: int, codecs: Codecs, wall_ms: WallMs
 ) -> Script[Cleaned | Uncleanable | None]:
-    """Clean a log; None if the cleaning was aborted because the log changed.
+    """Compact a log. Return None if the cleaning was aborted because the log changed.
 
-    map_bytes: the size limit of the `OffsetMap` (log.cleaner.dedupe.buffer.size).
+    `found` is the result of `survey`. `map_bytes` limits the size of the `OffsetMap`
+    (log.cleaner.dedupe.buffer.size).
     """
     found.log.erasure.is_rewriting = True
     try:
@@ -151,29 +163,41 @@ def clean(
 
 
 def thin_out(log: Log, segment: Segment, thinned: BatchThinner) -> Script[None]:
-    """Replace a closed segment by its filtered batches. Raises CleaningAborted, and what `clean` reports."""
+    """Replace a closed segment by a copy in which every batch has passed through `thinned`.
+
+    Raises CleaningAborted, CorruptRecord, DecryptionError or StorageError.
+    """
     assert log.erasure.codecs is not None
-    found = LogToClean(log, segment.base_offset, log.end_of(segment), 0, segment.size_bytes, is_overdue=True)
-    yield from _Cleaner(found, OffsetMap(0), log.erasure.codecs, WallMs(0), thinned).replace(segment)
+    to_clean = LogToClean(
+        log, segment.base_offset, log.end_of(segment), 0, segment.size_bytes, is_overdue=True
+    )
+    yield from _Cleaner(to_clean, OffsetMap(0), log.erasure.codecs, WallMs(0), thinned).replace(segment)
 
 
 def erasable_offset(log: Log) -> int:
-    """Return the offset up to which an erasure may change batches. Uploads wait for it, so only receipts hold it."""
+    """Return the offset up to which an erasure may change batches.
+
+    Uploads wait for the erasure, so the only limit is the hold for receipts, whose hashes must be saved first.
+    """
     return log.hold(RECEIPTS_HOLD).compact_to if log.config.receipts else NEVER
 
 
 @mutable
 class _Cleaner:
-    """One cleaning under way."""
+    """One cleaning in progress: it maps the keys of the dirty part, and then rewrites the segments."""
 
     found: LogToClean
     offsets: OffsetMap
     codecs: Codecs
     wall_ms: WallMs
     thinned: BatchThinner | None = None
+    """The filter of an erasure, which is used in place of compaction. None in an ordinary cleaning."""
     _generation: int = 0
+    """The log's generation when the cleaning began or last swapped. Any other change of it aborts the cleaning."""
     _before: int = 0
+    """The size of the segments that were processed so far, in bytes."""
     _after: int = 0
+    """The size of their copies, in bytes."""
     _removal_offset: int = 0
     """The end of the last batch that has lost a tombstone or marker in this cleaning."""
     _budget: CpuBudget = field(factory=CpuBudget)
@@ -207,10 +231,10 @@ class _Cleaner:
     def check(self, segments: Sequence[Segment]) -> None:
         """Raise CleaningAborted if the segments were changed or removed, or another script uses their files."""
         log = self.log
-        allowed = log.compactable_offset if self.thinned is None else erasable_offset(log)
-        is_held = allowed < self.found.end_offset  # a hold may have come meanwhile
+        allowed_offset = log.compactable_offset if self.thinned is None else erasable_offset(log)
+        is_held = allowed_offset < self.found.end_offset  # a hold may have come meanwhile
         is_busy = log.is_offline or log.is_truncating or log.replays > 0 or is_held
-        is_free = not is_busy and all(one.is_kept for one in segments)
+        is_free = not is_busy and all(segment.is_kept for segment in segments)
         if not is_free or log.generation != self._generation or not has_segments(log, segments):
             raise CleaningAborted
 
@@ -228,6 +252,7 @@ class _Cleaner:
                     return
 
     def _index_one(self, segment: Segment, position: int) -> Script[bool]:
+        """Map the keys of one segment from `position` on. Return whether the next segment is to be mapped too."""
         start, limit = self.found.first_dirty_offset, self.found.end_offset
         while position < segment.size_bytes:
             for batch, header in (yield from self._batches(segment, position)):
@@ -242,6 +267,7 @@ class _Cleaner:
         return True
 
     def _mapped(self, batch: memoryview, header: Header) -> CpuSteps[bool]:
+        """Add the keys of a batch to the map. Return False if the map is full."""
         if header.codec == ENCRYPTED:
             yield BATCH_NS + len(batch)
             batch, header = self.log.keyring.decrypt((batch, header))
@@ -250,6 +276,7 @@ class _Cleaner:
     # ---- copying -----------------------------------------------------------------------------------
 
     def _rewrite(self, group: Sequence[Segment], end: int) -> Script[None]:
+        """Copy adjacent segments into one `.cleaned` file, and swap it in unless nothing has changed."""
         new = Segment(self.log.directory, group[0].base_offset, group[0].start)
         new.flags = group[0].flags | REWRITTEN
         if not all(segment.flags & TIMES_VALIDATED for segment in group):
@@ -281,6 +308,7 @@ class _Cleaner:
         self._after += new.size_bytes
 
     def _save_removal_offset(self, group: Sequence[Segment]) -> Script[None]:
+        """Make the removal offset durable before the swap that removes the tombstones and markers below it."""
         log = self.log
         if not log.removals.is_saved(self._removal_offset):
             yield from log.removals.save(log.directory, self._removal_offset, log.attempt)
@@ -302,8 +330,8 @@ class _Cleaner:
             while position < segment.size_bytes:
                 batches = yield from self._batches(segment, position, group)
                 position += sum(header.size_bytes for _, header in batches)
-                kept: list[Buffer] = []
-                at = new.size_bytes
+                retained: list[Buffer] = []
+                write_position = new.size_bytes
                 for batch, header in batches:
                     is_encrypted = header.codec == ENCRYPTED or (
                         may_grow and self.log.config.encryption_key_ids
@@ -314,15 +342,17 @@ class _Cleaner:
                     steps = (
                         rewrite(batch, header, is_last=is_last) if thinned is None else thinned(batch, header)
                     )
-                    left = yield from self._paced(steps, group)
-                    is_changed = is_changed or left is None or (left is not batch and left != batch)
-                    if left is not None:
-                        kept.append(left)
-                        self._account(new, left, header if left is batch else Header(left))
+                    remainder = yield from self._paced(steps, group)
+                    is_changed = (
+                        is_changed or remainder is None or (remainder is not batch and remainder != batch)
+                    )
+                    if remainder is not None:
+                        retained.append(remainder)
+                        self._account(new, remainder, header if remainder is batch else Header(remainder))
                     elif header.is_control:
                         dropped_markers.add(header.base_offset)
-                if kept:
-                    ensure((yield Write(new.file, at, kept)))
+                if retained:
+                    ensure((yield Write(new.file, write_position, retained)))
                     self.check(group)
         assert new.size_bytes > 0, "the last batch stays"
         if self.log.transactions is not None and is_changed:
@@ -331,43 +361,50 @@ class _Cleaner:
         return is_changed
 
     def _reencrypted(self, batch: memoryview, header: Header, *, is_last: bool) -> CpuSteps[Buffer | None]:
+        """Compact a batch in plain text, and encrypt what is left with the topic's current key."""
         log = self.log
         yield 2 * (BATCH_NS + len(batch))
-        left = yield from self._compacted(*log.keyring.decrypt((batch, header)), is_last=is_last)
-        if left is None or len(left) == HEADER_BYTES:
-            return left
+        remainder = yield from self._compacted(*log.keyring.decrypt((batch, header)), is_last=is_last)
+        if remainder is None or len(remainder) == HEADER_BYTES:
+            return remainder
         if not log.config.encryption_key_ids:  # this follower has yet to learn of the key
             raise CleaningAborted
         if log.lacks_key:
             raise MissingKey(f"the key {log.config.encryption_key_ids[0]} is missing")
-        return log.encrypt(left)[0]
+        return log.encrypt(remainder)[0]
 
     def _compacted(self, batch: memoryview, header: Header, *, is_last: bool) -> CpuSteps[Buffer | None]:
-        keep = is_last or self.log.producers.needs(header, self.log.durable_offset)
+        """Return what is left of a plain batch; None if the batch is dropped. `is_last` marks the last of its
+        group.
+        """
+        is_needed = is_last or self.log.producers.needs(header, self.log.durable_offset)
         retention_ms = self.log.config.delete_retention_ms
         is_cleanable = header.is_transactional and header.last_offset < self.offsets.end_offset
         codecs, now = self.codecs, self.wall_ms
         is_due = is_past_horizon(header, now)
         is_held = is_due and header.last_offset >= self.log.removals.held_offset
         if is_cleanable and self._transactions.is_obsolete(header):
-            left = discard(batch, header, codecs, now, retention_ms, is_needed=keep, is_held=is_held)
+            remainder = discard(
+                batch, header, codecs, now, retention_ms, is_needed=is_needed, is_held=is_held
+            )
         else:
-            left = yield from compact(
+            remainder = yield from compact(
                 batch,
                 header,
                 self.offsets,
                 codecs,
                 now,
                 retention_ms,
-                is_needed=keep,
+                is_needed=is_needed,
                 is_held=is_held,
                 bytes_max=self.log.config.unpack_bytes_max,
             )
-        if is_due and not is_held and (left is None or Header(left).count < header.count):
+        if is_due and not is_held and (remainder is None or Header(remainder).count < header.count):
             self._removal_offset = header.last_offset + 1
-        return left
+        return remainder
 
     def _account(self, new: Segment, batch: Buffer, header: Header) -> None:
+        """Add a copied batch to the size, the indexes and the chain of the new segment."""
         new.add_stored(header, batch, self.log.config.index_interval_bytes)
         if new.is_link_due():
             new.link(header.last_offset + 1)
@@ -375,7 +412,10 @@ class _Cleaner:
     # ---- reading -----------------------------------------------------------------------------------
 
     def _paced(self, steps: CpuSteps[T], segments: Sequence[Segment]) -> Script[T]:
+        """Run CPU-bound steps, and let the event loop serve clients whenever the budget is used up."""
+
         def pause() -> Script[None]:
+            # The read only ends this turn; its result is not used.
             yield Read(segments[0].file, 0, 1)
             self.check(segments)
 
@@ -401,25 +441,25 @@ class _Cleaner:
 def groups(log: Log, sources: Sequence[Segment]) -> list[tuple[list[Segment], int]]:
     """Group adjacent segments that fit into one segment and its indexes; each group comes with its end offset."""
     config = log.config
-    found: list[tuple[list[Segment], int]] = []
-    size = offsets = times = 0
+    grouped: list[tuple[list[Segment], int]] = []
+    size = offset_index_bytes = time_index_bytes = 0
     for segment, end in zip(sources, _ends(log, sources), strict=True):
-        more = (segment.offset_bytes, segment.time_bytes)
+        index_bytes = (segment.offset_bytes, segment.time_bytes)
         fits = (
-            bool(found)
+            bool(grouped)
             and size + segment.size_bytes <= config.segment_bytes
-            and offsets + more[0] <= config.segment_index_bytes
-            and times + more[1] <= config.segment_index_bytes
-            and end - 1 - found[-1][0][0].base_offset <= RELATIVE_OFFSET_MAX
+            and offset_index_bytes + index_bytes[0] <= config.segment_index_bytes
+            and time_index_bytes + index_bytes[1] <= config.segment_index_bytes
+            and end - 1 - grouped[-1][0][0].base_offset <= RELATIVE_OFFSET_MAX
         )
         if not fits:
-            found.append(([], end))
-            size = offsets = times = 0
-        found[-1] = ([*found[-1][0], segment], end)
+            grouped.append(([], end))
+            size = offset_index_bytes = time_index_bytes = 0
+        grouped[-1] = ([*grouped[-1][0], segment], end)
         size += segment.size_bytes
-        offsets += more[0]
-        times += more[1]
-    return found
+        offset_index_bytes += index_bytes[0]
+        time_index_bytes += index_bytes[1]
+    return grouped
 
 
 def _ends(log: Log, segments: Sequence[Segment]) -> list[int]:
@@ -430,15 +470,16 @@ def _ends(log: Log, segments: Sequence[Segment]) -> list[int]:
 
 
 def _whole(view: memoryview, position: int) -> list[Batch]:
+    """Check and return the whole batches in `view`. `position` is its place in the file, for error messages."""
     batches: list[Batch] = []
-    at = 0
-    while len(view) - at >= HEADER_BYTES:
-        size = size_at(view, at)[1]
+    start = 0
+    while len(view) - start >= HEADER_BYTES:
+        size = size_at(view, start)[1]
         if not HEADER_BYTES <= size <= BATCH_BYTES_MAX:
-            raise CorruptRecord(position + at, f"a batch of {size} bytes")
-        if at + size > len(view):
+            raise CorruptRecord(position + start, f"a batch of {size} bytes")
+        if start + size > len(view):
             break
-        batch = view[at : at + size]
+        batch = view[start : start + size]
         batches.append((batch, check(batch)))
-        at += size
+        start += size
     return batches

@@ -65,7 +65,10 @@ class OffsetMap:
         """The exclusive end of the mapped records. This cleaning keeps all later ones."""
 
     def add(self, batch: memoryview, header: Header, codecs: Codecs) -> CpuSteps[bool]:
-        """Add the keys of the next batch. False: the map is full at `end_offset`, which may be inside the batch."""
+        """Add the keys of the next batch.
+
+        Return False if the map is full. It then ends at `end_offset`, which may be inside the batch.
+        """
         if self._bytes >= self._limit_bytes:
             return False
         stream = RecordStream(batch, header, codecs)
@@ -98,10 +101,13 @@ def compact(  # noqa: PLR0913 – the last three are options
     is_held: bool = False,
     bytes_max: int = UNPACK_BYTES,
 ) -> CpuSteps[Buffer | None]:
-    """Return the remainder of one checked batch: the batch itself, a smaller one, or None.
+    """Return what compaction leaves of one checked batch: the batch itself, a smaller one, or None.
 
-    is_needed: the producer state depends on the batch (`Producers.needs`).
-    Raises TooLarge if the remainder grows beyond `bytes_max`: to keep the whole batch could bring deleted keys back.
+    `is_needed` says that the header must stay, because the producer state depends on it (`Producers.needs`).
+    `is_held` keeps tombstones past their delete horizon.
+
+    Raises TooLarge if the remainder grows beyond `bytes_max`. Keeping the whole batch instead could bring deleted
+    keys back.
     """
     if header.is_control or header.base_offset >= offsets.end_offset:
         return batch
@@ -110,6 +116,7 @@ def compact(  # noqa: PLR0913 – the last three are options
     is_over = is_past_horizon(header, now) and not is_held
     count, newest, has_tombstone = 0, NO_TIMESTAMP, False
     try:
+        # The first pass only counts, so that a batch that loses nothing is not compressed again.
         for _, records, cost in stream:
             if kept := _kept(records, header, offsets, is_over=is_over):
                 count += len(kept)
@@ -129,7 +136,9 @@ def compact(  # noqa: PLR0913 – the last three are options
     def remaining() -> Iterator[bytes]:
         for data, records, _ in stream:
             kept = _kept(records, header, offsets, is_over=is_over)
-            yield b"".join([_retimed(data, one, shift) if shift else data[one[0] : one[2]] for one in kept])
+            yield b"".join(
+                [_retimed(data, record, shift) if shift else data[record[0] : record[2]] for record in kept]
+            )
 
     # The producer may have compressed far better, and new timestamps can nearly triple tiny records.
     limit = max(bytes_max, 3 * len(batch))
@@ -147,7 +156,8 @@ def without_keys(
     stream = RecordStream(batch, header, codecs)
     count, newest = 0, NO_TIMESTAMP
     for _, records, cost in stream:
-        if deltas := [one[3] for one in records if one[5] is None or one[5] not in keys]:
+        # In a `RecordLayout`, [0] and [2] are the start and the end, [3] is the timestamp delta and [5] is the key.
+        if deltas := [record[3] for record in records if record[5] is None or record[5] not in keys]:
             count, newest = count + len(deltas), max(newest, header.base_timestamp + max(deltas))
         yield cost
     if not count:
@@ -155,7 +165,13 @@ def without_keys(
 
     def remaining() -> Iterator[bytes]:
         for data, records, _ in stream:
-            yield b"".join([data[one[0] : one[2]] for one in records if one[5] is None or one[5] not in keys])
+            yield b"".join(
+                [
+                    data[record[0] : record[2]]
+                    for record in records
+                    if record[5] is None or record[5] not in keys
+                ]
+            )
 
     limit = max(bytes_max, 3 * len(batch))
     why = f"the rest of the batch at offset {header.base_offset} takes more than {limit} bytes: raise {UNPACK_LIMIT}"
@@ -182,7 +198,9 @@ def discard(
     horizon = min(now + delete_retention_ms, INT64_MAX)
     stream = RecordStream(batch, header, codecs)
     body = b"".join(
-        _retimed(data, one, header.base_timestamp - horizon) for data, records, _ in stream for one in records
+        _retimed(data, record, header.base_timestamp - horizon)
+        for data, records, _ in stream
+        for record in records
     )
     attributes = header.attributes & ~CODEC_MASK | DELETE_HORIZON
     return _sealed(header, attributes, horizon, header.max_timestamp, header.count, body)
@@ -196,28 +214,31 @@ def is_past_horizon(header: Header, now: WallMs) -> bool:
 def _kept(
     records: list[RecordLayout], header: Header, offsets: OffsetMap, *, is_over: bool
 ) -> list[RecordLayout]:
-    """Pick the records that stay; is_over: the horizon of the batch's tombstones has passed."""
-    base, end, last = header.base_offset, offsets.end_offset, offsets.by_key
+    """Return the records that stay. `is_over` says that the delete horizon of the batch's tombstones has passed."""
+    base, end, last_offsets = header.base_offset, offsets.end_offset, offsets.by_key
     kept = []
     for record in records:
+        # In a `RecordLayout`, [4] is the offset delta, [5] is the key, and [6] says whether it is a tombstone.
         offset, key = base + record[4], record[5]
-        is_last = key is not None and offset >= last.get(key, -1)
+        is_last = key is not None and offset >= last_offsets.get(key, -1)
         if (is_last and not (record[6] and is_over)) or offset >= end:
             kept.append(record)
     return kept
 
 
 def _retimed(data: bytes, record: RecordLayout, shift: int) -> bytes:
+    """Encode a record again, with `shift` added to its timestamp delta."""
     _, after_time, end, time_delta, _, _, _ = record
-    one = bytearray(1)  # attributes: none are defined
-    write_varint(one, time_delta + shift)
-    one += data[after_time:end]
+    body = bytearray(1)  # attributes: none are defined
+    write_varint(body, time_delta + shift)
+    body += data[after_time:end]
     length = bytearray()
-    write_varint(length, len(one))
-    return bytes(length + one)
+    write_varint(length, len(body))
+    return bytes(length + body)
 
 
 def _emptied(header: Header) -> bytearray:
+    """Return the header of a batch as a batch without records."""
     attributes = header.attributes & ~(CODEC_MASK | DELETE_HORIZON)
     return _sealed(header, attributes, NO_TIMESTAMP, header.max_timestamp, 0, b"")
 
@@ -225,6 +246,7 @@ def _emptied(header: Header) -> bytearray:
 def _sealed(
     header: Header, attributes: int, base_timestamp: int, max_timestamp: int, count: int, body: Buffer
 ) -> bytearray:
+    """Build a batch from an old header, the given fields and the encoded records, with a new length and CRC."""
     batch = bytearray(HEADER_BYTES)
     _header.pack_into(
         batch, 0, header.base_offset, HEADER_BYTES - LENGTH_OVERHEAD + len(body), header.leader_epoch,

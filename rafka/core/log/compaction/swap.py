@@ -40,7 +40,11 @@ class CleaningAborted(Exception):
 
 
 def closed_segments(log: LogState) -> list[Segment]:
-    """Return the segments that may be replaced: rolled, synced, out of the journal, and with all files saved."""
+    """Return the segments that may be replaced.
+
+    Such a segment is rolled and synced, has no entries in the journal, and has its indexes and chain file saved
+    (`Segment.is_kept`).
+    """
     newest = max(0, log.segment_index(log.written_offset - 1))
     if log.journal is not None and log.directory in log.journal.held:
         newest = min(newest, max(0, log.segment_index(log.journal.held[log.directory])))
@@ -53,13 +57,16 @@ def has_segments(log: LogState, segments: Sequence[Segment]) -> bool:
     if not segments:
         return True
     first = log.segment_index(segments[0].base_offset)
-    ours = log.segments[max(first, 0) : first + len(segments)]
-    return len(ours) == len(segments) and all(a is b for a, b in zip(ours, segments, strict=True))
+    current_segments = log.segments[max(first, 0) : first + len(segments)]
+    return len(current_segments) == len(segments) and all(
+        current is expected for current, expected in zip(current_segments, segments, strict=True)
+    )
 
 
 def wait_for_swap(log: LogState) -> Script[None]:
     """Wait until no swap is in progress."""
     while log.is_swapping:
+        # A script can wait only for an effect of its own; the result does not matter.
         yield SyncDir(log.directory)
 
 
@@ -88,6 +95,7 @@ def swap(log: LogState, old: Sequence[Segment], new: Segment, check_sources: Sou
 
 
 def _commit(log: LogState, old: Sequence[Segment], new: Segment, check_sources: SourceCheck) -> Script[None]:
+    """Do steps 2 and 3. If the old segments have changed during the rename, remove the new file instead."""
     swapped = File(new.file.removesuffix(CLEANED) + SWAP)
     ensure((yield Rename(new.file, swapped)))
     new.file = swapped
@@ -114,10 +122,10 @@ def _replace(log: LogState, old: Sequence[Segment], new: Segment) -> None:
 
 
 def _clear(log: LogState, old: Sequence[Segment]) -> Script[None]:
-    """Free the names of the old files, except for two producer snapshots.
+    """Free the names of the old files (step 4), except for two producer snapshots.
 
-    The first segment's stays because the data before it is unchanged. The newest stays because the last link names
-    it, even if its segment was rolled long ago.
+    The snapshot of the first segment stays, because the data before it is unchanged. The newest snapshot stays,
+    because the last link of the chain file names it, even if its segment was rolled long ago.
     """
     renamed = []
     for segment in reversed(old):
@@ -145,8 +153,8 @@ def finish(directory: File, entries: Sequence[Entry]) -> Script[bool]:
     cleaned = [name for name in names if name.endswith(CLEANED)]
     swaps = [name for name in names if name.endswith(SWAP)]
     deleted = [name for name in names if name.endswith(DELETED)]
-    least = min((_base_of(name) for name in cleaned), default=None)
-    undone = [name for name in swaps if least is not None and _base_of(name) >= least]
+    first_cleaned = min((_base_of(name) for name in cleaned), default=None)
+    undone = [name for name in swaps if first_cleaned is not None and _base_of(name) >= first_cleaned]
     if not (cleaned or swaps or deleted):
         return False
     ensure((yield SyncDir(directory)))  # the directory entries may be in the page cache only
@@ -167,7 +175,11 @@ def _complete(directory: File, name: str, names: Sequence[str]) -> Script[None]:
         yield from _remove(directory, [name])
         return
     end = yield from _end_offset(file, base)
-    replaced = [other for other in names if (at := _plain_base(other)) is not None and base <= at < end]
+    replaced = [
+        other
+        for other in names
+        if (other_base := _plain_base(other)) is not None and base <= other_base < end
+    ]
     # Recovery removes unused snapshots later, once it has read the links.
     yield from _remove(directory, [other for other in replaced if not other.endswith(".snapshot")])
     ensure((yield Rename(file, File(f"{directory}/{plain}"))))
@@ -186,18 +198,18 @@ def _end_offset(file: File, base: int) -> Script[int]:
     position, end = 0, base
     while True:
         data = data_of((yield Read(file, position, WALK_BYTES)))
-        at = 0
-        while at + HEADER_BYTES <= len(data):
-            header = Header(data, at)
+        start = 0
+        while start + HEADER_BYTES <= len(data):
+            header = Header(data, start)
             if header.length <= 0 or header.base_offset < end:
-                raise CorruptRecord(position + at, f"{file}: no batch header")
+                raise CorruptRecord(position + start, f"{file}: no batch header")
             end = header.last_offset + 1
-            at += header.size_bytes
-        if at == 0 and data:
+            start += header.size_bytes
+        if start == 0 and data:
             raise CorruptRecord(position, f"{file} ends inside a batch header")
         if not data:
             return end
-        position += at
+        position += start
 
 
 def _base_of(name: str) -> int:

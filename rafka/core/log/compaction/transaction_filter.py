@@ -17,6 +17,7 @@ class TransactionFilter:
         self._aborted: dict[int, list[tuple[int, int]]] = {}
         """By producer id: the marker's offset and the first offset, in ascending order."""
         self._with_batches: set[int] = set()
+        """The ids of the producers that have had a data batch since their last marker."""
         if log.transactions is not None:
             for producer_id, first, last in log.transactions.aborted.overlapping(0, end_offset):
                 self._aborted.setdefault(producer_id, []).append((last, first))

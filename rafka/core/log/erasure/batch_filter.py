@@ -1,4 +1,7 @@
-"""Finds erased records in a log's batches, and leaves them out. Readers and rewrites share it.
+"""Finds erased records in a log's batches and leaves them out, both for readers and for rewrites of segments.
+
+An erasure is an order to remove all records of a key that were written before it. It covers the batches of earlier
+leader epochs: only those can have erased records.
 
 A batch that loses all its records keeps its header. So no offset, producer, transaction or leader epoch changes.
 """
@@ -16,7 +19,9 @@ from rafka.core.record.stream import CpuSteps, RecordStream
 from rafka.core.types import Buffer
 
 HASH_NS: Final = 600
+"""The estimated CPU time of hashing one key."""
 HEADER_NS: Final = 2_000
+"""The estimated CPU time of handling one batch, apart from its records."""
 _KEY: Final = itemgetter(5)
 
 
@@ -30,27 +35,29 @@ def is_covered(log: LogState, header: Header) -> bool:
 
 def erased_among(log: LogState, header: Header, keys: Collection[bytes]) -> set[bytes]:
     """Return those of a batch's keys that are erased, and note that their erasures have met a record."""
-    erasures, place = log.config.erasures, (log.identity[1], header.leader_epoch)
+    erasures, partition_and_epoch = log.config.erasures, (log.identity[1], header.leader_epoch)
     if erasures is None:
         return set()
-    found = erasures.erased(keys, *place)
-    if found:
+    erased = erasures.erased(keys, *partition_and_epoch)
+    if erased:
         log.erasure.matched = log.erasure.matched or set()
-        log.erasure.matched.update(one for key in found for one in erasures.covering(key, *place))
-    return found
+        log.erasure.matched.update(
+            erasure for key in erased for erasure in erasures.covering(key, *partition_and_epoch)
+        )
+    return erased
 
 
 def erased_keys(log: LogState, batch: Batch) -> CpuSteps[set[bytes]]:
     """Return the erased keys of a plain batch. Raises CorruptRecord if its records are unreadable."""
-    found: set[bytes] = set()
+    erased: set[bytes] = set()
     if is_covered(log, batch[1]):
         assert log.erasure.codecs is not None
         for _, records, cost in RecordStream(*batch, log.erasure.codecs):
             keys = set(map(_KEY, records))
             keys.discard(None)
-            found |= erased_among(log, batch[1], keys)
+            erased |= erased_among(log, batch[1], keys)
             yield cost + HASH_NS * len(keys)
-    return found
+    return erased
 
 
 def remainder(log: LogState, batch: memoryview, header: Header) -> CpuSteps[Buffer]:
@@ -63,14 +70,14 @@ def remainder(log: LogState, batch: memoryview, header: Header) -> CpuSteps[Buff
 
 
 def visible(log: LogState, batches: Buffer) -> CpuSteps[bytearray]:
-    """Return what a reader may see of whole, plain batches. One that cannot be rewritten stays as it is."""
+    """Return whole, plain batches without their erased records. A batch that cannot be rewritten stays as it is."""
     data, shown = memoryview(batches), bytearray()
     while len(data) >= HEADER_BYTES:
         size_bytes = size_at(data, 0)[1]
         batch, data = data[:size_bytes], data[size_bytes:]
-        left: Buffer = batch
+        filtered: Buffer = batch
         with suppress(CorruptRecord):
-            left = yield from remainder(log, batch, Header(batch))
-        shown += left
+            filtered = yield from remainder(log, batch, Header(batch))
+        shown += filtered
         yield HEADER_NS
     return shown

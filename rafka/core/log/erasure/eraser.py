@@ -1,11 +1,16 @@
 """One pass of erasure over a replica: it takes the erased records out of every file in the log's directory.
 
-    scan     reads the covered batches, and notes those with erased records
-    rewrite  rolls the active segment if it is among theirs, and has the cleaner replace each such segment
-    finish   deletes the files that wait for deletion, rewrites the copies of truncated records, and saves the progress
+An erasure orders the removal of a key's records. It covers the batches of the leader epochs before it. A hit is a
+covered batch that does have an erased record. A pass has three phases:
 
-The pass goes in steps, so that logs take turns, and a step that is interrupted is repeated. Only a truncation ends it.
-Readers do not wait for it: they get filtered batches until its progress is saved (`batch_filter.py`).
+    scan     reads the covered batches, and notes the hits
+    rewrite  has the cleaner replace each segment with hits; the active segment is rolled first
+    finish   deletes the files that wait for deletion, rewrites the copies of truncated records
+             (`cut_files.py`), and saves the progress
+
+The pass runs in steps, so that logs take turns. A step that is interrupted is repeated, and only a truncation ends
+the pass early. Readers do not wait for the pass: they get filtered batches until its progress is saved
+(`batch_filter.py`).
 """
 
 from bisect import bisect_left
@@ -36,11 +41,13 @@ from rafka.core.types import NO_ANSWER, Buffer, File, Now
 
 STEP_BYTES: Final = 128 << 10
 HITS_MAX: Final = 100_000
-"""With this many batches noted, the scan waits until they are rewritten."""
+"""The most hits that are remembered. With this many, the scan waits until their segments are rewritten."""
 SCRATCH: Final = "erasure" + TEMPORARY
+"""The temporary file into which a copy of truncated records is rewritten."""
 OBJECT_SCRATCH: Final = "erasure-object-"
-"""Begins the name of the file in which a leader builds an object; its leader epoch follows."""
+"""The prefix of the temporary file in which a leader builds an object for the store. The leader epoch follows."""
 CIPHER_NS: Final = 15_000
+"""The estimated CPU time of decrypting or encrypting a batch, besides a nanosecond for each byte."""
 
 
 class ErasureFailure(RafkaError):
@@ -49,16 +56,19 @@ class ErasureFailure(RafkaError):
 
 @mutable(repr=False)
 class Eraser:
-    """goal: the progress that this pass is to reach. truncations: of the log, when it began."""
+    """One pass of erasure over one log. The caller runs `next_step` for as long as the pass `is_current`."""
 
     log: Log
     goal: ErasureProgress
+    """The progress that is saved at the end of this pass."""
     truncations: int
+    """How often the log had been truncated when the pass began. Another truncation ends the pass."""
     _scanned: int = 0
+    """The offset below which all batches have been scanned."""
     _hits: list[int] = field(factory=list)
     """The base offsets of the batches that are yet to be rewritten, in order."""
     _unreadable: int = -1
-    """The first batch whose records cannot be read."""
+    """The base offset of the first batch whose records cannot be read; -1 if there is none."""
     _budget: CpuBudget = field(factory=CpuBudget)
 
     @property
@@ -68,7 +78,7 @@ class Eraser:
         return log.erasure.truncations == self.truncations and log.erasure.progress != self.goal
 
     def next_step(self, high_watermark: int, now: Now) -> Script[RafkaError | None] | str:
-        """Return the script to run next, or what it waits for."""
+        """Return the script to run next, or a text that says what the pass is waiting for."""
         log, hits = self.log, self._hits
         if log.is_truncating or log.replays or log.erasure.is_rewriting:
             return "the log is being truncated, compacted or loaded"
@@ -116,6 +126,7 @@ class Eraser:
         self._scanned = max(self._scanned, end)
 
     def _search(self, batches: Sequence[Batch]) -> CpuSteps[None]:
+        """Note the hits among some batches, and advance the scan past them."""
         for batch in batches:
             header = batch[1]
             if header.last_offset < self._scanned or header.base_offset >= self.goal.offset:
@@ -132,7 +143,9 @@ class Eraser:
     # ---- rewrite -------------------------------------------------------------------------------------
 
     def _prepare(self, high_watermark: int, now: Now) -> str | None:
-        """Bring the segment of the first hit into the state in which it can be replaced; return what is missing."""
+        """Prepare the segment of the first hit for its replacement. Return what is still awaited, or None if it is
+        ready.
+        """
         log = self.log
         segment, last = log.segment_of(self._hits[0]), log.segment_of(self._hits[-1])
         if last is log.segments[-1]:
@@ -156,6 +169,7 @@ class Eraser:
         return "the hashes for receipts are being saved" if erasable_offset(log) < end else None
 
     def _rewrite(self, segment: Segment) -> Script[None]:
+        """Replace a segment by a copy without its erased records."""
         log = self.log
         count = bisect_left(self._hits, log.end_of(segment))
         yield from thin_out(log, segment, partial(self._thinned, frozenset(self._hits[:count])))
@@ -170,6 +184,7 @@ class Eraser:
     # ---- finish --------------------------------------------------------------------------------------
 
     def _finish(self) -> Script[None]:
+        """Clear the directory's other files and save the progress. Raises ErasureFailure if a batch was unreadable."""
         log = self.log
         log.erasure.wanted_offset = 0
         if log.has_directory:
@@ -191,12 +206,13 @@ class Eraser:
             yield from self._rewrite_copy(file)
         elif name.endswith((CLEANED, DELETED)) or name == SCRATCH or self._is_old_object(name):
             ensure((yield Unlink(file)))
-        elif base is not None and not any(one.file == file for one in log.segments):
+        elif base is not None and not any(segment.file == file for segment in log.segments):
             if base >= (log.segments[0].base_offset if log.segments else log.log_start_offset):
                 raise ErasureFailure(f"a failed compaction has left {file}: restart the broker")
             ensure((yield Unlink(file)))
 
     def _is_old_object(self, name: str) -> bool:
+        """Return whether a file is an unfinished object from a leader epoch that an erasure covers."""
         erasures, epoch = self.log.config.erasures, name.removeprefix(OBJECT_SCRATCH).removesuffix(TEMPORARY)
         is_object = name.startswith(OBJECT_SCRATCH) and epoch.isdecimal()
         return is_object and erasures is not None and int(epoch) < erasures.epoch_of(self.log.identity[1])
@@ -215,20 +231,20 @@ class Eraser:
                 is_changed = True
                 break
             try:
-                left = yield from self._budget.run(stored_remainder(log, (data, check(data))), log.pause)
+                filtered = yield from self._budget.run(stored_remainder(log, (data, check(data))), log.pause)
             except CorruptRecord as error:
                 yield Unlink(scratch)
                 raise ErasureFailure(f"{file} cannot be read ({error.reason}): remove it") from None
-            ensure((yield Write(scratch, written, [left])))
-            position, written = position + size_bytes, written + len(left)
-            is_changed = is_changed or left is not data
+            ensure((yield Write(scratch, written, [filtered])))
+            position, written = position + size_bytes, written + len(filtered)
+            is_changed = is_changed or filtered is not data
         if is_changed:
             ensure((yield Sync(scratch, NO_ANSWER)))
         is_kept = is_changed and self.is_current and not log.is_truncating
         ensure((yield Rename(scratch, file) if is_kept else Unlink(scratch)))
 
     def _save(self) -> Script[None]:
-        """Save the progress. A truncation, which may have to take it back, waits as it does for a swap."""
+        """Save the progress. `is_swapping` holds truncations back meanwhile, because they may have to lower it."""
         log = self.log
         if not self.is_current or log.is_truncating:
             return
@@ -263,11 +279,11 @@ def stored_remainder(log: Log, stored: Batch) -> CpuSteps[Buffer]:
     is_encrypted = stored[1].codec == ENCRYPTED
     yield 2 * (CIPHER_NS + len(stored[0])) * is_encrypted
     plain, header = log.keyring.decrypt(stored)
-    left = yield from remainder(log, plain, header)
-    if left is plain:
+    filtered = yield from remainder(log, plain, header)
+    if filtered is plain:
         return stored[0]
-    if not is_encrypted or len(left) == HEADER_BYTES:
-        return left
+    if not is_encrypted or len(filtered) == HEADER_BYTES:
+        return filtered
     if not log.config.encryption_key_ids or log.lacks_key:
         raise MissingKey("the topic's current key is missing")
-    return log.encrypt(left)[0]
+    return log.encrypt(filtered)[0]

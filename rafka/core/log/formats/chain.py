@@ -62,7 +62,7 @@ assert _link.size == LINK_BYTES - 4
 
 @value
 class ChainLink:
-    """One entry of the file; the fields are those above."""
+    """One entry of a chain file, which describes a segment up to a position. The module lists its fields."""
 
     flags: int
     start: int
@@ -144,11 +144,11 @@ def encode(link: ChainLink, seed: int, base_offset: int) -> bytes:
 def decode(data: bytes, seed: int, base_offset: int) -> list[ChainLink | None]:
     """Decode every link; None for one that is corrupt or belongs to another segment."""
     links: list[ChainLink | None] = []
-    for at in range(0, len(data) - LINK_BYTES + 1, LINK_BYTES):
-        content = data[at + 4 : at + LINK_BYTES]
+    for position in range(0, len(data) - LINK_BYTES + 1, LINK_BYTES):
+        content = data[position + 4 : position + LINK_BYTES]
         fields = _link.unpack(content)
-        is_whole = fields[0] == VERSION and data[at : at + 4] == _crc(content, seed, base_offset)
-        links.append(ChainLink(*fields[1:]) if is_whole else None)
+        is_valid = fields[0] == VERSION and data[position : position + 4] == _crc(content, seed, base_offset)
+        links.append(ChainLink(*fields[1:]) if is_valid else None)
     return links
 
 

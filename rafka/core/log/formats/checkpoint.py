@@ -1,7 +1,7 @@
-"""Small text files that are replaced whole: the log start offset, and the leader epochs.
+"""A log's checkpoints: small text files that are always replaced whole.
 
-Both are Kafka's checkpoint format, lines that end in LF: a version (0), the number of entries, then one entry
-a line, its fields separated by a space:
+All have Kafka's checkpoint format. Its lines end in LF: a version (0), the number of entries, and then one line for
+each entry, with the fields separated by a space:
 
     log-start-offset-checkpoint    topic, partition, offset
     cleaner-offset-checkpoint      topic, partition, offset
@@ -9,9 +9,11 @@ a line, its fields separated by a space:
     leader-epoch-checkpoint        leader epoch, the first offset of that epoch
     erasure-checkpoint             two entries with the fields of `ErasureProgress`
 
-The log start offset is Kafka's file for a whole data directory with the one entry of this log, kept in the
-log's own directory: so a log depends on no other. Replacing is crash-safe: the new text is written beside the
-old and synced before it takes its name. Source: Kafka's `CheckpointFile`, `LeaderEpochCheckpointFile`.
+Kafka keeps the offsets of all logs in one file for each data directory. Here each log has its own file with one
+entry, so that no log depends on another. A replacement is crash-safe: the new text is written beside the old file
+and synced before it takes its name.
+
+Source: Kafka's `CheckpointFile`, `LeaderEpochCheckpointFile`.
 """
 
 from itertools import pairwise
@@ -36,15 +38,15 @@ CheckpointEntries = list[tuple[int, int]]
 
 
 class ErasureProgress(NamedTuple):
-    """No file of a log has records below `offset` that the topic's first `erasures` cover. mark: of that list.
-
-    is_final: the batch at the offset is of a later epoch, so no more covered ones can follow.
-    """
+    """How far a log has applied its topic's erasures: no file has an erased record below `offset`."""
 
     erasures: int
+    """The number of erasures that were applied, counted from the start of the topic's list."""
     mark: int
+    """Identifies that part of the list, so that the progress is not taken for that of other erasures."""
     offset: int
     is_final: bool
+    """Whether the batch at `offset` is of a later leader epoch, so that no batch with erased records can follow."""
 
 
 def progress_text(progress: ErasureProgress) -> bytes:
@@ -54,10 +56,10 @@ def progress_text(progress: ErasureProgress) -> bytes:
 
 def progress_in(text: bytes) -> ErasureProgress | None:
     """Parse the progress of erasure; None if the text is malformed."""
-    found = _lines(text, fields=2)
-    if found is None or len(found) != 2:
+    entries = _lines(text, fields=2)
+    if entries is None or len(entries) != 2:
         return None
-    return ErasureProgress(*found[0], found[1][0], is_final=found[1][1] == 1)
+    return ErasureProgress(*entries[0], entries[1][0], is_final=entries[1][1] == 1)
 
 
 def log_start_text(directory: File, offset: int) -> bytes:
@@ -80,17 +82,19 @@ def epochs_text(entries: CheckpointEntries) -> bytes:
 
 def epochs_in(text: bytes) -> CheckpointEntries | None:
     """Parse leader epochs; None if the text is malformed."""
-    found = _lines(text, fields=2)
-    if found is None:
+    entries = _lines(text, fields=2)
+    if entries is None:
         return None
-    grows = all(a[0] < b[0] and a[1] < b[1] for a, b in pairwise(found))
-    return found if grows and all(min(entry) >= 0 for entry in found) else None
+    is_increasing = all(
+        earlier[0] < later[0] and earlier[1] < later[1] for earlier, later in pairwise(entries)
+    )
+    return entries if is_increasing and all(min(entry) >= 0 for entry in entries) else None
 
 
 def prepare(file: File, text: bytes, attempt: int) -> Script[File]:
-    """Write and sync the next content of `file` under a temporary name. A Rename and a SyncDir then install it.
+    """Write and sync the next content of `file` under a temporary name, and return that name.
 
-    attempt: unique among concurrent calls. Raises StorageError.
+    A Rename and a SyncDir then install it. `attempt` must be unique among concurrent calls. Raises StorageError.
     """
     temporary = File(f"{file}.{attempt}{TEMPORARY}")
     try:
@@ -116,7 +120,7 @@ def forget(directory: File) -> Script[None]:
     """
     entries = (yield from entries_of(directory)) or []
     suffixes = (CHAIN, LOG_START, CLEANED_UP_TO, REMOVED_UP_TO, ERASED_UP_TO)
-    stale = [one.name for one in entries if one.name.endswith(suffixes)]
+    stale = [entry.name for entry in entries if entry.name.endswith(suffixes)]
     for name in stale:
         ensure((yield Unlink(File(f"{directory}/{name}"))))
     if stale:
@@ -124,7 +128,7 @@ def forget(directory: File) -> Script[None]:
 
 
 def _lines(text: bytes, fields: int) -> CheckpointEntries | None:
-    """Read the last two fields of every entry."""
+    """Return the last two fields of every entry as numbers; None if the text is malformed."""
     try:
         version, count, *lines = text.decode("ascii").split("\n")
         entries = [line.split(" ") for line in lines[:-1]]

@@ -33,6 +33,7 @@ def offsets_in(data: bytes) -> "tuple[array[int], array[int]]":
 
 def time_entries(times: "array[int]", offsets: "array[int]") -> bytes:
     """Write entries of a time index."""
+    # An array has one element size, so each 64-bit timestamp is interleaved as two 32-bit words.
     halves = _words(_big(times))
     words = array("I", bytes(TIME_ENTRY_BYTES * len(times)))
     words[0::3], words[1::3], words[2::3] = halves[0::2], halves[1::2], offsets
@@ -57,6 +58,7 @@ def is_sound(data: bytes, length: int, crc: int) -> bool:
 
 
 def _big(numbers: "array[int]") -> bytes:
+    """Return the numbers as big-endian bytes."""
     if sys.byteorder == "little":
         numbers = numbers[:]
         numbers.byteswap()
@@ -64,6 +66,7 @@ def _big(numbers: "array[int]") -> bytes:
 
 
 def _words(data: bytes) -> "array[int]":
+    """Parse big-endian bytes as unsigned 32-bit words."""
     words = array("I")
     words.frombytes(data)
     if sys.byteorder == "little":

@@ -1,10 +1,14 @@
-"""The files of the write-ahead journal: `journal/<id, 16 hex digits>`. All numbers are big-endian.
+"""The format of the write-ahead journal's files, which are named `journal/<id, 16 hex digits>`.
 
-    frame   the file's id (8 bytes), the length of the entries (4), their CRC-32C (4), the entries
-    entry   a position (8), the length of the bytes (4), the length of the path (2), a segment's path, the bytes
+A file is a sequence of frames. A frame is written and synced as a unit, and has one entry for each write to a
+segment. All numbers are big-endian, and sizes are in bytes:
 
-An entry says that a segment has these bytes at this position. A file is overwritten under a new id, which turns its old
-frames into noise. The id is random, so no record can pass for a frame.
+    frame   the file's id (8), the length of the entries (4), their CRC-32C (4), the entries
+    entry   a position (8), the length of the data (4), the length of the path (2), a segment's path, the data
+
+An entry says that the segment has this data at this position. A file that is reused gets a new id, so its old
+frames are no longer recognized. The id is random, so a producer cannot send a record that would be taken for a
+frame.
 """
 
 from collections.abc import Iterator
@@ -16,7 +20,8 @@ from rafka.core.types import Buffer, File
 
 JOURNAL: Final = File("journal")
 FINALIZED: Final = File(".finalized")
-"""The file that allows a journal: no release that could not replay one will open this data directory.
+"""The marker file that allows a journal: it says that no release without journal replay will open this data
+directory.
 
 It holds the number of the release that wrote it, such as 300. Release 0.2.0 left it empty.
 """
@@ -25,7 +30,7 @@ FRAME: Final = Struct(">8sII")
 ENTRY: Final = Struct(">qIH")
 
 SegmentBytes = tuple[File, int, memoryview]
-"""A segment, a position and the bytes there."""
+"""One entry: the path of a segment, a position in it, and the data at that position."""
 
 
 def path_of(file_id: bytes) -> File:
@@ -41,7 +46,7 @@ def id_of(name: str) -> bytes | None:
 
 
 def frame(file_id: bytes, parts: list[Buffer]) -> list[Buffer]:
-    """Return the buffers of a frame. parts: for each entry its ENTRY, its path and its bytes."""
+    """Return the buffers of a frame. For each entry, `parts` has the packed ENTRY, the path and the data."""
     body = b"".join(parts)
     return [FRAME.pack(file_id, len(body), crc32c(body)), body]
 
@@ -61,9 +66,13 @@ def frames_in(data: bytes | bytearray, file_id: bytes) -> Iterator[tuple[int, me
 
 def entries_in(body: memoryview) -> Iterator[SegmentBytes]:
     """Yield the entries of a valid frame."""
-    at = 0
-    while at < len(body):
-        position, length, path_length = ENTRY.unpack_from(body, at)
-        start = at + ENTRY.size + path_length
-        yield File(str(body[at + ENTRY.size : start], "utf-8")), position, body[start : start + length]
-        at = start + length
+    entry_start = 0
+    while entry_start < len(body):
+        position, length, path_length = ENTRY.unpack_from(body, entry_start)
+        data_start = entry_start + ENTRY.size + path_length
+        yield (
+            File(str(body[entry_start + ENTRY.size : data_start], "utf-8")),
+            position,
+            body[data_start : data_start + length],
+        )
+        entry_start = data_start + length

@@ -48,26 +48,30 @@ _row = Struct(">qqq")
 
 @value
 class TransactionSnapshot:
-    """The fields of `LogTransactions`, with base offset, size and CRC of each index in place of its entries."""
+    """The state of a log's transactions, as a snapshot stores it. It corresponds to `LogTransactions`."""
 
     open: dict[int, int]
+    """The first offset of each open transaction, by producer id."""
     coordinator_epochs: dict[int, int]
+    """The epoch of the transaction coordinator, by producer id."""
     settled_offset: int
     ended: list[tuple[int, int, int]]
+    """The marker's offset, the producer id and the first offset of each ended transaction that is not yet settled."""
     indexes: list[tuple[int, int, int]]
+    """The base offset, the size and the CRC-32C of each `.txnindex` file. The entries themselves are not stored."""
 
 
 def snapshot_of(
     states: dict[int, ProducerStateEntry], transactions: TransactionSnapshot | None = None
 ) -> bytes:
-    """Write a snapshot at once."""
+    """Encode a snapshot in one step."""
     return finish(snapshot_steps(states, transactions))
 
 
 def snapshot_steps(
     states: dict[int, ProducerStateEntry], transactions: TransactionSnapshot | None
 ) -> CpuSteps[bytes]:
-    """Write a snapshot. The arguments must not change between the steps."""
+    """Encode a snapshot in steps that yield their CPU time. The arguments must not change between the steps."""
     epochs, starts = (
         ({}, {}) if transactions is None else (transactions.coordinator_epochs, transactions.open)
     )
@@ -94,7 +98,7 @@ def snapshot_steps(
 
 
 def crc_of(data: bytes) -> int:
-    """Return the CRC that a snapshot has in it."""
+    """Return the CRC that is stored in a snapshot's header."""
     return int(_head.unpack_from(data)[1])
 
 
@@ -105,33 +109,35 @@ def states_in(data: bytes) -> dict[int, ProducerStateEntry] | None:
         content = memoryview(data)[_head.size :]
         if version != VERSION or crc32c(content) != crc:
             return None
-        states, at = _producers(content)
-        if at < len(content):
-            _add_former(states, content, at)
+        states, position = _producers(content)
+        if position < len(content):
+            _add_former(states, content, position)
     except (error, KeyError):
         return None
     return states
 
 
 def transactions_in(data: bytes) -> TransactionSnapshot | None:
-    """Parse the transactions in a snapshot that a link names; None if the log had none."""
+    """Parse the transactions in a snapshot whose CRC has been checked; None if the log had none."""
     content = memoryview(data)[_head.size :]
-    entries, at = _rows(_entry, content, 0)
-    (count,) = _count.unpack_from(content, at)
-    at += _count.size
+    entries, position = _rows(_entry, content, 0)
+    (count,) = _count.unpack_from(content, position)
+    position += _count.size
     for _ in range(count):
-        at += _former.size + _former.unpack_from(content, at)[1] * _batch.size
-    if at == len(content):
+        position += _former.size + _former.unpack_from(content, position)[1] * _batch.size
+    if position == len(content):
         return None
-    ended, indexes_at = _rows(_row, content, at + 8)
+    ended, indexes_position = _rows(_row, content, position + 8)
     return TransactionSnapshot(
         open={
-            producer: first for first, producer in sorted((one[7], one[0]) for one in entries) if first >= 0
+            producer: first
+            for first, producer in sorted((entry[7], entry[0]) for entry in entries)
+            if first >= 0
         },
-        coordinator_epochs={one[0]: one[6] for one in entries if one[6] >= 0},
-        settled_offset=int.from_bytes(content[at : at + 8]),
+        coordinator_epochs={entry[0]: entry[6] for entry in entries if entry[6] >= 0},
+        settled_offset=int.from_bytes(content[position : position + 8]),
         ended=ended,
-        indexes=_rows(_row, content, indexes_at)[0],
+        indexes=_rows(_row, content, indexes_position)[0],
     )
 
 
@@ -143,25 +149,27 @@ def _rows(layout: Struct, content: memoryview, at: int) -> tuple[list[Any], int]
 
 
 def _producers(content: memoryview) -> tuple[dict[int, ProducerStateEntry], int]:
+    """Parse Kafka's part of a snapshot. Return each producer with its last batch, and the end of that part."""
     states: dict[int, ProducerStateEntry] = {}
-    at = _count.size
+    position = _count.size
     for _ in range(_count.unpack_from(content)[0]):
-        producer, epoch, last, last_offset, delta, wall_ms, _, _ = _entry.unpack_from(content, at)
-        seen: BatchMetadata = ((last - delta) % SEQUENCES, last, last_offset - delta)
-        states[producer] = (epoch, (seen,) if last_offset >= 0 else (), wall_ms)
-        at += _entry.size
-    return states, at
+        producer, epoch, last, last_offset, delta, wall_ms, _, _ = _entry.unpack_from(content, position)
+        last_batch: BatchMetadata = ((last - delta) % SEQUENCES, last, last_offset - delta)
+        states[producer] = (epoch, (last_batch,) if last_offset >= 0 else (), wall_ms)
+        position += _entry.size
+    return states, position
 
 
 def _add_former(states: dict[int, ProducerStateEntry], content: memoryview, at: int) -> None:
+    """Parse the section with each producer's earlier batches, and add them to `states`."""
     (count,) = _count.unpack_from(content, at)
     at += _count.size
     for _ in range(count):
-        producer, batches = _former.unpack_from(content, at)
+        producer, batch_count = _former.unpack_from(content, at)
         at += _former.size
-        end = at + batches * _batch.size
+        end = at + batch_count * _batch.size
         former: tuple[BatchMetadata, ...] = tuple(
-            _batch.unpack_from(content, p) for p in range(at, end, _batch.size)
+            _batch.unpack_from(content, batch_position) for batch_position in range(at, end, _batch.size)
         )
         epoch, last, wall_ms = states[producer]
         states[producer] = (epoch, former + last, wall_ms)

@@ -22,7 +22,9 @@ AbortedRange = tuple[int, int, int]
 
 
 class AbortIndex:
-    """The entries of all segments of a log, in the format of the files."""
+    """The aborted transactions of a whole log: the entries of all its `.txnindex` files, in memory and in their
+    format.
+    """
 
     __slots__ = ("data",)
 
@@ -35,25 +37,25 @@ class AbortIndex:
 
     def overlapping(self, start: int, end: int) -> list[AbortedRange]:
         """Return the aborted transactions that reach into the offsets from `start` to before `end`."""
-        found = []
+        transactions = []
         for position in range(self.position_of(start), len(self.data), _entry.size):
             _, producer_id, first, last, stable = _entry.unpack_from(self.data, position)
             if first < end:
-                found.append((producer_id, first, last))
+                transactions.append((producer_id, first, last))
             if stable >= end:
                 break
-        return found
+        return transactions
 
     def reaching(self, start: int, end: int) -> bytes:
-        """Return the entries of the same transactions."""
-        found = bytearray()
+        """Like `overlapping`, but return the encoded entries."""
+        encoded = bytearray()
         for position in range(self.position_of(start), len(self.data), _entry.size):
             _, _, first, _, stable = _entry.unpack_from(self.data, position)
             if first < end:
-                found += self.data[position : position + _entry.size]
+                encoded += self.data[position : position + _entry.size]
             if stable >= end:
                 break
-        return bytes(found)
+        return bytes(encoded)
 
     def entries(self, start: int, end: int) -> bytes:
         """Return the entries of the markers from `start` to before `end`."""
@@ -73,9 +75,9 @@ class AbortIndex:
 
     def remove(self, markers: Container[int], start: int, end: int) -> None:
         """Drop the entries of some of the markers from `start` to before `end`."""
-        kept = [one for one in _entry.iter_unpack(self.entries(start, end)) if one[3] not in markers]
+        kept = [entry for entry in _entry.iter_unpack(self.entries(start, end)) if entry[3] not in markers]
         self.data[self.position_of(start) : self.position_of(end)] = b"".join(
-            _entry.pack(*one) for one in kept
+            _entry.pack(*entry) for entry in kept
         )
 
     def _marker_at(self, position: int) -> int:

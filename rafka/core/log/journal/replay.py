@@ -1,7 +1,8 @@
 """Writes the journal's entries to their segments again: after a crash, and after a segment's sync has failed.
 
-No byte of a segment changes while the journal has an entry for it, so a replay may be repeated, interrupted, and done
-in any order. It only writes to files that exist; any other was deleted, or never had an acknowledged batch.
+The package's docstring shows the steps. No byte of a segment changes while the journal has an entry for it, so a
+replay may be repeated, interrupted, and done in any order. A replay writes only to files that exist: a missing
+segment was deleted, or never had an acknowledged batch.
 """
 
 from collections.abc import Container, Iterable
@@ -17,7 +18,7 @@ from rafka.core.script import Script, run
 from rafka.core.types import NO_ANSWER, Buffer, File
 
 SegmentWrites = dict[File, list[tuple[int, memoryview]]]
-"""The positions and bytes of entries, by segment."""
+"""The journal's entries by segment. Each is a position in the segment and the data at that position."""
 REPLAYED = "journal replayed"
 DAMAGED = "journal damaged"
 READ_BYTES = 1 << 20
@@ -26,8 +27,10 @@ READ_BYTES = 1 << 20
 def replay_journal(out: Outbox, at_once: int = 1) -> Script[dict[File, range]]:
     """Replay the journal that a crash has left, and remove it. No log may be open. Raises StorageError.
 
-    at_once: how many segments are restored at a time; more than one needs a caller that performs `out.effects`.
-    Returns for each segment the last range of bytes that was written and synced.
+    `at_once` segments are restored concurrently. With more than one, the caller must also perform `out.effects`.
+
+    Return the last range of bytes that was written and synced in each segment. Recovery need not write these bytes
+    again.
     """
     writes: SegmentWrites = {}
     files = yield from journal_files()
@@ -35,12 +38,12 @@ def replay_journal(out: Outbox, at_once: int = 1) -> Script[dict[File, range]]:
         yield from read_writes(out, file_id, size_bytes, writes)
     counts = {"segments": len(writes), "writes": sum(map(len, writes.values()))}
     restored: dict[File, range] = {}
-    others = [run(_restore_next(writes, restored), out) for _ in range(min(at_once, len(writes)) - 1)]
+    workers = [run(_restore_next(writes, restored), out) for _ in range(min(at_once, len(writes)) - 1)]
     error = yield from _restore_next(writes, restored)
-    for other in others:
-        while not other.finished:
+    for worker in workers:
+        while not worker.finished:
             yield SyncDir(JOURNAL)  # a script can wait only for an effect of its own
-        error = error or other.result
+        error = error or worker.result
     if error is not None:
         raise error
     yield from remove_files(map(path_of, files))
@@ -79,19 +82,19 @@ def incomplete_segments(out: Outbox) -> Script[list[File]]:
         except StorageError as error:
             if error.errno != ENOENT:  # a running broker has just finished a checkpoint
                 raise
-    found: list[File] = []
+    incomplete: list[File] = []
     for file, entries in writes.items():
         for position, buffers in _runs(entries):
             data = b"".join(buffers)
             loaded = yield Read(file, position, len(data))
             if not _is_missing(loaded) and data_of(loaded) != data:
-                found.append(file)
+                incomplete.append(file)
                 break
-    return found
+    return incomplete
 
 
 def read_writes(out: Outbox, file_id: bytes, size_bytes: int, into: SegmentWrites) -> Script[None]:
-    """Collect the entries of a journal file. Raises StorageError."""
+    """Add the entries of a journal file to `into`, and log any damage between its frames. Raises StorageError."""
     content, end = bytearray(), 0
     for start in range(0, size_bytes, READ_BYTES):
         content += data_of((yield Read(path_of(file_id), start, min(READ_BYTES, size_bytes - start))))
@@ -101,17 +104,17 @@ def read_writes(out: Outbox, file_id: bytes, size_bytes: int, into: SegmentWrite
         ):  # a frame is written only after the previous one is synced, so this is no torn write
             out.note("error", DAMAGED, file=path_of(file_id), position=end, bytes=position - end)
         end = position + FRAME.size + len(body)
-        for segment, at, data in entries_in(body):
-            into.setdefault(segment, []).append((at, data))
+        for segment, segment_position, data in entries_in(body):
+            into.setdefault(segment, []).append((segment_position, data))
 
 
 def existing(files: Iterable[File]) -> Script[set[File]]:
     """Return the files that are not known to be missing."""
-    found: set[File] = set()
+    present: set[File] = set()
     for file in files:
         if not _is_missing((yield Read(file, 0, 1))):
-            found.add(file)
-    return found
+            present.add(file)
+    return present
 
 
 def restore(writes: SegmentWrites, segments: Container[File]) -> Script[None]:
@@ -120,7 +123,9 @@ def restore(writes: SegmentWrites, segments: Container[File]) -> Script[None]:
     They are written even if the file seems to have them: after a failed sync the page cache is not what the disk has.
     """
     for file in [file for file in writes if file in segments]:
-        effects: list[DiskEffect] = [Write(file, at, buffers) for at, buffers in _runs(writes[file])]
+        effects: list[DiskEffect] = [
+            Write(file, position, buffers) for position, buffers in _runs(writes[file])
+        ]
         for effect in (*effects, Sync(file, NO_ANSWER)):
             ensure((yield effect))
 
@@ -141,7 +146,7 @@ def remove_directory() -> Script[None]:
 
 
 def _runs(entries: list[tuple[int, memoryview]]) -> list[tuple[int, list[Buffer]]]:
-    """Join adjacent entries."""
+    """Sort the entries of one segment and join adjacent ones. Return the position and the buffers of each run."""
     runs: list[tuple[int, list[Buffer]]] = []
     end = -1
     for position, data in sorted(entries, key=lambda entry: entry[0]):

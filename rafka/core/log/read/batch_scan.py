@@ -1,4 +1,4 @@
-"""A scan of batch headers, for readers that choose single batches and still send them as slices of the file."""
+"""Lists a log's batches from their headers, for readers that choose single batches and still send them zero-copy."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -13,7 +13,7 @@ from rafka.core.types import File
 
 
 class ScannedBatch(NamedTuple):
-    """A batch with data records. transaction_owner: its producer id if it is transactional, else -1."""
+    """The offsets and the location of one batch with data records."""
 
     first_offset: int
     last_offset: int
@@ -21,18 +21,18 @@ class ScannedBatch(NamedTuple):
     position: int
     size_bytes: int
     transaction_owner: int = -1
+    """The batch's producer id if it is transactional; otherwise -1."""
 
 
 class BatchScan(NamedTuple):
-    """All batches with data records before `end_offset`. Their positions hold in one generation of the log.
-
-    aborted: the aborted transactions among batches from the object store, which the log does not know.
-    """
+    """The result of a scan: all batches with data records from the requested offset to before `end_offset`."""
 
     batches: list[ScannedBatch]
     end_offset: int
     generation: int
+    """The log's generation during the scan. The positions are valid only as long as the log has that generation."""
     aborted: Sequence[AbortedRange] = ()
+    """The aborted transactions among batches from the object store, which the local log does not know."""
 
 
 def scan_batches(log: LogState, offset: int, end: int) -> Script[BatchScan | ErrorCode]:
@@ -49,9 +49,9 @@ def _scan(log: LogState, offset: int, end: int) -> Script[BatchScan]:
     offset, end = max(offset, log.log_start_offset), min(end, log.written_offset)
     if offset >= end:
         return BatchScan([], offset, log.generation)
-    segment, recent = log.segment_of(offset), log.tail.find(offset)
-    if recent >= 0 and log.tail.offsets[recent] >= segment.base_offset:
-        position = log.tail.positions[recent]
+    segment, tail_index = log.segment_of(offset), log.tail.find(offset)
+    if tail_index >= 0 and log.tail.offsets[tail_index] >= segment.base_offset:
+        position = log.tail.positions[tail_index]
     else:
         if not segment.knows(offset):
             yield from index_loader.load(log, segment)

@@ -1,4 +1,9 @@
-"""Reads that bring checked, decrypted batches into memory, or only their headers or hashes."""
+"""Reads that bring checked, decrypted batches into memory, or only their headers or hashes.
+
+An ordinary fetch needs none of this, because it sends slices of segment files. These reads serve the callers that
+must see the bytes. A slice is valid in one generation of the log: the generation changes when segments are
+truncated or replaced. Each read runs in `search.with_retries`, which repeats it after it has raised `Moved`.
+"""
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -20,6 +25,7 @@ BATCH_NS = 15_000
 ON_LOOP_BYTES = 256 << 10
 """The most that one step reads into the core, unless one batch is larger."""
 OFF_LOOP_BYTES = 4 << 20
+"""The most that the driver hashes in one step, outside the event loop."""
 _SHA256_BYTES = 32
 
 HashedBatch = tuple[Header, bytes, memoryview | None]
@@ -29,16 +35,17 @@ HashedBatch = tuple[Header, bytes, memoryview | None]
 def load(
     log: LogState, generation: int, slices: Sequence[FileSlice], into: bytearray, *, decrypts: bool = True
 ) -> Script[bool | ErrorCode]:
-    """Append the whole batches in slices of a generation of the log. False: their segments have changed since.
+    """Read the whole batches in `slices` into `into`. Return False if the log is no longer in that `generation`.
 
-    After a failure `into` has the batches before it. Unless it `decrypts`, it appends the slices unchecked.
+    After a failure, `into` has the batches before it. If `decrypts` is false, the slices are copied without any
+    check.
     """
     attempt = partial(_read, log, generation, slices, into, decrypts=decrypts)
     return (yield from search.with_retries(log, attempt))
 
 
 def _segment_with(log: LogState, piece: FileSlice) -> Segment | None:
-    return next((one for one in reversed(log.segments) if one.file == piece.file), None)
+    return next((segment for segment in reversed(log.segments) if segment.file == piece.file), None)
 
 
 def _read(
@@ -73,14 +80,21 @@ def _decrypt(log: LogState, data: memoryview, into: bytearray) -> CpuSteps[None]
 
 
 def recall(log: LogState, generation: int, slices: Sequence[FileSlice]) -> bytes | None:
-    """Return the result of `load` at once if it is the last write, and have the next write kept for this reader."""
-    piece, kept = slices[0], log.kept_write
+    """Return what `load` would read, without a disk read, if the slice is the log's last write; otherwise None.
+
+    If the slice reaches the end of the log, the log is asked to keep its next write in memory for this reader.
+    """
+    piece, kept_write = slices[0], log.kept_write
     if log.config.encryption_key_ids or len(slices) > 1 or offsets.has_erased_records(log):
         return None
     log.is_awaited = log.is_awaited or piece.position + piece.length == log.written_position
-    if kept is None or kept.generation != generation or kept.file != piece.file:
+    if kept_write is None or kept_write.generation != generation or kept_write.file != piece.file:
         return None
-    return kept.data if (kept.position, len(kept.data)) == (piece.position, piece.length) else None
+    return (
+        kept_write.data
+        if (kept_write.position, len(kept_write.data)) == (piece.position, piece.length)
+        else None
+    )
 
 
 def pause(log: LogState) -> Script[None]:
@@ -100,20 +114,20 @@ def read_stored(log: LogState, offset: int, size_bytes: int) -> Script[list[Batc
 
 def batch_timestamp(log: LogState, offset: int) -> Script[int | ErrorCode]:
     """Read the max_timestamp of the batch that holds `offset`."""
-    found = yield from batch_header(log, offset)
-    return found if isinstance(found, ErrorCode) else found.max_timestamp
+    header = yield from batch_header(log, offset)
+    return header if isinstance(header, ErrorCode) else header.max_timestamp
 
 
 def batch_header(log: LogState, offset: int) -> Script[Header | ErrorCode]:
     """Read the header of the batch that holds `offset`, or of the next one after a gap."""
 
     def attempt() -> Script[Header | ErrorCode]:
-        place = yield from offsets.lookup_once(log, offset)
-        if isinstance(place, ErrorCode):
-            return place
-        segment = log.segment_of(place.base_offset)
-        found = yield from search.find_header(log, segment, place.position, lambda _: True)
-        return ErrorCode.OFFSET_OUT_OF_RANGE if found is None else found[1]
+        location = yield from offsets.lookup_once(log, offset)
+        if isinstance(location, ErrorCode):
+            return location
+        segment = log.segment_of(location.base_offset)
+        position_and_header = yield from search.find_header(log, segment, location.position, lambda _: True)
+        return ErrorCode.OFFSET_OUT_OF_RANGE if position_and_header is None else position_and_header[1]
 
     return (yield from search.with_retries(log, attempt))
 
@@ -131,7 +145,8 @@ def checked_header(log: LogState, offset: int) -> Script[Header | ErrorCode]:
 def hash_batches(log: LogState, offset: int, *, is_urgent: bool) -> Script[list[HashedBatch] | ErrorCode]:
     """Hash decrypted batches, from the first that ends after `offset`.
 
-    The driver does it off the loop, except for batches that need `load`, and for a few that a client waits for.
+    The driver normally hashes them outside the event loop. They are hashed here if they need `load`, or if they are
+    few and a client waits for them (`is_urgent`).
     """
     from rafka.core.record.hashing import leaf_hash  # it loads OpenSSL, which takes 4 MB
 
@@ -194,8 +209,8 @@ def _bytes_at(log: LogState, offset: int, size_bytes: int) -> Script[memoryview 
 
 
 def _batches_at(log: LogState, offset: int, size_bytes: int) -> Script[list[Batch] | ErrorCode]:
-    found = yield from _stored_at(log, offset, size_bytes)
-    return found if isinstance(found, ErrorCode) else [log.keyring.decrypt(one) for one in found]
+    stored = yield from _stored_at(log, offset, size_bytes)
+    return stored if isinstance(stored, ErrorCode) else [log.keyring.decrypt(batch) for batch in stored]
 
 
 def _stored_at(log: LogState, offset: int, size_bytes: int) -> Script[list[Batch] | ErrorCode]:
@@ -211,6 +226,7 @@ def _stored_at(log: LogState, offset: int, size_bytes: int) -> Script[list[Batch
 
 
 def _hash_off_loop(log: LogState, piece: FileSlice) -> Script[list[HashedBatch]]:
+    """Have the driver hash the batches of a slice. It returns each batch's header followed by its hash."""
     if log.is_swapping:
         return []
     generation = log.generation
@@ -218,4 +234,7 @@ def _hash_off_loop(log: LogState, piece: FileSlice) -> Script[list[HashedBatch]]
     if log.generation != generation or log.is_swapping:
         raise Moved
     data, step = data_of(loaded), HEADER_BYTES + _SHA256_BYTES
-    return [(Header(data, at), data[at + HEADER_BYTES : at + step], None) for at in range(0, len(data), step)]
+    return [
+        (Header(data, start), data[start + HEADER_BYTES : start + step], None)
+        for start in range(0, len(data), step)
+    ]

@@ -1,6 +1,8 @@
-"""Prepares a range of a log for the object store.
+"""Prepares a range of a tiered log for its upload to the object store.
 
-Every batch is checked first. An uploaded copy soon replaces those of all replicas, so damage must not reach it.
+An excerpt is such a range before the upload; as an object it is described by an `Extent`. It is divided into
+chunks, which are the units in which it is read back. Every batch is checked first: an uploaded copy soon replaces
+those of all replicas, so damage must not reach it.
 """
 
 from rafka.core.effects import PutObject
@@ -21,7 +23,11 @@ from rafka.core.types import FileSlice
 
 @value
 class Excerpt:
-    """Consecutive batches of one segment, with the fields of their `Extent`. Its slice holds like any other."""
+    """Consecutive batches of one segment that are checked, indexed and ready for upload.
+
+    The fields are those of the `Extent` that will describe them. `piece` is valid as long as any other slice of the
+    log.
+    """
 
     piece: FileSlice
     index: ExtentIndex
@@ -34,7 +40,9 @@ class Excerpt:
     def upload(
         self, home: bytes, topic_id: bytes, partition: int, version: int, nonce: int
     ) -> tuple[Extent, PutObject]:
-        """Return its extent under an uploader's name, and the effect that stores the object."""
+        """Return the extent that describes the excerpt under the given identity, and the effect that stores the
+        object.
+        """
         index = self.index.encode()
         extent = Extent(
             start_offset=self.start_offset,
@@ -59,7 +67,8 @@ def checked_excerpt(
 ) -> Script[Excerpt | ErrorCode]:
     """Check and index the batches from the one that holds `start` up to `end`, or to the end of its segment.
 
-    end: a batch boundary at or below the last stable offset, so that all transactions in the range are decided.
+    `end` must be a batch boundary at or below the last stable offset, so that all transactions in the range are
+    decided.
     """
     return (yield from search.with_retries(log, lambda: _excerpt(log, start, end, chunk_bytes, codecs)))
 
@@ -93,18 +102,22 @@ def _excerpt(
 
 @mutable
 class _Chunker:
-    """Divides the batches from `position` of a segment on into chunks. next_offset: no batch begins below it."""
+    """Divides consecutive batches of a segment into chunks of about `chunk_bytes`, and builds their index."""
 
     log: LogState
     segment: Segment
     position: int
+    """The position of the first batch in the segment."""
     chunk_bytes: int
     next_offset: int
+    """The lowest base offset that the next batch may have."""
     _chunks: list[ChunkEnd] = field(factory=list)
     _size_bytes: int = 0
     _crc: int = 0
+    """The CRC-32C of the current chunk so far."""
     _first_ms: int = -1
     _latest_ms: int = -1
+    """The largest timestamp in the current chunk so far."""
     _epoch: int = -1
 
     def take(self, header: Header, batch: memoryview) -> None:
@@ -124,10 +137,10 @@ class _Chunker:
 
     def finish(self, start: int) -> Excerpt:
         self._end_chunk()
-        segment, known, end = self.segment, self.log.transactions, self.next_offset
-        aborted = b"" if known is None else known.aborted.reaching(start, end)
+        segment, transactions, end = self.segment, self.log.transactions, self.next_offset
+        aborted = b"" if transactions is None else transactions.aborted.reaching(start, end)
         index = ExtentIndex(segment.spans is not None, self._chunks, aborted)
-        latest = max(one.max_timestamp for one in self._chunks)
+        latest = max(chunk.max_timestamp for chunk in self._chunks)
         piece = FileSlice(segment.file, self.position, self._size_bytes)
         # Retention needs a time also for records without one.
         latest = segment.modified_ms if latest < 0 else latest
@@ -135,6 +148,7 @@ class _Chunker:
 
     @property
     def _chunked(self) -> int:
+        """The size of the finished chunks, in bytes."""
         return self._chunks[-1].end_position if self._chunks else 0
 
     def _end_chunk(self) -> None:

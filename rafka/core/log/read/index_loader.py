@@ -1,8 +1,11 @@
 """Loads a segment's indexes and links on demand, and rebuilds them if they are corrupt.
 
+A link is an entry of the segment's chain file (`formats/chain.py`). The last link holds the size and the CRC of
+both indexes, and an index is used only if it matches. Otherwise all three files are rebuilt from the batches, with
+a warning.
+
 Saved entries stay in memory only for recently searched segments, and the time index is loaded only for a search by
-time. A file is used only if it matches the last link (`formats/chain.py`) byte for byte. Otherwise all three files
-are rebuilt from the batches, with a warning. A read is discarded if a save or another search overtook it.
+time. The result of a read is discarded if a save or another search has finished in the meantime.
 """
 
 from array import array
@@ -35,6 +38,7 @@ from rafka.core.script import Script
 def load(log: LogState, segment: Segment, *, with_times: bool = False) -> Script[None]:
     """Load a segment's offset index and links. They stay until the index cache evicts them."""
     while not (segment.is_restored and (segment.has_times or not with_times)):
+        # Each `first_*` is the number of saved entries that are not in memory.
         if segment.first_link:
             yield from _load_links(log, segment)
         elif segment.first_entry:
@@ -100,18 +104,18 @@ def _rebuild(log: LogState, segment: Segment) -> Script[None]:
     link = segment.saved
     assert link is not None
     log.out.note("warning", "indexes made anew", file=segment.file)
-    made = Segment(log.directory, segment.base_offset, segment.start)
+    rebuilt = Segment(log.directory, segment.base_offset, segment.start)
     next_offset = segment.base_offset
 
     def take(header: Header, batch: memoryview) -> None:
         nonlocal next_offset
-        if made.is_link_due():
-            made.link(next_offset)
-        made.add_stored(header, batch, log.config.index_interval_bytes)
+        if rebuilt.is_link_due():
+            rebuilt.link(next_offset)
+        rebuilt.add_stored(header, batch, log.config.index_interval_bytes)
         next_offset = header.last_offset + 1
 
     yield from segment_reader.each_batch(log, segment, 0, link.position, take)
-    require_chain(made.chain, link.chain, 0)
+    require_chain(rebuilt.chain, link.chain, 0)
     while log.points.is_saving or log.is_swapping:
         yield SyncDir(log.directory)  # only a wait; the result does not matter
     if not log.segments or log.segment_of(segment.base_offset) is not segment:
@@ -120,13 +124,13 @@ def _rebuild(log: LogState, segment: Segment) -> Script[None]:
         return
     segment.forget_saved()  # entries that were already loaded are replaced too
     segment.dense = None  # the new index may have other entries
-    made.mark_time()
-    made.link(link.end_offset)
-    segment.checked = (1 << len(made.link_positions)) - 1
-    _renumber(log, segment, made)
-    segment.restore_links((made.link_positions, made.link_offsets, made.link_chains))
-    segment.restore_offsets((made.offsets, made.positions))
-    segment.restore_times((made.times, made.time_offsets))
+    rebuilt.mark_time()
+    rebuilt.link(link.end_offset)
+    segment.checked = (1 << len(rebuilt.link_positions)) - 1
+    _renumber(log, segment, rebuilt)
+    segment.restore_links((rebuilt.link_positions, rebuilt.link_offsets, rebuilt.link_chains))
+    segment.restore_offsets((rebuilt.offsets, rebuilt.positions))
+    segment.restore_times((rebuilt.times, rebuilt.time_offsets))
     is_kept = segment.is_kept
     segment.mark_unsaved()
     for suffix in (CHAIN, INDEX, TIME_INDEX):

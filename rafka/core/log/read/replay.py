@@ -1,4 +1,4 @@
-"""A sequential read of a whole log, to load a shard's state or the Raft log."""
+"""A sequential read of a whole log, which loads the state of a coordinator's partition or of the Raft log."""
 
 from collections.abc import Callable
 
@@ -19,8 +19,8 @@ def replay(
 ) -> Script[None]:
     """Give `take` each batch that the log has now, checked and as stored. Raises StorageError, CorruptRecord.
 
-    All batches must have been written. The first ones may lie below the log start offset.
-    step_bytes: after this many, the next batch waits for a later turn.
+    All batches must have been written. The first ones may lie below the log start offset. After every `step_bytes`,
+    the read gives way to the event loop for a turn.
     """
     yield from swap.wait_for_swap(log)
     log.replays += 1  # keeps the cleaner from removing segments that are still to be read
@@ -50,6 +50,7 @@ def _walk(
                 break
             if used >= pause_at:
                 pause_at = used + step_bytes
+                # The read only ends this turn; its result is not used.
                 yield Read(segment.file, 0, 1)
             batch = view[used : used + size]
             take(batch, check(batch))

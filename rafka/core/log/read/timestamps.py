@@ -32,20 +32,24 @@ def max_timestamp(log: LogState, codecs: Codecs) -> Script[TimestampAndOffset | 
 def _first_since(log: LogState, timestamp: int, codecs: Codecs) -> Script[TimestampAndOffset | None]:
     for segment in list(log.segments):
         scan = yield from time_scan(log, segment, codecs)
-        found = None
+        result = None
         if segment.spans is not None:
-            found = yield from scan.first_since(timestamp)
+            result = yield from scan.first_since(timestamp)
         elif segment.max_timestamp >= timestamp:
             yield from index_loader.load(log, segment, with_times=True)
             start = max(segment.before_time(timestamp), log.log_start_offset)
-            found = yield from _since(log, scan, segment.near(start), timestamp)
-        if found is not None:
-            return found
+            result = yield from _since(log, scan, segment.near(start), timestamp)
+        if result is not None:
+            return result
     return None
 
 
 def time_scan(log: LogState, segment: Segment, codecs: Codecs) -> Script[TimeScan]:
-    """Decide whether the headers of a segment are trusted. If they are not, bring its spans up to date."""
+    """Return the scanner of a segment, after deciding whether the max_timestamp of its headers can be trusted.
+
+    If it cannot, the segment's spans are brought up to date: ranges of batches, each with the largest timestamp of
+    its records.
+    """
     read, pause = partial(_span_at, log, segment), partial(segment_reader.read, log, segment, 0, 1)
     scan = TimeScan(segment, read, pause, codecs, log.log_start_offset, log.keyring)
     if not segment.flags & TIMES_VALIDATED and segment.spans is None:
@@ -69,31 +73,35 @@ def _since(log: LogState, scan: TimeScan, position: int, timestamp: int) -> Scri
         is_late = header.max_timestamp >= timestamp or header.lacks_max_timestamp
         return is_late and header.last_offset >= scan.start_offset
 
-    while (place := (yield from search.find_header(log, scan.segment, position, may_have_it))) is not None:
-        position, header = place
-        found = yield from scan.first_in(
-            (yield from segment_reader.read_batch(log, scan.segment, *place)), timestamp
+    while (
+        located_header := (yield from search.find_header(log, scan.segment, position, may_have_it))
+    ) is not None:
+        position, header = located_header
+        result = yield from scan.first_in(
+            (yield from segment_reader.read_batch(log, scan.segment, *located_header)), timestamp
         )
-        if found is not None:
-            return found
+        if result is not None:
+            return result
         position += header.size_bytes
     return None
 
 
 def _latest(log: LogState, codecs: Codecs) -> Script[TimestampAndOffset | None]:
+    """Find the first record with the largest timestamp, trying the segments with the largest bound first."""
     scans = []
     for segment in list(log.segments):
         scans.append((yield from time_scan(log, segment, codecs)))  # noqa: PERF401  # it yields
     best: TimestampAndOffset | None = None
     for scan in sorted(scans, key=lambda scan: -scan.segment.time_bound):
+        # The negated offsets make the lower offset win between equal timestamps.
         if best is not None and (best[0], -best[1]) >= (
             scan.segment.time_bound,
             -scan.segment.base_offset,
         ):
             break
-        found = yield from _latest_in(log, scan)
-        if found is not None and (best is None or (found[0], -found[1]) > (best[0], -best[1])):
-            best = found
+        candidate = yield from _latest_in(log, scan)
+        if candidate is not None and (best is None or (candidate[0], -candidate[1]) > (best[0], -best[1])):
+            best = candidate
     return best
 
 
@@ -102,12 +110,12 @@ def _latest_in(log: LogState, scan: TimeScan) -> Script[TimestampAndOffset | Non
     if segment.spans is None:
         yield from index_loader.load(log, segment, with_times=True)
         newest = segment.max_timestamp
-        found = yield from _since(log, scan, segment.near(segment.max_timestamp_offset), newest)
-        if found is None:  # the record was deleted or truncated: see Segment.truncate
+        result = yield from _since(log, scan, segment.near(segment.max_timestamp_offset), newest)
+        if result is None:  # the record was deleted or truncated: see Segment.truncate
             newest = yield from _newest_time(log, scan)
-            found = yield from _since(log, scan, 0, newest)
-        if found is not None or newest < 0:
-            return found
+            result = yield from _since(log, scan, 0, newest)
+        if result is not None or newest < 0:
+            return result
         segment.distrust_times()  # a header claims a timestamp that no record has
     yield from scan.extend(segment_reader.written_end(log, segment))
     return (yield from scan.first_since((yield from scan.largest())))
@@ -122,12 +130,14 @@ def _newest_time(log: LogState, scan: TimeScan) -> Script[int]:
         return header.last_offset >= start and header.max_timestamp > newest and header.count > 0
 
     position = 0
-    while (place := (yield from search.find_header(log, scan.segment, position, is_new))) is not None:
-        position, header = place
+    while (
+        located_header := (yield from search.find_header(log, scan.segment, position, is_new))
+    ) is not None:
+        position, header = located_header
         if header.base_offset >= start:
             newest = header.max_timestamp
         else:
-            batch = yield from segment_reader.read_batch(log, scan.segment, *place)
+            batch = yield from segment_reader.read_batch(log, scan.segment, *located_header)
             newest = max(newest, (yield from scan.largest_in(batch, start)))
         position += header.size_bytes
     return newest

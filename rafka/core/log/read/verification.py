@@ -1,7 +1,9 @@
-"""Checks of batches that a reader has doubts about. Batches that this process wrote are not read back otherwise.
+"""Checks of batches that a reader suspects to be corrupt. Batches that this process wrote are not read back
+otherwise.
 
-A reader that fetches batches again may have found them corrupt: their CRCs are checked in the background. No CRC covers
-an offset or a leader epoch, so a follower may ask for batches that were compared with the chain first.
+A reader that fetches the same batches again may have found them corrupt, so `verify` checks their CRCs in the
+background. No CRC covers a batch's offset or leader epoch. For these, a follower can ask for `verified_lookup`,
+which first compares the batches with the checksum chain (`formats/chain.py`).
 """
 
 from bisect import bisect_right
@@ -45,9 +47,9 @@ def _on_checked(log: LogState, found: ErrorCode | None, now: Now) -> None:
 def verified_lookup(
     log: LogState, offset: int, last: BatchLocation | None
 ) -> Script[BatchLocation | ErrorCode]:
-    """Like `lookup`, and compare the batches up to the result's limit with the chain.
+    """Like `lookup`, but also compare the batches up to the result's limit with the chain.
 
-    last: the reader's previous result, whose range is not read again.
+    `last` is the reader's previous result. The range that it covers is not read again.
     """
     return (yield from search.with_retries(log, lambda: _verified_location(log, offset, last)))
 
@@ -55,18 +57,18 @@ def verified_lookup(
 def _verified_location(
     log: LogState, offset: int, last: BatchLocation | None
 ) -> Script[BatchLocation | ErrorCode]:
-    found = yield from offsets.lookup_once(log, offset)
-    if isinstance(found, ErrorCode):
-        return found
-    is_same = last is not None and (last.file, last.generation) == (found.file, found.generation)
-    if last is not None and is_same and last.position <= found.position < last.limit:
-        return evolve(found, limit=last.limit)
+    location = yield from offsets.lookup_once(log, offset)
+    if isinstance(location, ErrorCode):
+        return location
+    is_same = last is not None and (last.file, last.generation) == (location.file, location.generation)
+    if last is not None and is_same and last.position <= location.position < last.limit:
+        return evolve(location, limit=last.limit)
     segment = log.segment_of(offset)
     yield from index_loader.load(log, segment)
-    index = bisect_right(segment.link_positions, found.position)
+    index = bisect_right(segment.link_positions, location.position)
     end = segment_reader.written_end(log, segment)
     chain = segment.chain if end == segment.size_bytes else log.written_chain
     if index < len(segment.link_positions) and segment.link_positions[index] < end:
         end, chain = segment.link_positions[index], segment.link_chains[index]
     yield from search.check_range(log, segment, index, end, chain)
-    return evolve(found, limit=end)
+    return evolve(location, limit=end)

@@ -13,13 +13,14 @@ from rafka.core.log.segment import base_offset_of
 
 
 def missing_before(base: int, link: ChainLink | None, start: int | None, names: Collection[str]) -> str:
-    """Describe the records that are missing before the first segment; "" if none are known to be.
+    """Describe the records that are missing before the first segment; "" if none are known to be missing.
 
-    link: any of that segment; start: the checkpointed log start offset; names: the files of the directory.
+    `base` is that segment's base offset, and `link` is any link of its chain file. `start` is the checkpointed log
+    start offset, and `names` are the files of the log's directory.
     """
     if start is None and base > 0 and LOG_START not in names:
-        chains = (base_offset_of(name, CHAIN) for name in names)
+        chain_bases = (base_offset_of(name, CHAIN) for name in names)
         is_continued = link is not None and not link.flags & BEGINS_ANEW
-        if is_continued or any(one is not None and one < base for one in chains):
+        if is_continued or any(chain_base is not None and chain_base < base for chain_base in chain_bases):
             start = 0
     return f"offsets {start} to {base} are missing" if start is not None and base > start else ""

@@ -45,22 +45,26 @@ BatchObserver = Callable[[str, int, Header, memoryview], None]
 
 @value
 class LogFinding:
-    """One problem. kind: DAMAGE or NOTICE; position: a byte in the file, or -1 for the whole file."""
+    """One problem that the inspection has found."""
 
     kind: str
+    """DAMAGE or NOTICE."""
     file: str
     position: int
+    """The position in the file, in bytes; -1 if the problem concerns the whole file."""
     what: str
 
 
 @mutable
 class SegmentReport:
-    """The content of a segment. end_offset: after its last batch; size_bytes: the file's size."""
+    """What the inspection has found in one segment."""
 
     file: str
     base_offset: int
     size_bytes: int
+    """The size of the file."""
     end_offset: int
+    """The offset after the last valid batch."""
     batches: int = 0
     records: int = 0
     max_timestamp: int = -1
@@ -70,10 +74,11 @@ class SegmentReport:
 
 @mutable
 class LogReport:
-    """The result for one log's directory. topic_id: None if the directory has none."""
+    """The result of inspecting one log's directory."""
 
     directory: str
     topic_id: Uuid | None = None
+    """None if the directory names no topic."""
     segments: list[SegmentReport] = field(factory=list)
     findings: list[LogFinding] = field(factory=list)
 
@@ -90,9 +95,9 @@ def inspect(
     codecs: Codecs | None = None,
     keyring: Keyring = NO_KEYS,
 ) -> Script[LogReport | None]:
-    """Inspect a log; None: there is no such directory. codecs: records are unpacked and read, too.
+    """Inspect a log; None if there is no such directory. Raises StorageError when a file cannot be read.
 
-    Raises StorageError when something cannot be read.
+    `see` is called for every batch. With `codecs`, the records are decompressed and parsed too.
     """
     entries = yield from entries_of(directory)
     if entries is None:
@@ -105,14 +110,19 @@ def inspect(
 
 @mutable
 class _Inspector:
+    """One inspection in progress. It reads the segments in order, and collects its findings in `report`."""
+
     directory: File
     sizes: Mapping[str, int]
+    """The size of each file in the directory, by name."""
     see: BatchObserver | None
     codecs: Codecs | None
     keyring: Keyring
     report: LogReport = field(init=False)
     _seed: int | None = None
+    """The start of the checksum chain (`formats/chain.py`); None if the directory names no topic."""
     _chain: int = 0
+    """The checksum chain after the batches that were read so far."""
     _links: dict[int, ChainLink] = field(factory=dict)
     """The links of the current segment, by position."""
     _was_rewritten: bool = False
@@ -158,30 +168,35 @@ class _Inspector:
     def _segment(self, base: int, *, is_last: bool) -> Script[None]:
         segment = Segment(self.directory, base)
         name = file_name(base, SUFFIX)
-        former = self.report.segments[-1] if self.report.segments else None
-        here = SegmentReport(name, base, self.sizes[name], base)
-        self._place(former, here)
-        self.report.segments.append(here)
-        newest = yield from self._read_links(base, former)
-        broken = yield from scan(
-            segment, self.sizes[name], base, lambda s, h, b: self._take(here, s, h, b), again=False
+        previous = self.report.segments[-1] if self.report.segments else None
+        current = SegmentReport(name, base, self.sizes[name], base)
+        self._place(previous, current)
+        self.report.segments.append(current)
+        last_link = yield from self._read_links(base, previous)
+        corruption = yield from scan(
+            segment,
+            self.sizes[name],
+            base,
+            lambda scanned, header, batch: self._take(current, scanned, header, batch),
+            again=False,
         )
-        here.whole_bytes = segment.size_bytes
-        synced = newest.position if newest is not None else 0
-        if broken is not None:
-            self._broken(here, broken, synced, is_last=is_last)
-        elif here.size_bytes < synced:
+        current.whole_bytes = segment.size_bytes
+        synced = last_link.position if last_link is not None else 0
+        if corruption is not None:
+            self._broken(current, corruption, synced, is_last=is_last)
+        elif current.size_bytes < synced:
             self._found(
                 DAMAGE,
                 name,
-                here.size_bytes,
-                f"{synced - here.size_bytes} bytes that were synced are missing",
+                current.size_bytes,
+                f"{synced - current.size_bytes} bytes that were synced are missing",
             )
-        if newest is not None:
-            self._last_link = newest
-            yield from self._indexes(base, newest)
+        if last_link is not None:
+            self._last_link = last_link
+            yield from self._indexes(base, last_link)
 
     def _place(self, former: SegmentReport | None, here: SegmentReport) -> None:
+        """Report an overlap or a gap between two consecutive segments."""
         if former is None:
             return
         if here.base_offset < former.end_offset:
@@ -193,6 +208,7 @@ class _Inspector:
             self._found(DAMAGE if self._seed is not None else NOTICE, here.file, 0, gap)
 
     def _broken(self, here: SegmentReport, broken: CorruptRecord, synced: int, *, is_last: bool) -> None:
+        """Report an invalid batch. It is only a torn tail if it lies in the unsynced part of the last segment."""
         rest = here.size_bytes - broken.position
         if is_last and broken.position >= synced:
             self._found(NOTICE, here.file, broken.position, f"a torn tail of {rest} bytes: {broken.reason}")
@@ -238,18 +254,20 @@ class _Inspector:
             self._chain = before if former is not None or self._seed is None else self._seed
             return None
         links = decode((yield from self._content(name)), self._seed, base)
-        good = [link for link in links if link is not None]
-        if len(good) < len(links):
-            self._found(NOTICE, name, -1, f"{len(links) - len(good)} of {len(links)} links are corrupt")
-        if not good:
+        valid_links = [link for link in links if link is not None]
+        if len(valid_links) < len(links):
+            self._found(
+                NOTICE, name, -1, f"{len(links) - len(valid_links)} of {len(links)} links are corrupt"
+            )
+        if not valid_links:
             return None
-        self._chain = good[0].start
-        is_anew = any(link.flags & (BEGINS_ANEW | REWRITTEN) for link in good) or self._was_rewritten
-        if former is not None and before != good[0].start and not is_anew:
+        self._chain = valid_links[0].start
+        is_anew = any(link.flags & (BEGINS_ANEW | REWRITTEN) for link in valid_links) or self._was_rewritten
+        if former is not None and before != valid_links[0].start and not is_anew:
             self._found(DAMAGE, name, 0, f"does not continue {former.file}")
-        self._was_rewritten = bool(good[-1].flags & REWRITTEN)
-        self._links = {link.position: link for link in good}
-        synced = [link for link in good if not link.flags & INTERIM]
+        self._was_rewritten = bool(valid_links[-1].flags & REWRITTEN)
+        self._links = {link.position: link for link in valid_links}
+        synced = [link for link in valid_links if not link.flags & INTERIM]
         return synced[-1] if synced else None
 
     def _indexes(self, base: int, link: ChainLink) -> Script[None]:

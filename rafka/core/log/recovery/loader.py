@@ -1,9 +1,12 @@
 """Opens a log: the batches before the last link are trusted, and the batches after it are read and checked.
 
+A link is an entry of a segment's chain file (`formats/chain.py`). It states that the segment was synced up to a
+position, and holds the chain there: a running checksum of all batch headers.
+
 First, interrupted operations are undone or completed. Then the log start offset is read, and the last link of each
-segment, oldest first. After a clean shutdown the links cover everything; after a crash a few megabytes are read. A link
-is checked without reading batches: the file must be as long as it states, start at the previous segment's end offset,
-and continue that segment's chain.
+segment, oldest first. After a clean shutdown the links cover everything; after a crash a few megabytes are read. A
+link is checked without reading batches: the file must be as long as it states, start at the previous segment's end
+offset, and continue that segment's chain.
 
 The last link names the files with the producer state and the leader epochs. If one is unreadable or does not match,
 all batches are read instead. A segment without links (written by Kafka or an earlier version, or after a power
@@ -14,6 +17,7 @@ because of them, and before the log shows a start offset that only the checkpoin
 could undo a rename but keep the removal, or restore records whose deletion was confirmed to a client.
 
 Synced data that is missing or corrupt is never truncated: the log goes offline and reports the cause.
+
 Source: Kafka's `LogLoader`.
 """
 
@@ -82,18 +86,19 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import ZERO_UUID, File, Uuid
 
 ENDED_MAX = 1_000
-"""The transactions whose markers a scan takes for uncommitted. It does not know the high watermark."""
+"""How many of the last transaction markers a scan treats as uncommitted. The scan does not know the high watermark."""
 NEWEST_LINKS = 16
 """The number of links read at first; a crash damages only the last few."""
 
 
 @mutable
 class _StoredSegment:
-    """A segment as found on disk. link: the last one that is valid and not interim, if any."""
+    """A segment as it was found on disk, before its batches are read."""
 
     base_offset: int
     size_bytes: int
     link: ChainLink | None
+    """The last link that is valid and not interim; None if there is none."""
     links: int
     """The number of links up to that one; 0: all batches must be read."""
     has_files: bool
@@ -116,12 +121,15 @@ def recover(
 ) -> Script[None]:
     """Open the log: check the batches after the recovery point, truncate a torn tail, and sync the rest.
 
-    The directory may belong to another topic of the same name. It is then deleted if that topic's id is in `known` or
-    `known` is None, and otherwise kept as a stray. A log that cannot be opened goes offline with an error message.
-    synced: an offset below which no write was torn, because this process has seen the log reach it.
-    restored: bytes of segments that this process has just written and synced, which need neither again. Those
-    of this log are taken out.
-    is_spare: other replicas have all committed records, so a directory that names no topic becomes a stray too.
+    A log that cannot be opened goes offline with an error message. The directory may belong to another topic of the
+    same name. It is then deleted if that topic's id is in `known` or `known` is None. Otherwise it is kept for the
+    operator under a `-stray` name.
+
+    - `synced` is an offset below which no write was torn, because this process has seen the log reach it.
+    - `restored` has the byte ranges that the journal's replay has just written and synced, so that recovery need
+      not do so again. The entries of this log are removed from it.
+    - `is_spare` says that other replicas have all committed records. A directory that names no topic then becomes a
+      stray too.
     """
     try:
         yield from _LogLoader(log, synced, restored or {}).load(known, is_spare=is_spare)
@@ -155,9 +163,11 @@ class _LogLoader:
         self._restored = restored
         self._synced = synced
         self._known_offset = 0
-        """The offset from which batches are applied to the producer state of the snapshot."""
+        """The offset from which scanned batches are applied to the producer state. The snapshot covers earlier
+        ones.
+        """
         self._linked_offset = 0
-        """The same for transactions, which only the snapshot that a link names has."""
+        """The offset from which scanned batches are applied to the transactions. Only a linked snapshot has those."""
         self._transactions: TransactionSnapshot | None = None
         self._proof: _StoredSegment | None = None
         """The segment whose link identified the topic, kept to save a second read."""
@@ -176,7 +186,9 @@ class _LogLoader:
             raise StorageError(
                 "recover", log.directory, EBUSY, "a log that could not be deleted is in the journal"
             )
-        yield from file_deletion.remove(log, [one.name for one in entries if _is_needless(log, one.name)])
+        yield from file_deletion.remove(
+            log, [entry.name for entry in entries if _is_needless(log, entry.name)]
+        )
         if (yield from finish(log.directory, entries)):
             entries = (yield from entries_of(log.directory)) or []
             self._proof, self._restored = None, {}
@@ -246,11 +258,11 @@ class _LogLoader:
         for entry in reversed(entries):
             base = base_offset_of(entry.name, CHAIN)
             if base is not None:
-                found = yield from self._read_last_link(
+                stored = yield from self._read_last_link(
                     base, {entry.name: entry.size, file_name(base, SUFFIX): 0}
                 )
-                if found.link is not None:
-                    self._proof = found
+                if stored.link is not None:
+                    self._proof = stored
                     return True
                 has_links = entry.size >= LINK_BYTES
                 break
@@ -258,12 +270,13 @@ class _LogLoader:
         if is_ours is not None:
             return is_ours
         if is_spare:
-            return not any(one.size and one.name.endswith(SUFFIX) for one in entries)
+            return not any(entry.size and entry.name.endswith(SUFFIX) for entry in entries)
         if has_links and log.identity[0] != ZERO_UUID:
             raise CorruptRecord(0, f"no {IDENTITY} names a topic, and the checksums are not of this one")
         return True
 
     def _offset_in(self, name: str, sizes: dict[str, int]) -> Script[int | None]:
+        """Read the offset in a checkpoint file; None if the file is missing or malformed."""
         if name not in sizes:
             return None
         file = File(f"{self.log.directory}/{name}")
@@ -283,41 +296,45 @@ class _LogLoader:
 
     def _bases(self, sizes: dict[str, int], start: int | None) -> Script[list[int]]:
         """Return the base offsets in order, and remove the files whose deletion a crash interrupted."""
-        found = (base_offset_of(name) for name in sizes)
-        bases = sorted(base for base in found if base is not None)
+        parsed_bases = (base_offset_of(name) for name in sizes)
+        bases = sorted(base for base in parsed_bases if base is not None)
         gone = {base for base, following in pairwise(bases) if following <= (start or 0)}
         yield from file_deletion.remove(self.log, _names(gone))
         bases = [base for base in bases if base not in gone]
         stems = {file_name(base, "") for base in bases}
         others = [name for name in sizes if name.partition(".")[0] not in stems and name != IDENTITY]
         for suffix in (*DERIVED_SUFFIXES, TXN_INDEX) if others else ():
-            lone = [name for name in others if base_offset_of(name, suffix) is not None]
-            yield from file_deletion.remove(self.log, lone)
+            orphans = [name for name in others if base_offset_of(name, suffix) is not None]
+            yield from file_deletion.remove(self.log, orphans)
         return bases
 
     # ---- segments ------------------------------------------------------------------------------------
 
     def _read_all(self, bases: Sequence[int], sizes: dict[str, int], start: int) -> Script[None]:
+        """Load the producer state and the leader epochs, and then open the segments in order."""
         log = self.log
-        found: list[_StoredSegment] = []
+        stored_segments: list[_StoredSegment] = []
         for base in bases:
-            found += [(yield from self._read_last_link(base, sizes))]
-        self._check_sizes(found)
+            stored_segments += [(yield from self._read_last_link(base, sizes))]
+        self._check_sizes(stored_segments)
         try:
-            yield from self._start_from(found, sizes, start)
+            yield from self._start_from(stored_segments, sizes, start)
         except (_Untrusted, StorageError) as error:
             log.out.note("warning", "log is read whole", log=log.directory, reason=str(error))
-            for one in found:
-                one.links = 0
-            yield from self._start_without_link(found, sizes, start)
+            for stored in stored_segments:
+                stored.links = 0
+            yield from self._start_without_link(stored_segments, sizes, start)
         log.log_start_offset = log.log_end_offset = bases[0] if bases else start
         # A running node sees the log during its recovery, so the offsets stay in order.
         log.durable_offset = log.written_offset = log.log_start_offset
-        for one, following in zip(found, [*found[1:], None], strict=False):  # there may be none
-            yield from self._read_one(one, following)
+        for stored, following in zip(
+            stored_segments, [*stored_segments[1:], None], strict=False
+        ):  # there may be none
+            yield from self._read_one(stored, following)
         yield from self._remove_snapshots(sizes, start)
 
     def _read_last_link(self, base: int, sizes: dict[str, int]) -> Script[_StoredSegment]:
+        """Find a segment's last valid link. The whole chain file is read only if its last links are all unusable."""
         size_bytes = sizes[file_name(base, SUFFIX)]
         if self._proof is not None and self._proof.base_offset == base:
             proof, self._proof = self._proof, None
@@ -343,22 +360,23 @@ class _LogLoader:
 
     def _check_sizes(self, found: Sequence[_StoredSegment]) -> None:
         """Raise CorruptRecord if synced data is missing."""
-        for one in found:
-            link = one.link
-            if link is not None and link.position > one.size_bytes:
-                file = self.log.file(one.base_offset, SUFFIX)
-                raise CorruptRecord(one.size_bytes, f"{file}: {link.position} bytes were synced")
-            if link is not None and one is not found[-1] and link.position < one.size_bytes:
-                one.links = 0  # a rolled segment that lost its last link is read completely
+        for stored in found:
+            link = stored.link
+            if link is not None and link.position > stored.size_bytes:
+                file = self.log.file(stored.base_offset, SUFFIX)
+                raise CorruptRecord(stored.size_bytes, f"{file}: {link.position} bytes were synced")
+            if link is not None and stored is not found[-1] and link.position < stored.size_bytes:
+                stored.links = 0  # a rolled segment that lost its last link is read completely
 
     def _read_one(self, found: _StoredSegment, following: _StoredSegment | None) -> Script[None]:
+        """Add one segment to the log: resume from its last link, and scan the batches after that link."""
         log = self.log
-        former = log.segments[-1] if log.segments else None
-        if former is not None and found.base_offset != log.log_end_offset:
+        previous = log.segments[-1] if log.segments else None
+        if previous is not None and found.base_offset != log.log_end_offset:
             raise CorruptRecord(0, f"offsets {log.log_end_offset} to {found.base_offset} are missing")
         segment = Segment(log.directory, found.base_offset)
         segment.modified_ms = self._modified_ms.get(file_name(found.base_offset, SUFFIX), -1)
-        self._start_chain(former, segment, found.link)
+        self._start_chain(previous, segment, found.link)
         log.segments.append(segment)
         if found.link is not None and found.links:
             segment.resume(found.link, found.links)
@@ -403,24 +421,26 @@ class _LogLoader:
             raise CorruptRecord(0, f"{segment.file} holds other batches than were written")
 
     def _scan(self, segment: Segment, size_bytes: int, *, is_last: bool) -> Script[None]:
+        """Check the unread batches of a segment. A torn tail of the last segment is cut off; other damage raises."""
         log = self.log
         next_offset = max(segment.base_offset, log.log_end_offset)
         restored = self._restored.pop(segment.file, range(0))
         is_durable = segment.size_bytes in restored and size_bytes - 1 in restored
-        broken = yield from scan(
+        corruption = yield from scan(
             segment, size_bytes, next_offset, self._take, again=is_last and not is_durable
         )
-        if broken is not None and (not is_last or log.log_end_offset < self._synced):
-            raise CorruptRecord(broken.position, f"{segment.file}: {broken.reason}")
-        if broken is not None:
-            fields = {"file": segment.file, "position": broken.position, "reason": broken.reason}
+        if corruption is not None and (not is_last or log.log_end_offset < self._synced):
+            raise CorruptRecord(corruption.position, f"{segment.file}: {corruption.reason}")
+        if corruption is not None:
+            fields = {"file": segment.file, "position": corruption.position, "reason": corruption.reason}
             log.out.note("warning", "torn tail cut off", log_end_offset=log.log_end_offset, **fields)
-        if is_last and is_durable and broken is None:
+        if is_last and is_durable and corruption is None:
             yield from make_name_durable(segment, log.directory)
         elif is_last:
-            yield from make_durable(segment, log.directory, cut=broken is not None)
+            yield from make_durable(segment, log.directory, cut=corruption is not None)
 
     def _take(self, segment: Segment, header: Header, batch: memoryview) -> None:
+        """Apply one scanned batch to the segment's indexes, the leader epochs, the producers and the transactions."""
         log = self.log
         if segment.is_link_due():
             segment.link(log.log_end_offset)
@@ -448,12 +468,12 @@ class _LogLoader:
         """Load the producer state and leader epochs at the last link. Raises _Untrusted."""
         log = self.log
         link = None
-        for one in reversed(found):
-            if one.links and one.link is not None:
-                if one.link.snapshot_offset != UNKNOWN:
-                    link = one.link
+        for stored in reversed(found):
+            if stored.links and stored.link is not None:
+                if stored.link.snapshot_offset != UNKNOWN:
+                    link = stored.link
                     break
-                one.links = 0
+                stored.links = 0
         if link is None:
             yield from self._start_without_link(found, sizes, start)
             return
@@ -468,7 +488,7 @@ class _LogLoader:
         is_compacted = log.config.cleanup_compact or log.first_dirty_offset > link.end_offset
         if has_open and is_compacted and link is not found[-1].link:
             raise _Untrusted("compaction may have removed the marker of a transaction in the last snapshot")
-        bases = [one.base_offset for one in found]
+        bases = [stored.base_offset for stored in found]
         if not (yield from transaction_files.restore(log, self._transactions, bases, sizes)):
             raise _Untrusted(f"an index of aborted transactions in {log.directory} is not what it was")
         yield from self._read_epochs(link, sizes, max(start, found[0].base_offset))
@@ -498,6 +518,10 @@ class _LogLoader:
     def _snapshot_of(
         self, offset: int, sizes: dict[str, int], crc: int | None
     ) -> Script[dict[int, ProducerStateEntry] | None]:
+        """Read the producer snapshot at an offset; None if it is missing or corrupt, or differs from a given `crc`.
+
+        The snapshot's transactions are loaded only if `crc` matches, because only a link vouches for them.
+        """
         name = file_name(offset, SNAPSHOT)
         if name not in sizes:
             return None
@@ -508,6 +532,9 @@ class _LogLoader:
         return states if states is not None and crc in (None, crc_of(data)) else None
 
     def _read_epochs(self, link: ChainLink, sizes: dict[str, int], start: int) -> Script[None]:
+        """Load the leader epochs up to a link. Raises _Untrusted if the checkpoint is needed and does not match the
+        link.
+        """
         log = self.log
         entries = None
         if EPOCHS in sizes:
@@ -527,7 +554,7 @@ class _LogLoader:
         named = {segment.base_offset for segment in log.segments} | {log.points.snapshot[0], start}
         offsets = ((name, base_offset_of(name, SNAPSHOT)) for name in sizes)
         yield from file_deletion.remove(
-            log, [name for name, at in offsets if at is not None and at not in named]
+            log, [name for name, offset in offsets if offset is not None and offset not in named]
         )
 
 

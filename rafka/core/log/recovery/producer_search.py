@@ -18,32 +18,42 @@ STEP_ENTRIES = 256
 
 
 def search_producers(log: LogState, wanted: Mapping[int, int]) -> Script[dict[int, ProducerStateEntry]]:
-    """Return the states of those wanted producers that have batches. wanted: each one's time of last append."""
+    """Return the states of the wanted producers that still have batches in the log.
+
+    `wanted` maps each producer id to the time of its last append, in ms.
+    """
     missing = dict(wanted)
-    found: dict[int, ProducerStateEntry] = {}
+    rebuilt: dict[int, ProducerStateEntry] = {}
     for segment in reversed(log.segments):
         end = log.end_of(segment)
         offsets, positions = segment.offsets[::STEP_ENTRIES], segment.positions[::STEP_ENTRIES]
         for relative, position in reversed([(0, 0), *zip(offsets[1:], positions[1:], strict=True)]):
             if not missing:
-                return found
+                return rebuilt
             states, first_epochs, has_reset = yield from _states_in(log, segment, position, end, missing)
             for producer, earlier in states.items():
-                epoch, batches, _ = found[producer] = _joined(earlier, found.get(producer))
+                epoch, batches, _ = rebuilt[producer] = _joined(earlier, rebuilt.get(producer))
                 if first_epochs[producer] != epoch or len(batches) == BATCHES_KEPT:
                     del missing[producer]
             if has_reset:
-                return found
+                return rebuilt
             end = segment.base_offset + relative
         # One batch gives the next sequence. A marker alone does not, since it may have kept the epoch.
-        missing = {key: at for key, at in missing.items() if key not in found or not found[key][1]}
-    return found
+        missing = {
+            producer_id: append_ms
+            for producer_id, append_ms in missing.items()
+            if producer_id not in rebuilt or not rebuilt[producer_id][1]
+        }
+    return rebuilt
 
 
 def _states_in(
     log: LogState, segment: Segment, position: int, end: int, wanted: Mapping[int, int]
 ) -> Script[tuple[dict[int, ProducerStateEntry], dict[int, int], bool]]:
-    """Fold batches up to an offset; return the states, each producer's first epoch, and whether all were reset."""
+    """Apply the batches from `position` up to the offset `end` to an empty producer state.
+
+    Return the resulting states, the first epoch of each producer, and whether a marker has reset all producers.
+    """
     producers = Producers()
     first_epochs: dict[int, int] = {}
     resets: list[int] = []
@@ -66,6 +76,7 @@ def _states_in(
 
 
 def _joined(earlier: ProducerStateEntry, later: ProducerStateEntry | None) -> ProducerStateEntry:
+    """Combine a producer's states from two consecutive ranges. The later one wins if their epochs differ."""
     if later is None or later[0] != earlier[0]:
         return later or earlier
     return later[0], (earlier[1] + later[1])[-BATCHES_KEPT:], later[2]

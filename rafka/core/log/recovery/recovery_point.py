@@ -52,7 +52,12 @@ def is_due(log: LogState, segment: Segment, now: Now) -> bool:
 def take(
     log: LogState, segment: Segment, end_offset: int, *, is_end: bool, is_newest: bool = True
 ) -> RecoveryPoint:
-    """Take a point from memory, which must describe exactly the batches below `end_offset`, the segment's end."""
+    """Take a recovery point from memory, which must describe exactly the batches below `end_offset`, the segment's
+    end.
+
+    `is_end` says that the segment is rolled, so this is its last point. `is_newest` says that the point is at the
+    end of the log, so it may carry the producer state.
+    """
     if is_end:
         segment.mark_time()
     segment.link(end_offset)
@@ -101,7 +106,7 @@ def save_synced(log: LogState, synced_offset: int, now: Now) -> None:
 def save_end(log: LogState, segment: Segment, now: Now) -> None:
     """Have a rolled segment's last point saved soon, also if a truncation or a failure has taken it."""
     points, end, synced = log.points, log.end_of(segment), log.segment_synced_offset()
-    is_taken = any(one.segment is segment and one.is_end for one in (*points.to_save, *points.unsynced))
+    is_taken = any(point.segment is segment and point.is_end for point in (*points.to_save, *points.unsynced))
     if end <= synced and not is_taken:
         points.to_save += (take(log, segment, end, is_end=True, is_newest=False),)
     save_synced(log, synced, now)
@@ -165,6 +170,7 @@ def needs_epoch_file(log: LogState) -> bool:
 
 
 def _save_queue(log: LogState, *, durably: bool) -> Script[None]:
+    """Save the queued points in order. A point may be abandoned at any yield, so the queue is checked again."""
     while log.points.to_save:
         point = log.points.to_save[0]
         snapshot = yield from _encode_producers(point)
@@ -181,7 +187,9 @@ def _save_queue(log: LogState, *, durably: bool) -> Script[None]:
 
 def _pass_on_snapshot(log: LogState, skipped: RecoveryPoint) -> None:
     """Give the first queued point's snapshot to the next point, whose link would name an outdated one."""
-    following = next((one for one in (*log.points.to_save[1:], *log.points.unsynced) if one.is_newest), None)
+    following = next(
+        (point for point in (*log.points.to_save[1:], *log.points.unsynced) if point.is_newest), None
+    )
     if following is None:
         log.producers.is_changed = True
     elif following.producers is None:
@@ -200,22 +208,25 @@ def _encode_producers(point: RecoveryPoint) -> Script[bytes | None]:
 
 
 def _save(log: LogState, point: RecoveryPoint, snapshot: bytes | None, *, durably: bool) -> Script[None]:
-    """Bring a segment's files up to a point. durably: sync them if it was rolled, so that recovery skips it."""
+    """Bring a segment's files up to a point.
+
+    If `durably` is true and the segment was rolled, the files are synced, so that recovery can skip the segment.
+    """
     segment = point.segment
-    former, _ = log.points.snapshot
+    previous_snapshot, _ = log.points.snapshot
     if snapshot is not None:
         # At the start of the log or a segment it may replace a durable snapshot, the only record of deleted batches.
-        begins = point.end_offset == log.log_start_offset or log.has_segment_at(point.end_offset)
-        yield from _save_producers(log, point.end_offset, snapshot, durably=point.is_end or begins)
+        is_at_start = point.end_offset == log.log_start_offset or log.has_segment_at(point.end_offset)
+        yield from _save_producers(log, point.end_offset, snapshot, durably=point.is_end or is_at_start)
     if log.points.saved_epochs != tuple(log.epochs.entries) and (durably or needs_epoch_file(log)):
         yield from _save_epochs(log, durably=durably)
     if not log.removals.is_saved(removal_offset := min(log.removals.offset, point.end_offset)):
         yield from log.removals.save(log.directory, removal_offset, log.attempt)
     yield from transaction_files.save_index(log, point)
     link = yield from _save_indexes(log, point)
-    at = segment.links_saved
-    content = b"".join(encode(one, log.seed, segment.base_offset) for one in _links(point, link))
-    ensure((yield Write(log.file(segment.base_offset, CHAIN), at * LINK_BYTES, [content])))
+    links_saved = segment.links_saved
+    content = b"".join(encode(new_link, log.seed, segment.base_offset) for new_link in _links(point, link))
+    ensure((yield Write(log.file(segment.base_offset, CHAIN), links_saved * LINK_BYTES, [content])))
     segment.mark_saved(link, point.links)
     if point.is_end:
         if durably:
@@ -228,12 +239,16 @@ def _save(log: LogState, point: RecoveryPoint, snapshot: bytes | None, *, durabl
             ensure((yield SyncDir(log.directory)))
         segment.is_kept = True  # not earlier: from now on the cleaner may remove its files
     segment.forget_saved()
-    if former not in (log.points.snapshot[0], NO_PRODUCERS, UNKNOWN) and not log.has_segment_at(former):
-        ensure((yield Unlink(log.file(former, SNAPSHOT))))
+    if previous_snapshot not in (log.points.snapshot[0], NO_PRODUCERS, UNKNOWN) and not log.has_segment_at(
+        previous_snapshot
+    ):
+        ensure((yield Unlink(log.file(previous_snapshot, SNAPSHOT))))
 
 
 def _save_producers(log: LogState, offset: int, content: bytes, *, durably: bool) -> Script[None]:
-    """Write a producer snapshot. durably: recovery depends on it once the segments below `offset` are deleted."""
+    """Write a producer snapshot. It is written `durably` if recovery will need it once earlier segments are
+    deleted.
+    """
     file = log.file(offset, SNAPSHOT)
     if durably:
         yield from replace(file, content, log.attempt())
@@ -258,8 +273,8 @@ def _save_epochs(log: LogState, *, durably: bool) -> Script[None]:
 def _save_indexes(log: LogState, point: RecoveryPoint) -> Script[ChainLink]:
     """Append the point's new entries to both index files, and return the link that describes them."""
     segment, saved = point.segment, point.segment.saved
-    at = log.points.snapshot[0]
-    is_known = at <= point.end_offset if point.is_newest else at == point.end_offset
+    snapshot_offset = log.points.snapshot[0]
+    is_known = snapshot_offset <= point.end_offset if point.is_newest else snapshot_offset == point.end_offset
     first, last = (saved.index_entries if saved else 0), point.index_entries
     part = slice(first - segment.first_entry, last - segment.first_entry)
     entries = offset_entries(segment.offsets[part], segment.positions[part])

@@ -29,16 +29,17 @@ BatchHandler = Callable[[Segment, Header, memoryview], None]
 def scan(
     segment: Segment, end: int, next_offset: int, take: BatchHandler, *, again: bool
 ) -> Script[CorruptRecord | None]:
-    """Check the batches after the segment's current end and pass them to `take`; return the first error, if any.
+    """Check the batches after the segment's current end and pass them to `take`. Return the first error, if any.
 
-    end: the size of the file. next_offset: the lowest valid base offset. again: rewrite the valid batches.
+    `end` is the size of the file, and `next_offset` is the lowest valid base offset. With `again`, the valid
+    batches are written back to the file, for the reason that the module gives.
     """
     length = READ_BYTES
     while (position := segment.size_bytes) < end:
         length = min(length, end - position)
         loaded = yield Read(segment.file, position, length)
         view = memoryview(data_of(loaded))
-        broken, used = None, 0
+        corruption, used = None, 0
         try:
             while (size := _size_within(view, used)) is not None:
                 batch = view[used : used + size]
@@ -50,11 +51,11 @@ def scan(
             if used == 0:
                 length = _longer(view, end - position)
         except CorruptRecord as error:
-            broken = CorruptRecord(segment.size_bytes, error.reason)
+            corruption = CorruptRecord(segment.size_bytes, error.reason)
         if used and again:
             ensure((yield Write(segment.file, position, [view[:used]])))
-        if broken is not None:
-            return broken
+        if corruption is not None:
+            return corruption
         length = length if used == 0 else READ_BYTES
     return None
 
@@ -79,13 +80,13 @@ def _in_order(header: Header, segment: Segment, next_offset: int) -> None:
 
     No CRC covers the offset: damage may also have made it larger than a segment can hold.
     """
-    far = header.last_offset - segment.base_offset > RELATIVE_OFFSET_MAX
-    if header.base_offset < next_offset or far:
+    is_too_far = header.last_offset - segment.base_offset > RELATIVE_OFFSET_MAX
+    if header.base_offset < next_offset or is_too_far:
         raise CorruptRecord(0, f"offset {header.base_offset} where {next_offset} is due")
 
 
 def _size_within(view: memoryview, at: int) -> int | None:
-    """Return the size of the batch at `at` if all of it is in `view`."""
+    """Return the size of the batch at `position`; None unless all of it is in `view`."""
     if len(view) - at < HEADER_BYTES:
         return None
     size = size_at(view, at)[1]

@@ -19,16 +19,20 @@ from rafka.core.types import NO_ANSWER
 
 def take_snapshot(log: LogState) -> TransactionSnapshot | None:
     """Copy the state at the log's end; None if the log has had no transaction."""
-    known = log.transactions
-    if known is None:
+    transactions = log.transactions
+    if transactions is None:
         return None
     indexes = [
         (segment.base_offset, len(entries), crc32c(entries))
-        for segment in (log.segments if known.aborted.data else ())
-        if (entries := known.aborted.entries(segment.base_offset, log.end_of(segment)))
+        for segment in (log.segments if transactions.aborted.data else ())
+        if (entries := transactions.aborted.entries(segment.base_offset, log.end_of(segment)))
     ]
     return TransactionSnapshot(
-        dict(known.open), dict(known.coordinator_epochs), known.settled_offset, list(known.ended), indexes
+        dict(transactions.open),
+        dict(transactions.coordinator_epochs),
+        transactions.settled_offset,
+        list(transactions.ended),
+        indexes,
     )
 
 
@@ -53,17 +57,20 @@ def save_index(log: LogState, point: RecoveryPoint) -> Script[None]:
 def restore(
     log: LogState, snapshot: TransactionSnapshot | None, bases: Sequence[int], sizes: Mapping[str, int]
 ) -> Script[bool]:
-    """Load the state of a snapshot, and return whether the indexes match it. bases: of the log's segments."""
+    """Load the transactions of a snapshot, and return whether the `.txnindex` files match it.
+
+    `bases` are the base offsets of the log's segments, and `sizes` are the sizes of its files by name.
+    """
     if snapshot is None:
         return not any(sizes.get(file_name(base, TXN_INDEX)) for base in bases)
-    known = log.track_transactions()
-    known.open, known.coordinator_epochs = snapshot.open, snapshot.coordinator_epochs
-    known.settled_offset = snapshot.settled_offset
-    known.ended.extend(snapshot.ended)
+    transactions = log.track_transactions()
+    transactions.open, transactions.coordinator_epochs = snapshot.open, snapshot.coordinator_epochs
+    transactions.settled_offset = snapshot.settled_offset
+    transactions.ended.extend(snapshot.ended)
     for base, size, crc in snapshot.indexes:
         if base >= bases[0]:
             entries = yield from content(log.file(base, TXN_INDEX), size)
             if crc32c(entries) != crc:
                 return False
-            known.aborted.data += entries
+            transactions.aborted.data += entries
     return True

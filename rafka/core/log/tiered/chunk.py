@@ -1,4 +1,8 @@
-"""What a tiered log needs of the part of the node that reads the object store."""
+"""The interface between a tiered log and the part of the node that reads the object store.
+
+An extent is a range of a partition's records that is stored as one object. A chunk is a piece of an extent, and is
+the unit that is downloaded and cached. Only a partition's leader reads the store.
+"""
 
 from array import array
 from bisect import bisect_right
@@ -20,14 +24,16 @@ HEADER_NS = 2_000
 
 
 class RemoteChunk:
-    """Checked, decrypted batches from the store. aborted: at least the transactions with records among them."""
+    """One chunk in memory: checked and decrypted batches from the object store."""
 
     __slots__ = ("aborted", "data", "end_offsets", "positions")
 
     def __init__(self, aborted: AbortIndex) -> None:
         self.aborted = aborted
+        """The aborted transactions that have records in this chunk, and possibly others."""
         self.data: bytes | bytearray = b""
         self.end_offsets = array("q")
+        """The offset after each batch."""
         self.positions = array("q", [0])
         """The start of each batch, and the end of the last."""
 
@@ -56,30 +62,34 @@ class RemoteChunk:
     def search(
         self, codecs: Codecs, start: int, timestamp: int, floor: int
     ) -> CpuSteps[tuple[TimestampAndOffset | None, int]]:
-        """Like `search_batch`, in the batches whose header has `floor` or a later time."""
+        """Run `search_batch` on the batches from the offset `start` on whose max_timestamp is at least `floor`."""
         largest = -1
         for _, batch in self.batches_from(start):
             if batch[1].max_timestamp >= floor:
-                found, seen = yield from search_batch(batch, codecs, start, timestamp)
-                largest = max(largest, seen)
-                if found is not None:
-                    return found, largest
+                result, batch_largest = yield from search_batch(batch, codecs, start, timestamp)
+                largest = max(largest, batch_largest)
+                if result is not None:
+                    return result, largest
             yield HEADER_NS
         return None, largest
 
 
 class ReadWindow:
-    """The chunks that one fetch needs. It loads only so many that none leaves the cache before it is used up.
+    """The chunks that one fetch needs.
 
-    used_bytes: of its unfinished chunks, in memory or on their way. missing, ahead: offsets that it needs now; next.
+    A fetch of many partitions loads only a few chunks at a time, so that none leaves the cache before it is read to
+    its end.
     """
 
     __slots__ = ("ahead", "missing", "used_bytes")
 
     def __init__(self) -> None:
         self.used_bytes = 0
+        """The size of the chunks that the fetch has not finished, both in memory and being loaded."""
         self.missing: list[tuple[RemoteReads, int]] = []
+        """The readers and offsets whose chunks the fetch needs now."""
         self.ahead: list[tuple[RemoteReads, int]] = []
+        """The readers and offsets whose chunks it will need next."""
 
     def fill(self, now: Now) -> None:
         """Begin the loads that have room, in the order of the fetch."""
@@ -90,7 +100,7 @@ class ReadWindow:
 
 
 class RemoteReads(Protocol):
-    """Reads of a leader's records in the store."""
+    """Reads one partition's records from the object store, on its leader."""
 
     def peek(self, offset: int, window: ReadWindow, now: Now) -> RemoteChunk | ErrorCode | None:
         """Return the chunk of an offset if it is in memory, and enter it into a window."""
@@ -117,11 +127,11 @@ class RemoteReads(Protocol):
 
 
 class RemoteLog(Protocol):
-    """A leader's records in the store."""
+    """The part of a tiered partition that is in the object store, as its leader knows it."""
 
     @property
     def reader(self) -> RemoteReads:
-        """Reads them."""
+        """The reader of the stored records."""
 
     @property
     def extents(self) -> Extents:
@@ -145,4 +155,4 @@ class RemoteLog(Protocol):
     def trim(
         self, offset: int, timeout_ms: int, on_done: Callable[[ErrorCode | None, Now], None], now: Now
     ) -> None:
-        """Delete the records below an offset from the list, durably, and let the local files follow."""
+        """Remove the records below an offset from the list of extents, durably, and let the local files follow."""

@@ -1,4 +1,7 @@
-"""What a tiered partition's leader uploads next, and how far retention has reached in the whole log."""
+"""Decides what a tiered partition's leader uploads next, and how far retention has reached in the whole log.
+
+The whole log consists of the extents, which are the uploaded ranges of records, followed by the local segments.
+"""
 
 from rafka.core.config.log import Tiering
 from rafka.core.log import retention
@@ -7,16 +10,20 @@ from rafka.core.log.tiered.reads import whole_log_config
 from rafka.core.store.extents import Extents
 
 EXPIRED_MAX = 1_000
-"""The most extents that one look at retention passes."""
+"""The most extents that one check of retention looks at."""
 IDLE_MS = 30_000
-"""The pause before an active segment's second upload. A backfill of old records would become countless objects."""
+"""How long an active segment must be idle before it is uploaded a second time.
+
+Without this pause, a backfill of old records would become countless small objects.
+"""
 
 
 def upload_end(log: LogState, tiering: Tiering, start: int, stable: int, wall_ms: int) -> int:
     """Return the end of the range from `start` on that is due for upload; `start` if there is none.
 
-    A closed segment is due once all its transactions are decided and its lag is over. The active one is due when it has
-    been idle for so long that it would be rolled, or leave the disk. stable: the last stable offset.
+    `stable` is the last stable offset. A closed segment is due once all its transactions are decided and the
+    configured lag is over. The active segment is due when it has been idle for so long that it would be rolled, or
+    deleted from the disk.
     """
     if not tiering.copies or start >= stable:
         return start
@@ -30,9 +37,11 @@ def upload_end(log: LogState, tiering: Tiering, start: int, stable: int, wall_ms
         has_paused = start == segment.base_offset or wall_ms - segment.modified_ms > pause_ms
         is_due = has_paused and (is_old or 0 <= config.retention_ms < age_ms)
     else:
-        following = sum(one.size_bytes for one in log.segments[log.segment_index(start) + 1 :])
+        later_bytes = sum(later.size_bytes for later in log.segments[log.segment_index(start) + 1 :])
         is_unlimited = tiering.lag_ms < 0 and tiering.lag_bytes < 0
-        is_due = is_unlimited or 0 <= tiering.lag_ms <= max(age_ms, 0) or 0 <= tiering.lag_bytes <= following
+        is_due = (
+            is_unlimited or 0 <= tiering.lag_ms <= max(age_ms, 0) or 0 <= tiering.lag_bytes <= later_bytes
+        )
     return end if is_due and end <= stable else start
 
 
@@ -42,25 +51,26 @@ def segment_end(log: LogState, start: int) -> int:
 
 
 def expired_offset(log: LogState, extents: Extents, end: int, high_watermark: int, wall_ms: int) -> int:
-    """Return the offset below which the whole log has expired; -1 if none of it has. end: that of the list.
+    """Return the offset below which the whole log has expired; -1 if none of it has.
 
-    The rules are those of `log/retention.py`, with the extents as the oldest segments.
+    `end` is the end offset of the list of extents. The rules are those of `log/retention.py`, with the extents as
+    the oldest segments.
     """
     reached = -1
     config = whole_log_config(log.config)
-    spare = extents.size_bytes + bytes_from(log, extents, end) - config.retention_bytes
+    excess_bytes = extents.size_bytes + bytes_from(log, extents, end) - config.retention_bytes
     for index in range(min(len(extents), EXPIRED_MAX)):
         extent = extents.at(index)
-        spare -= extent.size_bytes
-        is_spare = config.retention_bytes >= 0 and spare >= 0
-        if not is_spare and not 0 <= config.retention_ms < wall_ms - extent.max_timestamp:
+        excess_bytes -= extent.size_bytes
+        is_excess = config.retention_bytes >= 0 and excess_bytes >= 0
+        if not is_excess and not 0 <= config.retention_ms < wall_ms - extent.max_timestamp:
             return reached
         reached = extent.end_offset
     if len(extents) > EXPIRED_MAX:
         return reached
-    rest = log.segments[max(log.segment_index(end), 0) :] if end < log.log_end_offset else []
-    count = retention.expired(rest, high_watermark, log.log_end_offset, config, wall_ms)
-    return log.end_of(rest[count - 1]) if count else reached
+    local_segments = log.segments[max(log.segment_index(end), 0) :] if end < log.log_end_offset else []
+    count = retention.expired(local_segments, high_watermark, log.log_end_offset, config, wall_ms)
+    return log.end_of(local_segments[count - 1]) if count else reached
 
 
 def open_bytes(log: LogState) -> int:
@@ -69,15 +79,15 @@ def open_bytes(log: LogState) -> int:
 
 
 def bytes_from(log: LogState, extents: Extents, end: int) -> int:
-    """Return the size of the local batches that the store lacks. end: that of the list."""
+    """Return the size of the local batches that the store lacks. `end` is the end offset of the list of extents."""
     # A new list ends at 0, also if the log has lost all its records and has no segment left.
     if max(end, log.log_start_offset) >= log.log_end_offset:
         return 0
     segments = log.segments[max(log.segment_index(end), 0) :]
-    size_bytes = sum(one.size_bytes for one in segments)
+    size_bytes = sum(segment.size_bytes for segment in segments)
     base = segments[0].base_offset
     for index in range(extents.index_of(base), len(extents)):  # those that share the first segment
         extent = extents.at(index)
-        inside = extent.end_offset - max(base, extent.start_offset)
-        size_bytes -= extent.size_bytes * inside // (extent.end_offset - extent.start_offset)
+        shared_offsets = extent.end_offset - max(base, extent.start_offset)
+        size_bytes -= extent.size_bytes * shared_offsets // (extent.end_offset - extent.start_offset)
     return max(size_bytes, 0)

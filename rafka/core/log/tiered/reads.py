@@ -1,6 +1,8 @@
-"""The reads of `Log` that reach the object store, if their offset lies below the local files of a tiered log.
+"""The reads of `Log` that go to the object store if their offset lies below the local files of a tiered log.
 
-Only a leader reads there, once it has its list of extents. Until then such a read gives KAFKA_STORAGE_ERROR.
+The records from `earliest_offset` to `log_start_offset` are only in the store. They are read in chunks, which are
+pieces of the uploaded objects (`chunk.py`). Only a leader reads the store, once it has loaded its list of these
+objects. Until then such a read returns KAFKA_STORAGE_ERROR.
 """
 
 from collections.abc import Sequence
@@ -26,7 +28,9 @@ if TYPE_CHECKING:
     from rafka.core.log.tiered.chunk import RemoteChunk
 
 _CHUNK: Final = "@"
-"""Begins the `file` of a slice that points into a chunk; an offset in that chunk follows."""
+"""The prefix of the `file` of a slice that points into a chunk instead of a segment. The chunk's last offset
+follows.
+"""
 
 TimeResult = tuple[int, int, int] | ErrorCode | None
 """The timestamp, offset and leader epoch of a record, if there is one."""
@@ -52,7 +56,7 @@ def scan_batches(log: LogState, offset: int, end: int) -> Script[BatchScan | Err
         return chunk
     if chunk is None:
         return BatchScan([], offset, generation)
-    file, found, reached = File(f"{_CHUNK}{chunk.end_offset - 1}"), [], offset
+    file, scanned, reached = File(f"{_CHUNK}{chunk.end_offset - 1}"), [], offset
     for position, (_, header) in chunk.batches_from(offset):
         if header.base_offset >= end:
             reached = header.base_offset
@@ -60,19 +64,19 @@ def scan_batches(log: LogState, offset: int, end: int) -> Script[BatchScan | Err
         reached = header.last_offset + 1
         if header.count and not header.is_control:
             owner = header.producer_id if header.is_transactional else -1
-            found.append(
+            scanned.append(
                 ScannedBatch(header.base_offset, reached - 1, file, position, header.size_bytes, owner)
             )
     aborted: list[AbortedRange] = chunk.aborted.overlapping(offset, reached)
-    return BatchScan(found, reached, generation, aborted)
+    return BatchScan(scanned, reached, generation, aborted)
 
 
 def load(
     log: LogState, generation: int, slices: Sequence[FileSlice], into: bytearray, *, decrypts: bool = True
 ) -> Script[bool | ErrorCode]:
-    """Like `batches.load`, also for slices of the batches that `scan_batches` has found in chunks.
+    """Like `batches.load`, but also for slices of the batches that `scan_batches` has found in chunks.
 
-    If it `decrypts`, it also leaves out erased records.
+    If `decrypts` is true, erased records are left out too.
     """
     is_filtered = decrypts and offsets.has_erased_records(log)
     result = yield from _load(log, generation, slices, into, decrypts=decrypts)
@@ -113,12 +117,12 @@ def _load(
 def read_batch_at(log: LogState, offset: int) -> Script[memoryview | ErrorCode | None]:
     """Read, check and decrypt the batch that holds an offset; None if it was deleted, compacted away or erased."""
     is_filtered = offsets.hides_erased(log, offset)
-    found = None if is_remote(log, offset) else (yield from batch_scan.read_batch_at(log, offset))
-    if is_filtered and isinstance(found, memoryview):
-        left = yield from _visible(log, found)
-        return memoryview(bytes(left)) if len(left) > HEADER_BYTES else None
-    if found is not None or not is_remote(log, offset):  # it may have left the disk during the read
-        return found
+    local_batch = None if is_remote(log, offset) else (yield from batch_scan.read_batch_at(log, offset))
+    if is_filtered and isinstance(local_batch, memoryview):
+        filtered = yield from _visible(log, local_batch)
+        return memoryview(bytes(filtered)) if len(filtered) > HEADER_BYTES else None
+    if local_batch is not None or not is_remote(log, offset):  # it may have left the disk during the read
+        return local_batch
     chunk = yield from _chunk_at(log, offset)
     if chunk is None or isinstance(chunk, ErrorCode):
         return chunk
@@ -135,13 +139,13 @@ def read_batches(log: LogState, offset: int, size_bytes: int) -> Script[list[Bat
     chunk = yield from _chunk_at(log, offset)
     if chunk is None or isinstance(chunk, ErrorCode):
         return chunk or ErrorCode.OFFSET_OUT_OF_RANGE
-    found: list[Batch] = []
+    copies: list[Batch] = []
     for _, (view, header) in chunk.batches_from(offset):
         size_bytes -= len(view)
-        if found and size_bytes < 0:
+        if copies and size_bytes < 0:
             break
-        found.append((memoryview(bytes(view)), header))  # a view would keep the whole chunk
-    return found
+        copies.append((memoryview(bytes(view)), header))  # a view would keep the whole chunk
+    return copies
 
 
 def offset_for_timestamp(log: LogState, timestamp: int, codecs: Codecs) -> Script[TimeResult]:
@@ -149,13 +153,13 @@ def offset_for_timestamp(log: LogState, timestamp: int, codecs: Codecs) -> Scrip
     from rafka.core.log.read import timestamps
 
     while True:
-        start, found = log.log_start_offset, None
+        start, remote = log.log_start_offset, None
         if log.earliest_offset < start:
             if log.remote is None:
                 return ErrorCode.KAFKA_STORAGE_ERROR
-            found = yield from log.remote.reader.first_since(timestamp, start, codecs)
-        if found is not None:
-            return found
+            remote = yield from log.remote.reader.first_since(timestamp, start, codecs)
+        if remote is not None:
+            return remote
         local = yield from timestamps.offset_for_timestamp(log, timestamp, codecs)
         if (
             log.config.tiering is None or log.log_start_offset == start
@@ -172,8 +176,8 @@ def max_timestamp(log: LogState, codecs: Codecs) -> Script[TimeResult]:
         return local
     if log.remote is None:
         return ErrorCode.KAFKA_STORAGE_ERROR
-    found = yield from log.remote.reader.latest(0 if local is None else local[0], codecs)
-    return local if found is None else found
+    remote = yield from log.remote.reader.latest(0 if local is None else local[0], codecs)
+    return local if remote is None else remote
 
 
 def time_left_ms(log: LogState, offset: int, wall_ms: int) -> int | None:
