@@ -141,10 +141,10 @@ def transactions_in(data: bytes) -> TransactionSnapshot | None:
     )
 
 
-def _rows(layout: Struct, content: memoryview, at: int) -> tuple[list[Any], int]:
+def _rows(layout: Struct, content: memoryview, position: int) -> tuple[list[Any], int]:
     """Read a count and that many rows; return the rows and their end."""
-    start = at + _count.size
-    end = start + _count.unpack_from(content, at)[0] * layout.size
+    start = position + _count.size
+    end = start + _count.unpack_from(content, position)[0] * layout.size
     return list(layout.iter_unpack(content[start:end])), end
 
 
@@ -160,17 +160,18 @@ def _producers(content: memoryview) -> tuple[dict[int, ProducerStateEntry], int]
     return states, position
 
 
-def _add_former(states: dict[int, ProducerStateEntry], content: memoryview, at: int) -> None:
+def _add_former(states: dict[int, ProducerStateEntry], content: memoryview, position: int) -> None:
     """Parse the section with each producer's earlier batches, and add them to `states`."""
-    (count,) = _count.unpack_from(content, at)
-    at += _count.size
+    (count,) = _count.unpack_from(content, position)
+    position += _count.size
     for _ in range(count):
-        producer, batch_count = _former.unpack_from(content, at)
-        at += _former.size
-        end = at + batch_count * _batch.size
+        producer, batch_count = _former.unpack_from(content, position)
+        position += _former.size
+        end = position + batch_count * _batch.size
         former: tuple[BatchMetadata, ...] = tuple(
-            _batch.unpack_from(content, batch_position) for batch_position in range(at, end, _batch.size)
+            _batch.unpack_from(content, batch_position)
+            for batch_position in range(position, end, _batch.size)
         )
         epoch, last, wall_ms = states[producer]
         states[producer] = (epoch, former + last, wall_ms)
-        at = end
+        position = end

@@ -139,13 +139,13 @@ def _rebuild(log: LogState, segment: Segment) -> Script[None]:
         yield from recovery_point.save_now(log, segment, link.end_offset, is_end=True, is_newest=False)
 
 
-def _renumber(log: LogState, segment: Segment, made: Segment) -> None:
+def _renumber(log: LogState, segment: Segment, rebuilt: Segment) -> None:
     """Adjust the entry counts of unsaved recovery points: the rebuilt files may have more entries, or fewer."""
     for point in (*log.points.unsynced, *log.points.to_save):
         if point.segment is segment:
-            point.links += len(made.link_positions) - segment.first_link
-            point.index_entries += len(made.offsets) - segment.first_entry
-            point.time_entries += len(made.times) - segment.first_time
+            point.links += len(rebuilt.link_positions) - segment.first_link
+            point.index_entries += len(rebuilt.offsets) - segment.first_entry
+            point.time_entries += len(rebuilt.times) - segment.first_time
 
 
 def require_chain(chain: int, expected: int, position: int) -> None:

@@ -38,9 +38,9 @@ def _check_batches(log: LogState, offset: int, size_bytes: int) -> Script[None]:
     )
 
 
-def _on_checked(log: LogState, found: ErrorCode | None, now: Now) -> None:
+def _on_checked(log: LogState, error: ErrorCode | None, now: Now) -> None:
     del now
-    if found == ErrorCode.CORRUPT_MESSAGE:
+    if error == ErrorCode.CORRUPT_MESSAGE:
         log.out.note("error", "log damaged", log=log.directory)
 
 

@@ -195,41 +195,47 @@ class _Inspector:
             self._last_link = last_link
             yield from self._indexes(base, last_link)
 
-    def _place(self, former: SegmentReport | None, here: SegmentReport) -> None:
+    def _place(self, previous: SegmentReport | None, current: SegmentReport) -> None:
         """Report an overlap or a gap between two consecutive segments."""
-        if former is None:
+        if previous is None:
             return
-        if here.base_offset < former.end_offset:
+        if current.base_offset < previous.end_offset:
             self._found(
-                DAMAGE, here.file, 0, f"begins at {here.base_offset}, before the end of {former.file}"
+                DAMAGE, current.file, 0, f"begins at {current.base_offset}, before the end of {previous.file}"
             )
-        elif here.base_offset > former.end_offset:
-            gap = f"offsets {former.end_offset} to {here.base_offset} are missing before it"
-            self._found(DAMAGE if self._seed is not None else NOTICE, here.file, 0, gap)
+        elif current.base_offset > previous.end_offset:
+            gap = f"offsets {previous.end_offset} to {current.base_offset} are missing before it"
+            self._found(DAMAGE if self._seed is not None else NOTICE, current.file, 0, gap)
 
-    def _broken(self, here: SegmentReport, broken: CorruptRecord, synced: int, *, is_last: bool) -> None:
+    def _broken(
+        self, current: SegmentReport, corruption: CorruptRecord, synced_bytes: int, *, is_last: bool
+    ) -> None:
         """Report an invalid batch. It is only a torn tail if it lies in the unsynced part of the last segment."""
-        rest = here.size_bytes - broken.position
-        if is_last and broken.position >= synced:
-            self._found(NOTICE, here.file, broken.position, f"a torn tail of {rest} bytes: {broken.reason}")
+        rest = current.size_bytes - corruption.position
+        if is_last and corruption.position >= synced_bytes:
+            self._found(
+                NOTICE, current.file, corruption.position, f"a torn tail of {rest} bytes: {corruption.reason}"
+            )
         else:
-            self._found(DAMAGE, here.file, broken.position, f"{broken.reason}; {rest} bytes follow")
+            self._found(
+                DAMAGE, current.file, corruption.position, f"{corruption.reason}; {rest} bytes follow"
+            )
 
-    def _take(self, here: SegmentReport, segment: Segment, header: Header, batch: memoryview) -> None:
+    def _take(self, current: SegmentReport, segment: Segment, header: Header, batch: memoryview) -> None:
         position = segment.size_bytes
         segment.size_bytes += header.size_bytes
-        here.batches += 1
-        here.records += header.count
-        here.end_offset = header.last_offset + 1
-        here.max_timestamp = max(here.max_timestamp, header.max_timestamp)
+        current.batches += 1
+        current.records += header.count
+        current.end_offset = header.last_offset + 1
+        current.max_timestamp = max(current.max_timestamp, header.max_timestamp)
         if self.see is not None:
-            self.see(here.file, position, header, batch)
+            self.see(current.file, position, header, batch)
         if self.codecs is not None and not header.is_control:
-            self._read_records(here.file, position, header, batch)
+            self._read_records(current.file, position, header, batch)
         self._chain = chained(self._chain, batch)
         link = self._links.get(segment.size_bytes)
-        if link is not None and (link.chain, link.end_offset) != (self._chain, here.end_offset):
-            self._found(DAMAGE, here.file, position, "the batches up to here differ from those written")
+        if link is not None and (link.chain, link.end_offset) != (self._chain, current.end_offset):
+            self._found(DAMAGE, current.file, position, "the batches up to here differ from those written")
 
     def _read_records(self, file: str, position: int, header: Header, batch: memoryview) -> None:
         try:
@@ -245,13 +251,13 @@ class _Inspector:
 
     # ---- links, indexes, snapshots and checkpoints -------------------------------------------------
 
-    def _read_links(self, base: int, former: SegmentReport | None) -> Script[ChainLink | None]:
+    def _read_links(self, base: int, previous: SegmentReport | None) -> Script[ChainLink | None]:
         """Load the links of a segment and return the last one that is not interim."""
         self._links = {}
         name = file_name(base, CHAIN)
         before = self._chain
         if self._seed is None or name not in self.sizes:
-            self._chain = before if former is not None or self._seed is None else self._seed
+            self._chain = before if previous is not None or self._seed is None else self._seed
             return None
         links = decode((yield from self._content(name)), self._seed, base)
         valid_links = [link for link in links if link is not None]
@@ -263,8 +269,8 @@ class _Inspector:
             return None
         self._chain = valid_links[0].start
         is_anew = any(link.flags & (BEGINS_ANEW | REWRITTEN) for link in valid_links) or self._was_rewritten
-        if former is not None and before != valid_links[0].start and not is_anew:
-            self._found(DAMAGE, name, 0, f"does not continue {former.file}")
+        if previous is not None and before != valid_links[0].start and not is_anew:
+            self._found(DAMAGE, name, 0, f"does not continue {previous.file}")
         self._was_rewritten = bool(valid_links[-1].flags & REWRITTEN)
         self._links = {link.position: link for link in valid_links}
         synced = [link for link in valid_links if not link.flags & INTERIM]

@@ -358,58 +358,58 @@ class _LogLoader:
             first = 0
         return _StoredSegment(base, size_bytes, None, 0, has_files)
 
-    def _check_sizes(self, found: Sequence[_StoredSegment]) -> None:
+    def _check_sizes(self, stored_segments: Sequence[_StoredSegment]) -> None:
         """Raise CorruptRecord if synced data is missing."""
-        for stored in found:
+        for stored in stored_segments:
             link = stored.link
             if link is not None and link.position > stored.size_bytes:
                 file = self.log.file(stored.base_offset, SUFFIX)
                 raise CorruptRecord(stored.size_bytes, f"{file}: {link.position} bytes were synced")
-            if link is not None and stored is not found[-1] and link.position < stored.size_bytes:
+            if link is not None and stored is not stored_segments[-1] and link.position < stored.size_bytes:
                 stored.links = 0  # a rolled segment that lost its last link is read completely
 
-    def _read_one(self, found: _StoredSegment, following: _StoredSegment | None) -> Script[None]:
+    def _read_one(self, stored: _StoredSegment, following: _StoredSegment | None) -> Script[None]:
         """Add one segment to the log: resume from its last link, and scan the batches after that link."""
         log = self.log
         previous = log.segments[-1] if log.segments else None
-        if previous is not None and found.base_offset != log.log_end_offset:
-            raise CorruptRecord(0, f"offsets {log.log_end_offset} to {found.base_offset} are missing")
-        segment = Segment(log.directory, found.base_offset)
-        segment.modified_ms = self._modified_ms.get(file_name(found.base_offset, SUFFIX), -1)
-        self._start_chain(previous, segment, found.link)
+        if previous is not None and stored.base_offset != log.log_end_offset:
+            raise CorruptRecord(0, f"offsets {log.log_end_offset} to {stored.base_offset} are missing")
+        segment = Segment(log.directory, stored.base_offset)
+        segment.modified_ms = self._modified_ms.get(file_name(stored.base_offset, SUFFIX), -1)
+        self._start_chain(previous, segment, stored.link)
         log.segments.append(segment)
-        if found.link is not None and found.links:
-            segment.resume(found.link, found.links)
-            links = index_loader.links_of(found.newest, found.base_offset)
-            if links is not None and len(found.newest) == found.links:
+        if stored.link is not None and stored.links:
+            segment.resume(stored.link, stored.links)
+            links = index_loader.links_of(stored.newest, stored.base_offset)
+            if links is not None and len(stored.newest) == stored.links:
                 segment.restore_links(links)  # saves a read in the first search
             segment.is_kept = following is not None
             log.tail.truncate(0)
-            log.log_end_offset = found.link.end_offset
-        elif found.has_files:
+            log.log_end_offset = stored.link.end_offset
+        elif stored.has_files:
             yield from file_deletion.remove(
-                log, [file_name(found.base_offset, suffix) for suffix in DERIVED_SUFFIXES]
+                log, [file_name(stored.base_offset, suffix) for suffix in DERIVED_SUFFIXES]
             )
-        if not found.links and (index := file_name(found.base_offset, TXN_INDEX)) in self._modified_ms:
+        if not stored.links and (index := file_name(stored.base_offset, TXN_INDEX)) in self._modified_ms:
             yield from file_deletion.remove(log, [index])
-        if segment.size_bytes < found.size_bytes or not found.links:
-            yield from self._scan(segment, found.size_bytes, is_last=following is None)
-        if found.link is not None and not found.links:
-            self._check_chain(segment, found.link)
+        if segment.size_bytes < stored.size_bytes or not stored.links:
+            yield from self._scan(segment, stored.size_bytes, is_last=following is None)
+        if stored.link is not None and not stored.links:
+            self._check_chain(segment, stored.link)
         if following is not None and not segment.is_kept:
-            if found.link is None and following.link is not None and following.link.start != segment.chain:
+            if stored.link is None and following.link is not None and following.link.start != segment.chain:
                 segment.flags |= REWRITTEN
             yield from recovery_point.save_now(log, segment, log.log_end_offset, is_end=True)
 
-    def _start_chain(self, former: Segment | None, segment: Segment, link: ChainLink | None) -> None:
+    def _start_chain(self, previous: Segment | None, segment: Segment, link: ChainLink | None) -> None:
         """Start a segment's chain at the end of the previous one, and check its link against that."""
         if link is not None:
             segment.start = link.start
             segment.flags = link.flags
-            if former is not None and link.start != former.chain and not _is_broken_chain(former, link):
-                raise CorruptRecord(0, f"{segment.file} does not continue {former.file}")
-        elif former is not None:
-            segment.start = former.chain
+            if previous is not None and link.start != previous.chain and not _is_broken_chain(previous, link):
+                raise CorruptRecord(0, f"{segment.file} does not continue {previous.file}")
+        elif previous is not None:
+            segment.start = previous.chain
         else:
             segment.start = self.log.seed
             segment.flags = BEGINS_ANEW if segment.base_offset else 0
@@ -464,18 +464,20 @@ class _LogLoader:
 
     # ---- producer state and leader epochs ------------------------------------------------------------
 
-    def _start_from(self, found: Sequence[_StoredSegment], sizes: dict[str, int], start: int) -> Script[None]:
+    def _start_from(
+        self, stored_segments: Sequence[_StoredSegment], sizes: dict[str, int], start: int
+    ) -> Script[None]:
         """Load the producer state and leader epochs at the last link. Raises _Untrusted."""
         log = self.log
         link = None
-        for stored in reversed(found):
+        for stored in reversed(stored_segments):
             if stored.links and stored.link is not None:
                 if stored.link.snapshot_offset != UNKNOWN:
                     link = stored.link
                     break
                 stored.links = 0
         if link is None:
-            yield from self._start_without_link(found, sizes, start)
+            yield from self._start_without_link(stored_segments, sizes, start)
             return
         self._known_offset = self._linked_offset = link.end_offset
         if link.snapshot_offset != NO_PRODUCERS:
@@ -486,15 +488,15 @@ class _LogLoader:
             log.points.snapshot = (link.snapshot_offset, link.snapshot_crc)
         has_open = self._transactions is not None and bool(self._transactions.open)
         is_compacted = log.config.cleanup_compact or log.first_dirty_offset > link.end_offset
-        if has_open and is_compacted and link is not found[-1].link:
+        if has_open and is_compacted and link is not stored_segments[-1].link:
             raise _Untrusted("compaction may have removed the marker of a transaction in the last snapshot")
-        bases = [stored.base_offset for stored in found]
+        bases = [stored.base_offset for stored in stored_segments]
         if not (yield from transaction_files.restore(log, self._transactions, bases, sizes)):
             raise _Untrusted(f"an index of aborted transactions in {log.directory} is not what it was")
-        yield from self._read_epochs(link, sizes, max(start, found[0].base_offset))
+        yield from self._read_epochs(link, sizes, max(start, stored_segments[0].base_offset))
 
     def _start_without_link(
-        self, found: Sequence[_StoredSegment], sizes: dict[str, int], start: int
+        self, stored_segments: Sequence[_StoredSegment], sizes: dict[str, int], start: int
     ) -> Script[None]:
         """Load the producer state before the first batch, as far as a snapshot has it."""
         log = self.log
@@ -502,7 +504,7 @@ class _LogLoader:
         log.transactions = None
         log.points.snapshot = (NO_PRODUCERS, 0)
         log.epochs.truncate(0)
-        first = found[0].base_offset if found else start
+        first = stored_segments[0].base_offset if stored_segments else start
         states = None
         if start > first:  # the records below it are deleted
             states = yield from self._snapshot_of(start, sizes, None)

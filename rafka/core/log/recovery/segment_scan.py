@@ -85,14 +85,14 @@ def _in_order(header: Header, segment: Segment, next_offset: int) -> None:
         raise CorruptRecord(0, f"offset {header.base_offset} where {next_offset} is due")
 
 
-def _size_within(view: memoryview, at: int) -> int | None:
+def _size_within(view: memoryview, position: int) -> int | None:
     """Return the size of the batch at `position`; None unless all of it is in `view`."""
-    if len(view) - at < HEADER_BYTES:
+    if len(view) - position < HEADER_BYTES:
         return None
-    size = size_at(view, at)[1]
+    size = size_at(view, position)[1]
     if not HEADER_BYTES <= size <= BATCH_BYTES_MAX:
-        raise CorruptRecord(at, f"a batch of {size} bytes")
-    return size if at + size <= len(view) else None
+        raise CorruptRecord(position, f"a batch of {size} bytes")
+    return size if position + size <= len(view) else None
 
 
 def _longer(view: memoryview, left: int) -> int:
