@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def protocol_of(served: Mapping[int, tuple[int, int]], *, has_plain: bool = True) -> KafkaProtocol:
-    """Return the protocol for a node's APIs. has_plain: enables the fast path of `core/plain_produce.py`."""
+    """Return the protocol for a node's APIs. `has_plain` enables the fast path of `core/plain_produce.py`."""
     encoders: dict[int, Any] = {
         PRODUCE: produce.encode_response,
         FETCH: fetch.encode_response,
@@ -37,7 +37,7 @@ def protocol_of(served: Mapping[int, tuple[int, int]], *, has_plain: bool = True
 
 
 def limits_of(settings: Settings, unanswered_max: int = 128) -> Limits:
-    """Return the limits that an operator has set. unanswered_max: no setting; see `Limits`.
+    """Return the server's limits from the settings. `unanswered_max` has no setting; `Limits` explains it.
 
     The memory pool is never smaller than socket.request.max.bytes, so that one request always fits.
     """
@@ -59,7 +59,7 @@ def peers_factory_of(settings: Settings, node_id: int, entropy: Entropy) -> Peer
 
 
 def peers_of(settings: Settings, node_id: int, entropy: Entropy) -> "Peers":
-    """Return the connections to other nodes: none yet."""
+    """Return a node's pool of connections to other nodes, which is still empty."""
     return peers_factory_of(settings, node_id, entropy).peers()
 
 
@@ -79,9 +79,9 @@ def add_listeners(server: Server[KafkaProtocol], node: "Node") -> None:
         server.peers = server.peers or peers_of(settings, node.identity.node_id, node.entropy)
         server.peers.ucx_poll_us = settings.number(UCX_POLL)
         server.peers.ucx_listeners = tuple(
-            kind
-            for kind in (BROKER_PEER, CONTROLLER_PEER)
-            if settings.security_protocol(settings.peer_listener(kind)) not in TLS_PROTOCOLS
+            peer_kind
+            for peer_kind in (BROKER_PEER, CONTROLLER_PEER)
+            if settings.security_protocol(settings.peer_listener(peer_kind)) not in TLS_PROTOCOLS
         )
     if native_listeners(node.settings.given):
         from rafka.net.native.protocol import native_protocols

@@ -1,8 +1,8 @@
 """Rate-limits warnings about misbehaving clients.
 
-A client that speaks another protocol may reconnect ten times a second indefinitely. Each warning about an address is
-logged once a minute, and by default at most `LINES_MAX` different ones. The next period's first line counts the
-suppressed ones.
+A client that speaks another protocol may reconnect ten times a second indefinitely. So each distinct warning about
+an address is logged once a minute, and by default at most `LINES_MAX` distinct warnings are. The first line of the
+next minute says how many were suppressed.
 """
 
 from rafka.core.effects import Note
@@ -16,14 +16,17 @@ ADDRESSES_MAX = 1000
 
 @mutable
 class _Period:
+    """The warnings about one address in the current minute."""
+
     until: MonoNs
     lines: dict[str, None] = field(factory=dict)
     left_out: int = 0
+    """The number of warnings that were suppressed."""
 
 
 @mutable
 class ClientWarnings:
-    """The warnings of the last minute, by address."""
+    """Decides which warnings about clients are logged, by remembering those of the last minute for each address."""
 
     _said: dict[str, _Period] = field(factory=dict)
 
@@ -32,19 +35,19 @@ class ClientWarnings:
     ) -> list[Note]:
         """Return the note to log about a peer, "host:port" or "host"; no note if it is suppressed."""
         address = peer.rpartition(":")[0] or peer
-        said = self._said.get(address)
+        period = self._said.get(address)
         left_out = 0
-        if said is None or said.until <= now:
-            left_out = said.left_out if said is not None else 0
+        if period is None or period.until <= now:
+            left_out = period.left_out if period is not None else 0
             self._said.pop(address, None)
             if len(self._said) >= ADDRESSES_MAX:
                 del self._said[next(iter(self._said))]
-            said = self._said[address] = _Period(MonoNs(now + PERIOD_NS))
+            period = self._said[address] = _Period(MonoNs(now + PERIOD_NS))
         line = f"{name} {fields}"
-        if line in said.lines or len(said.lines) >= lines_max:
-            said.left_out += 1
+        if line in period.lines or len(period.lines) >= lines_max:
+            period.left_out += 1
             return []
-        said.lines[line] = None
+        period.lines[line] = None
         if left_out:
             fields["left_out"] = left_out
         return [Note("warning", name, {"peer": peer, **fields})]

@@ -118,7 +118,9 @@ class Compression:
             return _decompress_stream(codec, data, limit)
         parts: list[bytes] = []
         view = memoryview(data)
-        for unit in _snappy_blocks(view) if codec == SNAPPY else (one for one, _ in _lz4_frames(view)):
+        for unit in (
+            _snappy_blocks(view) if codec == SNAPPY else (frame_data for frame_data, _ in _lz4_frames(view))
+        ):
             parts.append(
                 _decompress_block(unit, limit) if codec == SNAPPY else _decompress_stream(LZ4, unit, limit)
             )
@@ -160,10 +162,10 @@ class Compression:
 
 
 class SmallLz4Frames:
-    """Gives the frames of `Compression.compress` at the default level, for data of at most SMALL_LZ4_BYTES.
+    """A faster way to the LZ4 frames of `Compression.compress` at the default level, for at most SMALL_LZ4_BYTES.
 
-    Setting up a compressor costs three times as much as compressing one record. Blocks are independent, so each block
-    of one endless stream makes a frame of its own. Only one thread may use an instance.
+    Setting up a compressor costs three times as much as compressing one record, so this class keeps one open. Its
+    blocks are independent, so each block can be wrapped in a frame of its own. Only one thread may use an instance.
     """
 
     __slots__ = ("_head", "_stream")
@@ -181,9 +183,10 @@ class SmallLz4Frames:
 
 
 class SmallZstdFrames:
-    """Gives the piece of `Compression.decompress_pieces` for a frame of one block, as nearly every small batch is.
+    """A faster way to decompress a zstd frame of one block, which nearly every small batch is.
 
-    Setting up a decompressor costs more than such a frame. Only one thread may use an instance.
+    Setting up a decompressor costs more than decompressing such a frame, so this class keeps one. The result equals
+    that of `Compression.decompress_pieces`. Only one thread may use an instance.
     """
 
     __slots__ = ("_context", "_error")
@@ -304,18 +307,18 @@ def _stream(codec: int) -> _Stream:
 def _gzip_pieces(view: memoryview) -> Iterator[bytes]:
     import zlib
 
-    at = 0
-    while at < len(view):
+    position = 0
+    while position < len(view):
         member = zlib.decompressobj(GZIP_WINDOW)
         while not member.eof:
-            source = view[at : at + GZIP_INPUT_BYTES]
+            source = view[position : position + GZIP_INPUT_BYTES]
             try:
                 piece = member.decompress(source, PIECE_BYTES)
             except zlib.error as error:
-                raise CorruptRecord(at, f"cannot decompress gzip: {error}") from error
+                raise CorruptRecord(position, f"cannot decompress gzip: {error}") from error
             if not source and not piece:
-                raise CorruptRecord(at, "the data ends inside a gzip member")
-            at += len(source) - len(member.unused_data or member.unconsumed_tail)
+                raise CorruptRecord(position, "the data ends inside a gzip member")
+            position += len(source) - len(member.unused_data or member.unconsumed_tail)
             yield piece
 
 
@@ -334,14 +337,20 @@ def _zstd_pieces(view: memoryview) -> Iterator[bytes]:
                 raise CorruptRecord(0, "not a zstd frame")
             frame = context.decompressobj()
             checksum_bytes = 4 * zstandard.get_frame_parameters(view).has_checksum
-            at = zstandard.frame_header_size(view)
+            end = zstandard.frame_header_size(view)
             while not frame.eof:
-                block = int.from_bytes(view[at : at + 3], "little")  # bit 0: last; 1-2: type; then the size
-                at += 3 + (1 if block >> 1 & 3 == ZSTD_RLE else block >> 3) + (block & 1) * checksum_bytes
-                if at > len(view):
+                block_header = int.from_bytes(
+                    view[end : end + 3], "little"
+                )  # bit 0: last; 1-2: type; then the size
+                end += (
+                    3
+                    + (1 if block_header >> 1 & 3 == ZSTD_RLE else block_header >> 3)
+                    + (block_header & 1) * checksum_bytes
+                )
+                if end > len(view):
                     raise CorruptRecord(0, "the data ends inside a zstd frame")
-                yield frame.decompress(view[:at])
-                view, at = view[at:], 0
+                yield frame.decompress(view[:end])
+                view, end = view[end:], 0
     except zstandard.ZstdError as error:
         raise CorruptRecord(0, f"cannot decompress zstd: {error}") from error
 
@@ -364,8 +373,8 @@ def _lz4_pieces(view: memoryview, frame: Lz4Frame, limit: int) -> Iterator[bytes
     if view[4] & BLOCK_CHECKSUMS:  # the library verifies them only in a frame, so each block gets one
         head = frame_header(bytes([view[4] & ~(CONTENT_SIZE | CONTENT_CHECKSUM | DICTIONARY), view[5]]))
         for start, end, _ in frame.blocks:
-            alone = b"".join((head, view[start - 4 : end + 4], LZ4_END_MARK))
-            yield _decompress_stream(LZ4, alone, frame.block_bytes_max)
+            single_block_frame = b"".join((head, view[start - 4 : end + 4], LZ4_END_MARK))
+            yield _decompress_stream(LZ4, single_block_frame, frame.block_bytes_max)
         return
     output = bytearray(frame.block_bytes_max)
     for start, end, is_compressed in frame.blocks:

@@ -31,17 +31,20 @@ LOGIN_VARIABLE = "RAFKA_METRICS_LOGIN"
 
 @value
 class HttpRequest:
-    """A request. path: without the query; accept, authorization: those headers, "" if there is none."""
+    """An HTTP request, reduced to the parts that the pages need."""
 
     method: str
     path: str
+    """The path, without the query."""
     accept: str
+    """The Accept header; "" if there is none."""
     authorization: str = field(default="", repr=False)
+    """The Authorization header; "" if there is none."""
 
 
 @value
 class HttpResponse:
-    """A response. status: 200 to 599; body: of the given content type, UTF-8 if it is text."""
+    """An HTTP response, with a status from 200 to 599. A body of text is in UTF-8."""
 
     status: int
     body: bytes
@@ -54,18 +57,18 @@ def basic_authorization(login: str) -> str:
 
 
 def proves(authorization: str, login: str) -> bool:
-    """Whether a request's header has a login. The time taken tells nothing about that, not even its length."""
+    """Return whether an Authorization header carries `login`, which is user:password.
+
+    Hashes are compared, so that the time taken reveals nothing about the login, not even its length.
+    """
     scheme, _, token = authorization.strip().partition(" ")
     texts = f"{scheme.title()} {token.strip()}", basic_authorization(login)
-    given, wanted = (sha256(one.encode(errors="replace")).digest() for one in texts)
-    return hmac.compare_digest(given, wanted)
+    received_digest, expected_digest = (sha256(text.encode(errors="replace")).digest() for text in texts)
+    return hmac.compare_digest(received_digest, expected_digest)
 
 
 class HttpSession:
-    """One connection. Call `receive`, `next_request`, `answer` and `drain`, in that order.
-
-    has_ended: no more input is read, and the connection must be closed once the drained bytes are sent.
-    """
+    """One HTTP connection. Call `receive`, `next_request`, `answer` and `drain`, in that order."""
 
     __slots__ = ("_body_bytes", "_connection", "_out", "_request", "has_ended")
 
@@ -75,6 +78,7 @@ class HttpSession:
         self._request: HttpRequest | None = None
         self._body_bytes = 0
         self.has_ended = False
+        """Whether no more input is read. The connection must then be closed once the drained bytes are sent."""
 
     @property
     def is_idle(self) -> bool:
@@ -127,8 +131,8 @@ class HttpSession:
 
     def _begin(self, event: h11.Request) -> None:
         accept, authorization = (
-            b", ".join(text for name, text in event.headers if name == wanted).decode("latin-1")
-            for wanted in (b"accept", b"authorization")
+            b", ".join(text for name, text in event.headers if name == header_name).decode("latin-1")
+            for header_name in (b"accept", b"authorization")
         )
         path = event.target.decode("latin-1").partition("?")[0]
         self._request = HttpRequest(event.method.decode("ascii"), path, accept, authorization)

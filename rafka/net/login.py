@@ -21,15 +21,17 @@ REAUTH_PAUSE_MS: Final = 1_000
 
 @mutable(repr=False)
 class ConnectionLogin:
-    """subject: of the last login that succeeded. reason: why the connection is being closed."""
+    """The SASL logins of one connection: the first, and any re-authentications. It also counts and logs outcomes."""
 
     conn: ConnId
     listener: SaslListener
     node: Authentication
     warnings: ClientWarnings
     subject: Subject | None = None
+    """Who logged in last; None before the first successful login."""
     mechanism: str = ""
     reason: str = ""
+    """Why the connection is being closed; "" until then."""
     _exchange: ServerMechanism | None = None
 
     @property
@@ -44,7 +46,7 @@ class ConnectionLogin:
 
     def step(self, message: bytes, now: Now) -> tuple[bytes, Subject | None]:
         """Return the answer, and the subject once it is proven. Raises LoginFailure or LoginDeferred."""
-        exchange, first = self._exchange, self.subject
+        exchange, previous = self._exchange, self.subject
         assert exchange is not None
         if len(message) > self.listener.receive_bytes_max:
             raise LoginFailure(f"a message over {RECEIVE_SIZE}")
@@ -53,8 +55,14 @@ class ConnectionLogin:
             self.report("failed", exchange.rejection, now)  # some clients leave without another message
         if subject and prefix_of_principal(subject.principal):
             raise LoginFailure(RESERVED_USER)
-        if first and subject and (first.principal, first.by_token) != (subject.principal, subject.by_token):
-            names = ": ".join(one.principal.replace(":", ".", 1) for one in (first, subject))
+        if (
+            previous
+            and subject
+            and (previous.principal, previous.by_token) != (subject.principal, subject.by_token)
+        ):
+            names = ": ".join(
+                login_subject.principal.replace(":", ".", 1) for login_subject in (previous, subject)
+            )
             why = f"Cannot change principals during re-authentication from {names}"
             raise LoginFailure(why, why)
         return answer, subject

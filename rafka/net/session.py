@@ -1,7 +1,8 @@
 """The interface between the server and a wire protocol. `kafka/session.py` and `native/session.py` implement it.
 
-A session turns the bytes of one connection into the core's requests, and the core's responses into bytes. Framing,
-versions and the order of requests are its business; limits, back-pressure and idleness are the server's.
+A session turns the bytes of one connection into the core's requests, and the core's responses into bytes. The
+session handles framing, versions and the order of requests. The server handles limits, back-pressure and idle
+connections.
 """
 
 from collections.abc import Sequence
@@ -18,6 +19,7 @@ class ReceiveBuffer(Protocol):
     """The incomplete request of a connection, as far as the server needs it to bound memory and time."""
 
     is_mid_frame: bool
+    """Whether part of a request has arrived, and the rest has not."""
     rest: memoryview | None
     """The bytes that `Session.receive` left unread at its limit."""
 
@@ -77,9 +79,9 @@ class Session(Protocol):
         """The number of requests whose response has not left."""
 
     def receive(self, data: memoryview, requests_max: int) -> Sequence[ClientRequest]:
-        """Take bytes and return the completed requests. Raises RemoteProtocolError.
+        """Take received bytes and return the completed requests. Raises RemoteProtocolError.
 
-        No bytes are the end of the input, on a listener that allows half-closed connections.
+        Empty data means the end of the input, on a listener that allows half-closed connections.
         """
 
     def filled(self) -> Sequence[ClientRequest]:
@@ -89,7 +91,7 @@ class Session(Protocol):
         """Take a response, and return the requests that it releases. Raises LocalProtocolError."""
 
     def acknowledge(self, produce: PlainProduce) -> Sequence[ClientRequest]:
-        """Like `answer`, for a committed plain produce that this session has made."""
+        """Like `answer`, for a committed request of this session that took the fast path (`core/plain_produce.py`)."""
 
     def error_for(self, correlation: int) -> object | None:
         """Return a substitute for a response that cannot be encoded; None closes the connection."""
@@ -98,7 +100,7 @@ class Session(Protocol):
         """Return the bytes that may be sent."""
 
     def close(self) -> Sequence[ClientRequest]:
-        """End with the connection, and return last requests, whose responses are dropped."""
+        """End the session because its connection has closed. Return any last requests; their responses are dropped."""
 
 
 class WireProtocol(Protocol):

@@ -148,11 +148,11 @@ def forget_deleted_transactions(log: LogState) -> None:
 
     The source may have lost them before it deleted their offsets, and then no marker follows.
     """
-    known, start = log.transactions, log.log_start_offset
-    if known is not None and log.config.is_mirrored:
-        known.open = {
+    transactions, start = log.transactions, log.log_start_offset
+    if transactions is not None and log.config.is_mirrored:
+        transactions.open = {
             producer: first
-            for producer, first in known.open.items()
+            for producer, first in transactions.open.items()
             if first >= start or log.producers.end_offset(producer) > start
         }
 

@@ -42,7 +42,7 @@ SECRET_FIELDS: Final = frozenset(
 
 
 class Unset:
-    """The default of a constructor's argument where None means null and the default is something else."""
+    """The type of UNSET, which marks a constructor's argument as not given. None cannot, because it means null."""
 
     __slots__ = ()
 
@@ -51,16 +51,16 @@ UNSET: Final = Unset()
 
 
 class Message:  # noqa: PLW1641  # no hash: see its docstring
-    """One message, or one struct inside a message, in all its versions.
+    """One message of Kafka's protocol, or one struct inside a message, in all its versions.
 
-    VERSIONS: those that Kafka still serves; FLEXIBLE_FROM: the first with compact lengths and tagged fields.
-    Equality is structural: same class, equal fields. Messages are mutable, so defining
-    equality takes their hash away.
+    Two messages are equal if they have the same class and equal fields. They are mutable, and so have no hash.
     """
 
     __slots__: tuple[str, ...] = ()
     VERSIONS: ClassVar[range] = range(0)
+    """The versions that Kafka still serves."""
     FLEXIBLE_FROM: ClassVar[int] = NEVER
+    """The first version with compact lengths and tagged fields."""
     SCHEMA: ClassVar[Schema] = ()
 
     def __eq__(self, other: object) -> bool:
@@ -80,7 +80,10 @@ M = TypeVar("M", bound=Message)
 
 
 class EncodedArray(list[M]):
-    """An array of structs with their encoding in one version, which an encoder copies. It is never modified."""
+    """An array of structs together with its encoding in one version, so that an encoder only copies the bytes.
+
+    The array must never be modified, or the two would differ.
+    """
 
     __slots__ = ("data", "version")
 

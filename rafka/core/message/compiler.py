@@ -68,18 +68,23 @@ def codec(cls: type[M], version: int) -> Codec[M]:
 
     Raises: LocalProtocolError if cls has no such version.
     """
-    found: Codec[M] | None = _CODECS.get((cls, version))
-    if found is None:
+    cached: Codec[M] | None = _CODECS.get((cls, version))
+    if cached is None:
         if version not in cls.VERSIONS:
             raise LocalProtocolError(f"{cls.__name__} has no version {version}")
-        found = _CODECS[cls, version] = Codec(cls, version)
-    return found
+        cached = _CODECS[cls, version] = Codec(cls, version)
+    return cached
 
 
 def compiled_codecs() -> list[tuple[type[Message], int, str]]:
     """Return the class, version and direction ("decode" or "encode") of each codec that this process has compiled."""
-    ways = ("decode", "encode")
-    return [(*key, way) for key, found in _CODECS.items() for way in ways if way in vars(found)]
+    directions = ("decode", "encode")
+    return [
+        (*key, direction)
+        for key, cached in _CODECS.items()
+        for direction in directions
+        if direction in vars(cached)
+    ]
 
 
 def decode(cls: type[M], version: int, data: Buffer) -> M:
@@ -144,17 +149,17 @@ def _guarded_encode(cls: type[M], version: int) -> Callable[[M, bytearray], None
 
 # Generated functions have no static type; the callers cast them to the signatures in the module docstring.
 def _decoder(cls: type[Message], version: int) -> object:
-    found = _DECODERS.get((cls, version))
-    if found is None:
-        found = _DECODERS[cls, version] = _DecodeSource(cls, version).compile()
-    return found
+    function = _DECODERS.get((cls, version))
+    if function is None:
+        function = _DECODERS[cls, version] = _DecodeSource(cls, version).compile()
+    return function
 
 
 def _encoder(cls: type[Message], version: int) -> object:
-    found = _ENCODERS.get((cls, version))
-    if found is None:
-        found = _ENCODERS[cls, version] = _EncodeSource(cls, version).compile()
-    return found
+    function = _ENCODERS.get((cls, version))
+    if function is None:
+        function = _ENCODERS[cls, version] = _EncodeSource(cls, version).compile()
+    return function
 
 
 def _joined(records: Records) -> Buffer:
@@ -167,7 +172,7 @@ def _joined(records: Records) -> Buffer:
 
 
 class _Source:
-    """Lines of a function being written, and the names that they refer to."""
+    """The source text of a codec function that is being generated, and the global names that it refers to."""
 
     def __init__(self, cls: type[Message], version: int) -> None:
         self.cls = cls
@@ -177,6 +182,7 @@ class _Source:
         self.lines: list[str] = []
         self.indent = 1
         self.run: list[tuple[str, str]] = []
+        """The consecutive fixed-width values that one struct call will handle: each one's format and expression."""
         self.names: dict[str, object] = {
             "pack": struct.pack,
             "unpack_from": struct.unpack_from,
@@ -219,7 +225,7 @@ class _Source:
 
 
 class _DecodeSource(_Source):
-    """Writes decode(buf, pos), and tags(m, buf, pos, t) where the version has tagged fields."""
+    """Generates `decode(buf, pos)`, and `tags(m, buf, pos, t)` if the version has tagged fields."""
 
     def compile(self) -> object:
         tagged = tagged_of(self.fields)
@@ -346,9 +352,9 @@ class _DecodeSource(_Source):
     def array(self, field: Field, target: str) -> None:
         """Read n elements."""
         element = field.kind.removeprefix("[]")
-        need = self.element_size_min(field, element)
+        element_bytes = self.element_size_min(field, element)
         self.line(f"if n > {wire.ARRAY_LENGTH_MAX}: raise bad_length(n)")
-        self.line(f"if n * {need} > size - pos: raise truncated()")
+        self.line(f"if n * {element_bytes} > size - pos: raise truncated()")
         if element == "uuid":
             self.line("end = pos + 16 * n")
             self.line(f"{target} = [bytes(buf[i:i + 16]) for i in range(pos, end, 16)]")
@@ -358,7 +364,7 @@ class _DecodeSource(_Source):
             few = self.bind("f", tuple(struct.Struct(f">{n}{form}").unpack_from for n in range(_FEW)))
             self.line(f"if n < {_FEW}: {target} = list({few}[n](buf, pos))")
             self.line(f"else: {target} = list(unpack_from(f'>{{n}}{form}', buf, pos))")
-            self.line(f"pos += n * {need}")
+            self.line(f"pos += n * {element_bytes}")
         elif element == "struct":
             decode_struct = self.bind("d", _decoder(cast("type[Message]", field.struct), self.version))
             self.line(f"{target} = items = []")
@@ -372,10 +378,12 @@ class _DecodeSource(_Source):
     def array_of_slices(self, field: Field, element: str, target: str) -> None:
         self.line(f"{target} = items = []")
         self.block("for _ in range(n):")
-        one = Field(("item", element, None, "0+", "", "", 0, False), self.version, flexible=field.compact)
-        self.length(one)
+        element_field = Field(
+            ("item", element, None, "0+", "", "", 0, False), self.version, flexible=field.compact
+        )
+        self.length(element_field)
         self.line("if n < 0: raise bad_length(n)")
-        self.slice(one, "item")
+        self.slice(element_field, "item")
         self.line("items.append(item)")
         self.end()
 
@@ -388,7 +396,7 @@ class _DecodeSource(_Source):
 
 
 class _EncodeSource(_Source):
-    """Writes encode(m, out), and tags(m, out) where the version has tagged fields."""
+    """Generates `encode(m, out)`, and `tags(m, out)` if the version has tagged fields."""
 
     def compile(self) -> object:
         tagged = tagged_of(self.fields)
@@ -406,8 +414,8 @@ class _EncodeSource(_Source):
                 self.field(field, f"m.{field.name}")
         if self.flexible and tagged:
             self.flush()
-            some = " or ".join(self.differs(f) for f in tagged)
-            self.line(f"if {some}: tags(m, out)")
+            any_tag_is_set = " or ".join(self.differs(f) for f in tagged)
+            self.line(f"if {any_tag_is_set}: tags(m, out)")
             self.line("else: out.append(0)")
         elif self.flexible:
             self.run.append(("x", ""))
@@ -552,7 +560,7 @@ class _EncodeSource(_Source):
             self.refuse_null(value)
             self.length(field, f"len({value})")
             items = value
-        one = Field(
+        element_field = Field(
             ("item", element, field.struct, "0+", "", "", 0, False), self.version, flexible=field.compact
         )
         if field.struct is not None:
@@ -560,7 +568,7 @@ class _EncodeSource(_Source):
             self.line(f"if {is_encoded} and {value}.version == {self.version}: out += {value}.data")
             self.block("else:")
         self.block(f"for item in {items}:")
-        self.field(one, "item")
+        self.field(element_field, "item")
         self.flush()
         self.end()
         if field.struct is not None:

@@ -1,4 +1,4 @@
-"""The rows of a message's SCHEMA as they are at one version, and the fewest bytes that they take."""
+"""The fields of a message at one version, derived from its SCHEMA, and the smallest size of their encoding."""
 
 from __future__ import annotations
 
@@ -29,18 +29,21 @@ def _within(version: int, versions: str) -> bool:
 
 
 class Field:
-    """One row of a SCHEMA as it is at one version."""
+    """One field of a message at one version: a row of the SCHEMA (`base.py`) with its version ranges resolved."""
 
     __slots__ = ("compact", "default", "ignorable", "kind", "name", "nullable", "present", "struct", "tag")
 
     def __init__(self, row: SchemaRow, version: int, *, flexible: bool) -> None:
         self.name, self.kind, self.struct, versions, nullable, tagged, self.default, self.ignorable = row
         self.compact = flexible and self.kind != "legacy_string"
+        """Whether its length is encoded as a varint (KIP-482)."""
         self.nullable = _within(version, nullable)
         tag, _, tag_versions = tagged.partition(":")
         is_tagged = flexible and _within(version, tag_versions)
         self.tag = int(tag) if is_tagged else -1
+        """Its number in the tagged section; -1 if it is not tagged in this version."""
         self.present = _within(version, versions) or is_tagged
+        """Whether this version has the field."""
 
     @property
     def is_array(self) -> bool:
@@ -48,9 +51,9 @@ class Field:
 
     @property
     def null(self) -> int:
-        """The byte that stands for a struct that is null; one that follows is announced by 1.
+        """The byte that encodes a null struct. A struct that is present is preceded by 1.
 
-        KIP-893 says -1. In the tagged section, which was there before, it is a varint 0, as for null strings.
+        KIP-893 specifies -1. The tagged section is older and uses a varint 0, as it does for null strings.
         """
         return 0 if self.tag >= 0 else -1
 

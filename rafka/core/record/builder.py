@@ -1,6 +1,7 @@
-"""Whole batches from records and back: for clients, the controller, compaction and tests.
+"""Builds whole batches from records, and reads them back: for clients, the controller, compaction and tests.
 
-A record, after its batch's header (all numbers zigzag varints but the attributes byte):
+The records follow the batch's header. All their numbers are zigzag varints, except for the attributes byte:
+
     length, attributes int8 (0), timestamp delta, offset delta, key length (-1: null), key,
     value length (-1: null), value, header count, then per header: key length, key, value length, value
 
@@ -32,13 +33,15 @@ _header = Struct(">qiibIhiqqqhii")
 
 @value
 class Record:
-    """One record. timestamp: ms, None: its batch's; offset: only known once read back."""
+    """One record of a batch."""
 
     key: bytes | None
     value: bytes | None
     headers: tuple[tuple[str, bytes | None], ...] = ()
     timestamp: int | None = None
+    """In ms. None stands for the timestamp that is passed to `build_batch`."""
     offset: int = -1
+    """The record's offset if it was read from a batch; otherwise -1."""
 
 
 class EncodedRecords:
@@ -68,9 +71,10 @@ def build_batch(  # noqa: PLR0913 – a batch header has that many fields
     transactional: bool = False,
     control: bool = False,
 ) -> bytearray:
-    """Build one batch; timestamp: ms, for records without their own. A codec other than none needs `codecs`.
+    """Build one batch. A codec other than none needs `codecs`.
 
-    records: plain values may be passed as bytes, which is much faster for many records.
+    `records` may be plain values as bytes, which is much faster for many records. `timestamp` is in ms, and is used
+    for the records that have none of their own.
     """
     assert records, "an empty batch is only ever left behind by compaction"
     times, body = _packed(records, timestamp)
@@ -113,25 +117,25 @@ def _packed(
         return [records.base_time, records.max_time], records.body
     if isinstance(records[0], bytes):
         return [timestamp], pack_values(cast("Sequence[bytes]", records))
-    some = cast("Sequence[Record]", records)
-    times = [timestamp if record.timestamp is None else record.timestamp for record in some]
-    return times, _records(some, times)
+    full_records = cast("Sequence[Record]", records)
+    times = [timestamp if record.timestamp is None else record.timestamp for record in full_records]
+    return times, _records(full_records, times)
 
 
 def _records(records: Sequence[Record], times: list[int]) -> bytearray:
     out = bytearray()
     for delta, record in enumerate(records):
-        one = bytearray(1)  # attributes: none are defined
-        write_varint(one, times[delta] - times[0])
-        write_varint(one, delta)
-        _write_bytes(one, record.key)
-        _write_bytes(one, record.value)
-        write_varint(one, len(record.headers))
+        encoded = bytearray(1)  # attributes: none are defined
+        write_varint(encoded, times[delta] - times[0])
+        write_varint(encoded, delta)
+        _write_bytes(encoded, record.key)
+        _write_bytes(encoded, record.value)
+        write_varint(encoded, len(record.headers))
         for name, content in record.headers:
-            _write_bytes(one, name.encode())
-            _write_bytes(one, content)
-        write_varint(out, len(one))
-        out += one
+            _write_bytes(encoded, name.encode())
+            _write_bytes(encoded, content)
+        write_varint(out, len(encoded))
+        out += encoded
     return out
 
 

@@ -1,4 +1,8 @@
-"""Many records, encoded a column at a time, which leaves the loops to C. `builder.py` has the format."""
+"""Encodes many records at once, one column at a time, so that the loops run in C instead of Python.
+
+A record's tail is its encoded key, value and headers: the part that does not depend on its batch. `builder.py`
+describes the format.
+"""
 
 from bisect import bisect_right
 from collections import deque
@@ -23,15 +27,16 @@ _NULL: Final = b"\x01"
 _NO_HEADERS: Final = b"\0"
 _NO_ATTRIBUTES: Final = b"\0"
 _HEAD_BYTES: Final = 19
-"""The most for a record's length, attributes, time and offset."""
+"""The most bytes that a record needs before its tail: its length, attributes, timestamp delta and offset delta."""
 _STEP: Final = 1024
+"""The number of rows that `BatchEncoder` encodes in one pass."""
 _SHORT: Final = 2048
-"""Keys and values below this size take the fast way."""
+"""Keys and values below this size take the fast path, which looks their lengths up in a list."""
 _TIME_OF: Final = itemgetter(3)
 
 
 class _Varints(dict[int, bytes]):
-    """Encodes numbers, and remembers the small ones."""
+    """A table of the varint of every number. It computes missing entries, and keeps those of small numbers."""
 
     def __missing__(self, number: int) -> bytes:
         if 1 << 17 <= (zigzag := number << 1 ^ number >> 63) < 1 << 21:
@@ -47,19 +52,22 @@ _VARINTS: Final = _Varints()
 
 
 class EncodedTails(list[bytes]):
-    """Stands for values, and has the tails of whole records: their keys, values and headers, encoded and checked."""
+    """A list that is passed in place of values, and holds the tails of whole records, already encoded and checked."""
 
 
 @value
 class RecordColumns:
-    """Records as columns of one length. keys, headers: None if no record has any; timestamps: ms, or one for all."""
+    """Records as columns of equal length."""
 
     keys: FieldColumn | None
+    """None if no record has a key."""
     values: FieldColumn
     headers: Sequence[Headers] | None
+    """None if no record has headers."""
     timestamps: Sequence[int] | int
+    """The timestamp of each record in ms, or one timestamp for all."""
     are_tails: bool = False
-    """Whether `values` has what an `EncodedTails` does."""
+    """Whether `values` holds the tails of whole records, as an `EncodedTails` does."""
 
     def __len__(self) -> int:
         return len(self.values)
@@ -76,7 +84,7 @@ class RecordColumns:
         )
 
     def encoded(self) -> EncodedRecords:
-        """Encode all records, of which there must be one, for one batch."""
+        """Encode all records for one batch. There must be at least one."""
         times, count = self.timestamps, len(self)
         batch = EncodedRecords(times if isinstance(times, int) else times[0])
         if self.are_tails:
@@ -93,32 +101,47 @@ class RecordColumns:
 
 
 class BatchEncoder:
-    """Encodes the records for one partition as they come. limit: the size of a batch, unless one record is larger."""
+    """Encodes the records for one partition into batches, as they arrive."""
 
     def __init__(self, limit: int) -> None:
         self.batches: deque[EncodedRecords] = deque()
         self.limit = limit
+        """The largest size of a batch in bytes, unless a single record is larger."""
 
     def add(self, rows: Sequence[Row]) -> int:
         """Append records, and return their size."""
-        return sum(self._add_some(rows[at : at + _STEP]) for at in range(0, len(rows), _STEP))
+        return sum(self._add_some(rows[start : start + _STEP]) for start in range(0, len(rows), _STEP))
 
     def _add_some(self, rows: Sequence[Row]) -> int:
         return self._add_plain(rows) or self._add_any(rows)
 
     def _add_plain(self, rows: Sequence[Row]) -> int:
-        """Append in one pass if all have a short key and value and no headers, and fit one batch; else return 0."""
+        """Append the rows in one pass, and return their size.
+
+        Do nothing and return 0 unless all have a short key, a short value and no headers, and fit into one batch.
+        """
         key, content, headers, time = rows[0]
         batch = self.batches[-1] if self.batches else EncodedRecords(time)
         room = self.limit - HEADER_BYTES - len(batch.body) - _HEAD_BYTES * len(rows)
         if key is None or content is None or headers or 2 * (len(key) + len(content)) * len(rows) > room:
             return 0
-        short, join, times = _first_numbers(_SHORT), b"".join, list(map(_TIME_OF, rows))
+        encoded_lengths, join, times = _first_numbers(_SHORT), b"".join, list(map(_TIME_OF, rows))
         deltas = map(_VARINTS.__getitem__, map(sub, times, repeat(batch.base_time)))
         parts = zip(rows, deltas, _numbers(batch.count, len(rows)), strict=True)
         try:
             records = [
-                join((b"\0", delta, number, short[len(key)], key, short[len(content)], content, b"\0"))
+                join(
+                    (
+                        b"\0",
+                        delta,
+                        number,
+                        encoded_lengths[len(key)],
+                        key,
+                        encoded_lengths[len(content)],
+                        content,
+                        b"\0",
+                    )
+                )
                 for (key, content, headers, _), delta, number in parts
                 if key is not None and content is not None and not headers
             ]
@@ -135,6 +158,7 @@ class BatchEncoder:
         return len(data)
 
     def _add_any(self, rows: Sequence[Row]) -> int:
+        """Append rows of any shape, in as many batches as they need, and return their size."""
         keys, values, headers, times = zip(*rows, strict=True)
         tails, size = _tails(keys, values, headers), 0
         while tails:
@@ -200,6 +224,7 @@ def _numbers(first: int, count: int) -> Iterable[bytes]:
 
 @cache
 def _first_numbers(count: int) -> list[bytes]:
+    """Return the varints of the numbers from 0 to before `count`."""
     return list(map(_VARINTS.__getitem__, range(count)))
 
 
@@ -211,6 +236,7 @@ def _sized(records: list[bytes]) -> bytes:
 
 
 def _fields(contents: Iterable[bytes | None]) -> list[bytes]:
+    """Encode each key or value with its length in front."""
     varints = _VARINTS
     return [_NULL if content is None else varints[len(content)] + content for content in contents]
 

@@ -18,10 +18,10 @@ def control_type(key: bytes | None) -> int:
     """Return the type in a control record's key. Raises CorruptRecord if the key is missing or too short."""
     if key is None or len(key) < _key.size:
         raise CorruptRecord(0, "a control record without a key")
-    kind: int = _key.unpack_from(key)[1]
-    return kind
+    record_type: int = _key.unpack_from(key)[1]
+    return record_type
 
 
 def control_record(kind: int, content: bytes) -> Record:
-    """Make a control record of one of the types above; content: its encoded value."""
+    """Make a control record of one of the types above. `content` is its encoded value."""
     return Record(_key.pack(0, kind), content)

@@ -52,13 +52,13 @@ class MissingKey(DecryptionError):
 
 
 class Keyring:
-    """A node's keys. It finds them by their fingerprints, so a wrong key is never applied."""
+    """The encryption keys of a node. A key is found by its fingerprint, so a wrong key is never applied."""
 
     __slots__ = ("_secrets", "ids")
 
     def __init__(self, keys: Mapping[str, bytes]) -> None:
         self.ids: dict[str, str] = {}
-        """The id of each key, by name."""
+        """The id of each key, which is `<name>:<fingerprint>`, by name."""
         self._secrets: dict[str, tuple[bytes, bytes]] = {}
         """The secrets that derive salts and AES keys, by fingerprint."""
         for name, key in keys.items():
@@ -68,7 +68,7 @@ class Keyring:
 
     def missing(self, key_ids: Iterable[str]) -> list[str]:
         """Return those of the ids whose keys are not here."""
-        return [one for one in key_ids if fingerprint_in(one) not in self._secrets]
+        return [key_id for key_id in key_ids if fingerprint_in(key_id) not in self._secrets]
 
     def encrypt(self, plain: Buffer, key_id: str, log_identity: bytes) -> Batch:
         """Encrypt a batch that has its offset, with a key that is here."""
@@ -124,10 +124,12 @@ def fingerprint_of(batch: Buffer) -> str:
 
 
 def _covered(stored: Buffer) -> bytes:
+    """Return the bytes that the tag authenticates besides the records: the offset, and bytes 21 to 70."""
     return b"".join((stored[:_OFFSET_BYTES], stored[CRC_STARTS:_SALT_AT]))
 
 
 def _finished(batch: bytearray) -> Batch:
+    """Set the length and the CRC of a batch whose body has changed."""
     view = memoryview(batch)
     view[_OFFSET_BYTES:LENGTH_OVERHEAD] = (len(view) - LENGTH_OVERHEAD).to_bytes(4)
     view[CRC_STARTS - 4 : CRC_STARTS] = crc32c(view[CRC_STARTS:]).to_bytes(4)

@@ -11,11 +11,18 @@ from rafka.core.record.batch import Header
 
 
 class BatchFilter:
-    """Judges the batches of one partition in one fetch response. It must see all of them, in order."""
+    """Decides which batches of one partition in one fetch response are skipped. It must see all of them, in order."""
 
     def __init__(self, aborted: Iterable[AbortedTransaction] | None) -> None:
-        self._ahead = sorted(((one.first_offset, one.producer_id) for one in aborted or ()), reverse=True)
+        self._ahead = sorted(
+            ((transaction.first_offset, transaction.producer_id) for transaction in aborted or ()),
+            reverse=True,
+        )
+        """The first offset and producer id of the aborted transactions that were not reached yet; the next one is
+        last.
+        """
         self._aborting: set[int] = set()
+        """The producers that are inside an aborted transaction at the current batch."""
 
     def skips(self, header: Header) -> bool:
         """Return whether the next batch is hidden from the application."""

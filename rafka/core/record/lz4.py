@@ -29,12 +29,14 @@ _UINT32 = 0xFFFF_FFFF
 
 @value
 class Lz4Frame:
-    """One frame. blocks: start, end and whether it is compressed; is_linked: blocks refer to earlier blocks."""
+    """The layout of one LZ4 frame."""
 
     size_bytes: int
     block_bytes_max: int
     is_linked: bool
+    """Whether blocks may refer to earlier blocks, so that they cannot be decompressed singly."""
     blocks: list[tuple[int, int, bool]]
+    """The start and the end of each block's data, and whether it is compressed."""
 
 
 def first_frame(data: memoryview) -> Lz4Frame:
@@ -42,18 +44,18 @@ def first_frame(data: memoryview) -> Lz4Frame:
     if len(data) < HEADER_BYTES_MIN or data[:4] != MAGIC:
         raise CorruptRecord(0, "not an lz4 frame")
     flags = data[4]
-    at = _header_bytes(flags)
+    position = _header_bytes(flags)
     blocks: list[tuple[int, int, bool]] = []
-    while length := int.from_bytes(data[at : at + 4], "little"):
+    while length := int.from_bytes(data[position : position + 4], "little"):
         if len(blocks) == BLOCKS_MAX:
-            raise CorruptRecord(at, f"an lz4 frame has more than {BLOCKS_MAX} blocks")
-        end = at + 4 + length % NOT_COMPRESSED
-        blocks.append((at + 4, end, length < NOT_COMPRESSED))
-        at = end + (4 if flags & BLOCK_CHECKSUMS else 0)
-    at += 8 if flags & CONTENT_CHECKSUM else 4
-    if at > len(data):
+            raise CorruptRecord(position, f"an lz4 frame has more than {BLOCKS_MAX} blocks")
+        end = position + 4 + length % NOT_COMPRESSED
+        blocks.append((position + 4, end, length < NOT_COMPRESSED))
+        position = end + (4 if flags & BLOCK_CHECKSUMS else 0)
+    position += 8 if flags & CONTENT_CHECKSUM else 4
+    if position > len(data):
         raise CorruptRecord(len(data), "the data ends inside an lz4 frame")
-    return Lz4Frame(at, 256 << 2 * (data[5] >> 4 & 7), not flags & INDEPENDENT_BLOCKS, blocks)
+    return Lz4Frame(position, 256 << 2 * (data[5] >> 4 & 7), not flags & INDEPENDENT_BLOCKS, blocks)
 
 
 def check_frame(data: memoryview, frame: Lz4Frame) -> None:
@@ -69,13 +71,20 @@ def check_frame(data: memoryview, frame: Lz4Frame) -> None:
 
 
 def frame_header(descriptor: Buffer) -> bytes:
-    """Return the magic, a descriptor, and its checksum: a byte of its xxHash32, in the form for under 16 bytes."""
+    """Return a frame's header: the magic, the descriptor, and its checksum.
+
+    The checksum is the second byte of the descriptor's xxHash32, computed here in the form for inputs under 16
+    bytes.
+    """
     first, second, third, fourth, fifth = _PRIMES
     digest, words_end = fifth + len(descriptor), len(descriptor) // 4 * 4
-    for at in range(0, words_end, 4):
-        digest = _rotated(digest + int.from_bytes(descriptor[at : at + 4], "little") * third, 17) * fourth
-    for at in range(words_end, len(descriptor)):
-        digest = _rotated(digest + descriptor[at] * fifth, 11) * first
+    for position in range(0, words_end, 4):
+        digest = (
+            _rotated(digest + int.from_bytes(descriptor[position : position + 4], "little") * third, 17)
+            * fourth
+        )
+    for position in range(words_end, len(descriptor)):
+        digest = _rotated(digest + descriptor[position] * fifth, 11) * first
     for shift, prime in ((15, second), (13, third), (16, 1)):
         digest &= _UINT32
         digest = (digest ^ digest >> shift) * prime

@@ -1,11 +1,13 @@
-"""One pass over a batch's records that only says whether they are faultless; `stream.py` finds out what is wrong.
+"""A fast pass over a batch's records that only says whether they are valid; `stream.py` finds out what is wrong.
 
-Compiled modules call the twin of `count_items` in `tools/native/twins.c` instead. `builder.py` has the layout.
+Compiled modules call a C version of `count_items` in `tools/native/twins.c` instead. `builder.py` describes the
+format.
 """
 
 from rafka.core.types import Buffer
 
 UNUSUAL = -1
+"""The result for a batch that this pass cannot confirm to be valid."""
 NULL = 1
 """The varint of -1, the length of a null field."""
 
@@ -13,13 +15,19 @@ NULL = 1
 def count_items(data: Buffer, start: int, count: int, latest: int, items_max: int, needs_keys: bool) -> int:
     """Return the number of records and record headers from `start` to the end of `data`.
 
-    UNUSUAL, unless there are `count` readable records, their offset deltas count up from 0, their largest timestamp
-    delta is `latest`, no varint has more than five bytes, and the result is at most `items_max`.
+    The result is UNUSUAL unless all of the following hold:
+
+    - There are `count` readable records, and their offset deltas count up from 0.
+    - Their largest timestamp delta is `latest`.
+    - Every record has a key, if `needs_keys` is true.
+    - No varint has more than five bytes.
+    - The number is at most `items_max`.
     """
     if not 0 < count <= items_max:
         return UNUSUAL
     at, items, has_latest = start, count, False
     try:
+        # Most numbers stay in zigzag form: the value is `raw >> 1`, and an odd number is negative.
         for offset in range(0, 2 * count, 2):  # as a varint has it
             # Most varints have one or two bytes. Reading those inline halves the cost.
             if (size := data[at]) < 0x80:

@@ -1,4 +1,7 @@
-"""Why a replica refuses appends although it can be read. DescribeLogDirs tells it, in a tagged field of Rafka's own."""
+"""The reasons why a replica refuses appends although it can be read.
+
+DescribeLogDirs reports them in a tagged field of Rafka's own.
+"""
 
 from typing import TYPE_CHECKING, Final
 
@@ -8,10 +11,13 @@ if TYPE_CHECKING:
     from rafka.core.replication.partition import Partition
 
 NO_SPACE: Final = "no space"
+"""The disk is full."""
 NO_KEY: Final = "no key"
+"""The topic's current encryption key is missing on this broker."""
 NO_STORE: Final = "no store"
+"""The object store of a diskless topic is failing or stalled."""
 REMEMBERED_NS: Final = 10_000_000_000
-"""Only a write can show that there is space again, so an idle log is not blamed for longer than this."""
+"""How long NO_SPACE is reported after a failed write. An idle log has no later write to show that space is back."""
 
 
 def refusal_of(partition: "Partition", now: Now) -> str:

@@ -51,10 +51,10 @@ def throttle_ms(response: Message) -> int:
 
 
 class ClientSession:
-    """One session with a broker. Any error raised by `receive` or `response` ends it.
+    """One client connection's session with a broker. Any error raised by `receive` or `response` ends it.
 
-    client_id: the name in the broker's logs and quotas; response_bytes_max: a longer response is an error.
-    frames: the receiving side, for a driver that fills a lent buffer.
+    `client_id` is the name in the broker's logs and quotas. A response longer than `response_bytes_max` is an
+    error.
     """
 
     __slots__ = (
@@ -64,6 +64,7 @@ class ClientSession:
     def __init__(self, client_id: str, response_bytes_max: int = RESPONSE_BYTES_MAX) -> None:
         self._client_id = client_id.encode()
         self.frames = Frames(response_bytes_max, setting="")
+        """Splits the received bytes into frames. It is public for a driver that receives directly into its buffer."""
         self._next_correlation_id = 0
         self._awaited: deque[tuple[int, int, int]] = deque()
         """Correlation id, API key and version of each request that has no answer yet."""
@@ -74,6 +75,7 @@ class ClientSession:
         self._login: SaslLogin | None = None
         """The login that is under way."""
         self._renew_at: MonoNs | None = None
+        """When the SASL session must be renewed by a new login; None if it need not be."""
 
     @property
     def is_greeted(self) -> bool:
@@ -195,4 +197,4 @@ class ClientSession:
     def _learn(self, response: ApiVersionsResponse) -> None:
         if response.error_code != ErrorCode.NONE:
             raise RemoteProtocolError(f"the broker refused the greeting with error {response.error_code}")
-        self._served = {k.api_key: (k.min_version, k.max_version) for k in response.api_keys}
+        self._served = {api.api_key: (api.min_version, api.max_version) for api in response.api_keys}

@@ -42,17 +42,21 @@ SASL_AUTHENTICATE: Final = API_KEYS["SaslAuthenticate"]
 API_VERSIONS_MAX: Final = 4
 MS: Final = 1_000_000
 POLL_NS: Final = POLL_MS * MS
-"""Also how often a connection that waits for its last responses is looked at."""
+"""How often a deferred login is retried, and how often a connection that waits for its last responses is checked."""
 
 
 class SaslState(Enum):
     """The states of a connection."""
 
     HANDSHAKE = auto()
+    """Before the first SaslHandshake."""
     EXCHANGE = auto()
+    """A mechanism is chosen, and its messages are being exchanged."""
     DEFERRED = auto()
+    """The last message cannot be evaluated yet, and is tried again every POLL_NS."""
     AUTHENTICATED = auto()
     CLOSING = auto()
+    """The connection is about to be closed, and further frames are dropped."""
 
 
 @mutable
@@ -69,8 +73,8 @@ class SaslProtocol:
         session = self.kafka.open(conn, frame_bytes_max)
         session.frames.limit(self.listener.receive_bytes_max, RECEIVE_SIZE)
         login = ConnectionLogin(conn, self.listener, self.node, self.warnings)
-        session.authenticator = one = SaslAuthenticator(conn, session, frame_bytes_max, self, login)
-        self.node.set_alarm(conn, one.start_timer, 0)
+        session.authenticator = authenticator = SaslAuthenticator(conn, session, frame_bytes_max, self, login)
+        self.node.set_alarm(conn, authenticator.start_timer, 0)
         return session
 
     def tick(self, now: MonoNs) -> None:
@@ -79,11 +83,12 @@ class SaslProtocol:
 
 @mutable(repr=False)
 class SaslAuthenticator:
-    """The logins of one connection. frame_bytes_max: the limit once it is authenticated."""
+    """The SASL state machine of one connection. It sees every frame before the session decodes it."""
 
     conn: ConnId
     session: KafkaSession
     frame_bytes_max: int
+    """The size limit of a frame once the connection is authenticated."""
     protocol: SaslProtocol
     login: ConnectionLogin
     _state: SaslState = SaslState.HANDSHAKE
@@ -92,23 +97,29 @@ class SaslAuthenticator:
     _deadline: int = NEVER
     """The time limit of the present login."""
     _reauth_from: int = 0
+    """The earliest time of the next re-authentication."""
     _is_bare: bool = False
+    """Whether the messages are bare frames without a request header, as they are after SaslHandshake v0."""
     _api_versions: int = 0
+    """The number of ApiVersions requests before the login."""
     _message: tuple[int, bytes] = (0, b"")
     """The correlation and content of the message that is being evaluated."""
     _refusal: Reply | None = None
+    """The response to a failed login, which is sent after the configured delay."""
     _ignored: int = 0
-    """The frames that get no response."""
+    """The number of frames that count as unanswered and will never get a response."""
 
     def takes(self, frame: memoryview) -> bool:
-        """Handle a frame, unless it is a request for the node. Raises RemoteProtocolError."""
+        """Handle a frame and return True, or return False if it is a request for the node. Raises
+        RemoteProtocolError.
+        """
         key = frame[0] << 8 | frame[1] if len(frame) > 1 else -1
         if self.session.now < self._valid_until and key != SASL_HANDSHAKE:
             return False
         return self._takes(key, frame, self.protocol.node.time_at(self.session.now))
 
     def start_timer(self, now: Now) -> None:
-        """Start the time limit of a login, unless it runs."""
+        """Start the time limit of a login, unless it is already running."""
         self._deadline = min(self._deadline, now.mono + self.protocol.listener.timeout_ms * MS)
         self._arm(self._time_out, self._deadline)
 
@@ -144,6 +155,7 @@ class SaslAuthenticator:
             self.login.report("expired", "the session has expired, and the client did not log in again", now)
             self._close_after(0, now)
         elif self._state is not SaslState.CLOSING:
+            # The deferred message will get no response either.
             self._ignored += self._state is SaslState.DEFERRED
             hint = "" if self.login.mechanism else ": the client's security.protocol must begin with SASL_"
             self._refuse(f"a request came before the login{hint}", None, now)

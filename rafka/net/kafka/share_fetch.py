@@ -1,4 +1,7 @@
-"""The encoding of a ShareFetch response as pieces, so that its records stay slices of files. All versions agree."""
+"""Encodes a ShareFetch response as a list of pieces, so that its records stay slices of files and are not copied.
+
+The layout is the same in all versions.
+"""
 
 from collections.abc import Sequence
 from struct import pack
@@ -22,18 +25,20 @@ def encode_response(version: int, response: "ShareFetchResponse") -> list[Piece]
     for topic in response.responses:
         out += topic.topic_id
         put_uvarint(out, len(topic.partitions) + 1)
-        for one in topic.partitions:
-            out += pack(">i", one.partition_index)
-            _put_error(out, one.error_code, one.error_message)
-            _put_error(out, one.acknowledge_error_code, one.acknowledge_error_message)
-            out += pack(">iix", one.current_leader.leader_id, one.current_leader.leader_epoch)
-            records = [one.records] if isinstance(one.records, Buffer) else one.records or ()
+        for partition in topic.partitions:
+            out += pack(">i", partition.partition_index)
+            _put_error(out, partition.error_code, partition.error_message)
+            _put_error(out, partition.acknowledge_error_code, partition.acknowledge_error_message)
+            out += pack(">iix", partition.current_leader.leader_id, partition.current_leader.leader_epoch)
+            records = (
+                [partition.records] if isinstance(partition.records, Buffer) else partition.records or ()
+            )
             size = sum(piece.length if isinstance(piece, FileSlice) else len(piece) for piece in records)
             put_uvarint(out, size + 1)
             if size:
                 pieces += [out, *records]
                 out = bytearray()
-            _put_last_array(out, version, one.acquired_records)
+            _put_last_array(out, version, partition.acquired_records)
         out.append(0)
     _put_last_array(out, version, response.node_endpoints)
     return [*pieces, out]

@@ -24,17 +24,18 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import Now, Uuid
 
 PARTITIONS_MAX: Final = 2_000
-"""Per request."""
+"""The most partitions in one request."""
 
 
 @mutable(repr=False)
 class DirectoryAssignments:
-    """Reports the replicas on a replaced disk. directory: the id of the current data directory."""
+    """Tells the controller which replicas of this broker now live in its new data directory."""
 
     out: Outbox
     image: Image
     controllers: ControllerLocator
     directory: Uuid
+    """The id of the current data directory."""
     reporter: ControllerReporter = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -48,15 +49,15 @@ class DirectoryAssignments:
 
     def is_pending(self) -> bool:
         """Whether the image places replicas of this broker in a directory that it does not have."""
-        own = self.image.brokers.get(self.image.node_id)
-        return own is not None and bool(self._misplaced(own))
+        broker = self.image.brokers.get(self.image.node_id)
+        return broker is not None and bool(self._misplaced(broker))
 
     def build_request(self, _now: Now) -> Message:
         """Assign the misplaced replicas to the current directory."""
-        own = self.image.brokers[self.image.node_id]
-        directory = DirectoryData(id=self.directory, topics=self._misplaced(own))
+        broker = self.image.brokers[self.image.node_id]
+        directory = DirectoryData(id=self.directory, topics=self._misplaced(broker))
         return AssignReplicasToDirsRequest(
-            broker_id=own.node_id, broker_epoch=own.epoch, directories=[directory]
+            broker_id=broker.node_id, broker_epoch=broker.epoch, directories=[directory]
         )
 
     def request_completed(self, _response: Message | None, now: Now) -> None:
@@ -65,21 +66,21 @@ class DirectoryAssignments:
 
     def _misplaced(self, own: BrokerImage) -> list[TopicData]:
         """Return the replicas to report. Partitions with a leader come first: the others may have to wait for one."""
-        found: list[TopicData] = []
+        topics: list[TopicData] = []
         room = PARTITIONS_MAX
-        for is_led in (True, False):
+        for has_leader in (True, False):
             for topic in self.image.topics.values():
                 partitions = [
-                    PartitionData(partition_index=one.index)
-                    for one in topic.partitions
-                    if (one.leader != NO_LEADER) == is_led
-                    and own.node_id in one.replicas
-                    and _is_unknown(one.directory_of(own.node_id), own)
+                    PartitionData(partition_index=partition.index)
+                    for partition in topic.partitions
+                    if (partition.leader != NO_LEADER) == has_leader
+                    and own.node_id in partition.replicas
+                    and _is_unknown(partition.directory_of(own.node_id), own)
                 ]
                 if partitions and room > 0:
-                    found.append(TopicData(topic_id=topic.topic_id, partitions=partitions[:room]))
+                    topics.append(TopicData(topic_id=topic.topic_id, partitions=partitions[:room]))
                     room -= len(partitions)
-        return found
+        return topics
 
 
 def _is_unknown(directory: Uuid, own: BrokerImage) -> bool:

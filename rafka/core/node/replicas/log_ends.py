@@ -1,7 +1,9 @@
-"""Where a broker's logs of partitions without a leader end. Its heartbeats say so, and the controller compares them.
+"""Reports where a broker's logs end, for the partitions that have no leader.
 
-They also name a corrupt or shortened log that is still eligible to lead. It must not lead, and a corrupt one can be
-copied anew only once it is not eligible.
+The reports go into the broker's heartbeats, and the controller compares the replicas' logs to choose a leader.
+
+They also name a corrupt or shortened log that is still among the eligible leader replicas (ELR, KIP-966). Such a
+log must not lead, and a corrupt one can be copied from the leader again only once it has left the ELR.
 """
 
 from rafka.core.api.broker_heartbeat_request import LogEnd
@@ -16,7 +18,7 @@ from rafka.core.types import TopicIdPartition, Uuid
 
 @mutable(repr=False)
 class ReportedLogs:
-    """The local replicas whose partitions have no leader, or that are in the ELR."""
+    """Tracks the local replicas whose partitions have no leader or that are in the ELR, and builds their reports."""
 
     image: Image
     partitions: Partitions
@@ -43,7 +45,7 @@ class ReportedLogs:
 
     def reports(self) -> list[LogEnd]:
         """Return the ends of the logs that will not change before the next election."""
-        found = []
+        reports = []
         for topic_id, index in list(self._watched):
             state = self._state_of(topic_id, index)
             partition = (self.partitions.by_id(topic_id) or {}).get(index)
@@ -55,16 +57,19 @@ class ReportedLogs:
                     self.image.node_id in state.elr,
                 )
                 if _is_at_rest(partition, state) or (is_shortened and state.leader != NO_LEADER):
-                    found.append(_end_of(partition, is_shortened=is_shortened, is_eligible=is_eligible))
-        return found if found and compares_logs(self.image) else []
+                    reports.append(_end_of(partition, is_shortened=is_shortened, is_eligible=is_eligible))
+        return reports if reports and compares_logs(self.image) else []
 
     def _state_of(self, topic_id: Uuid, index: int) -> PartitionImage | None:
+        """Return a partition's metadata if it is replicated, has a replica here, and has no leader or has us in its
+        ELR.
+        """
         topic = self.image.topic_by_id(topic_id)
         state = None if topic is None else topic.partitions[index]
-        me = self.image.node_id
-        if state is None or (state.leader != NO_LEADER and me not in state.elr):
+        node_id = self.image.node_id
+        if state is None or (state.leader != NO_LEADER and node_id not in state.elr):
             return None
-        return state if me in state.replicas and len(state.replicas) > 1 else None
+        return state if node_id in state.replicas and len(state.replicas) > 1 else None
 
 
 def _is_at_rest(partition: Partition, state: PartitionImage) -> bool:

@@ -46,20 +46,23 @@ REPEAT_NS: Final = 3_000_000_000
 PROBE_NS: Final = 10_000_000_000
 """A log without a failed write for this long is put online again; its next write tests it."""
 FULL_BELOW_BYTES: Final = 16 << 10
+"""A volume with less usable space than this counts as full."""
 
 
 @mutable
 class _OfflineReplica:
-    """A replica that is offline, or may still be so in the image. told: the directory last reported."""
+    """A replica that is offline, or that the metadata image may still show as offline."""
 
     refused_at: MonoNs
+    """When its log last refused a write."""
     told: Uuid | None = None
+    """The directory that was last reported to the controller; None before the first report."""
     told_at: MonoNs = MonoNs(0)
 
 
 @mutable(repr=False)
 class OfflineReplicas:
-    """The offline replicas of one broker. directory: the id of its data directory. broker_epoch: -1 until registered.
+    """Tracks the offline replicas of one broker, and reports their directories to the controller.
 
     Replicas are keyed by topic id and partition index, because a reopened replica has a new log object.
     """
@@ -69,7 +72,9 @@ class OfflineReplicas:
     partitions: Partitions
     controllers: ControllerLocator
     directory: Uuid
+    """The id of the broker's data directory."""
     broker_epoch: int = -1
+    """The broker's epoch; -1 until it has registered."""
     _replicas: dict[tuple[Uuid, int], _OfflineReplica] = field(factory=dict)
     _probed: dict[tuple[Uuid, int], None] = field(factory=dict)
     """The replicas that were put online without a successful write, since the volume last had free space."""
@@ -142,34 +147,35 @@ class OfflineReplicas:
 
     def _assignments(self, now: Now) -> list[DirectoryData]:
         """Return the assignments to report, grouped by directory."""
-        wanted: dict[Uuid, dict[Uuid, TopicData]] = {}
+        by_directory: dict[Uuid, dict[Uuid, TopicData]] = {}
         for (topic_id, index), replica in list(self._replicas.items()):
             directory = self._directory_for(topic_id, index, replica, now)
             if directory is None or (directory == replica.told and now.mono < replica.told_at + REPEAT_NS):
                 continue
             replica.told, replica.told_at = directory, now.mono
-            topics = wanted.setdefault(directory, {})
+            topics = by_directory.setdefault(directory, {})
             topic = topics.setdefault(topic_id, TopicData(topic_id=topic_id))
             topic.partitions.append(PartitionData(partition_index=index))
         return [
-            DirectoryData(id=directory, topics=list(topics.values())) for directory, topics in wanted.items()
+            DirectoryData(id=directory, topics=list(topics.values()))
+            for directory, topics in by_directory.items()
         ]
 
     def _directory_for(self, topic_id: Uuid, index: int, replica: _OfflineReplica, now: Now) -> Uuid | None:
         """Return the directory to report; None: the image agrees, or the replica is the last in the ISR."""
-        image, me = self._image_of(topic_id, index), self.image.node_id
-        if image is None or me not in image.replicas:
+        image, node_id = self._image_of(topic_id, index), self.image.node_id
+        if image is None or node_id not in image.replicas:
             del self._replicas[topic_id, index]
             return None
         partition = (self.partitions.by_id(topic_id) or {}).get(index)
         if partition is None:
             return None  # the replica is being reopened
-        log, is_lost = partition.log, image.directory_of(me) == LOST
+        log, is_lost = partition.log, image.directory_of(node_id) == LOST
         may_return = (topic_id, index) not in self._probed or image.leader == NO_NODE
         is_due = may_return and now.mono >= replica.refused_at + PROBE_NS
         is_refusing = log.failed is not None and not is_due
         if log.is_offline or log.is_damaged or is_refusing:
-            may_stay = image.isr == (me,) and not log.is_offline
+            may_stay = image.isr == (node_id,) and not log.is_offline
             return None if is_lost or may_stay else LOST
         if is_lost or replica.told == LOST:
             return self.directory

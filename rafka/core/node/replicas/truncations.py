@@ -1,4 +1,4 @@
-"""Decides whether a follower keeps a copy of the records that it truncates, and says what it knows about them."""
+"""Decides whether a follower keeps a copy of the records that it truncates, and logs the truncation."""
 
 from typing import Final
 
@@ -11,7 +11,10 @@ DOUBTFUL: Final = "the leader lacks records that this replica did not know to be
 
 
 def announce_cut(out: Outbox, partition: Partition, offset: int) -> str | None:
-    """Log a follower's truncation. Return the prefix of its copies; None: the records were never committed."""
+    """Log a follower's truncation at `offset`, and note the loss if the records were known to be committed.
+
+    Return the path prefix for copies of the records (`log/cut_files.py`), or None if they were never committed.
+    """
     log, following = partition.log, partition.following
     assert following is not None
     is_committed = offset < partition.once_committed

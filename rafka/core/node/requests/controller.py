@@ -36,6 +36,7 @@ PAUSE_NS = 100_000_000
 RECORDS_AT_ONCE = 500
 """More records are encoded in a later turn than the one that has decided them."""
 REPLACED = "it has been away for broker.replacement.delay.ms; its replicas are copied to others"
+"""The reason in the log line about a replaced broker."""
 
 
 class _ProposedDecision:
@@ -58,7 +59,10 @@ class _ProposedDecision:
 
 @mutable(repr=False)
 class ControllerRuntime:
-    """Runs the controller of one node."""
+    """Connects one node's controller to the Raft quorum, which commits the records of the controller's decisions.
+
+    A decision consists of metadata records, and of the replies to send once those are committed.
+    """
 
     out: Outbox
     controller: Controller
@@ -73,9 +77,11 @@ class ControllerRuntime:
     _restore: Decision[Message] | None = None
     """The last proposal of a restored cluster's first records."""
     _is_deciding: bool = False
+    """Whether the records of a decision are in flight."""
     _deferred: _ProposedDecision | None = None
     """A large decision that waits for the next turn."""
     _line: deque[tuple[Requested, ClientIdentity]] = field(factory=deque)
+    """The requests that wait until the decision in flight is committed or lost."""
     _boot: Decision[Message] | None = None
     """The start-up records, until they are committed or lost."""
     _is_booting: bool = False
@@ -104,6 +110,7 @@ class ControllerRuntime:
 
     @property
     def _is_sole(self) -> bool:
+        """Whether this node is the only voter, or has no peers and has not opened its quorum yet."""
         return self.quorum.is_alone or (not self.quorum.is_open and not self.quorum.has_peers)
 
     @property
@@ -249,14 +256,15 @@ class ControllerRuntime:
             self._is_booting = False
             self._decide(self._boot, now)
             return
-        line, self._line = self._line, deque()
-        for event, client in line:
+        queued, self._line = self._line, deque()
+        for event, client in queued:
             admitted = event if self.authorization is None else self.authorization.readmit(event, client, now)
             if admitted is not None:
                 self.handle(admitted, client, now)
         self._arm(now)
 
     def _decide(self, decision: Decision[Message], now: Now) -> None:
+        """Propose a decision's records. A decision without records is answered at once."""
         if not decision.records:
             self.out.effects += decision.replies
             return
@@ -269,7 +277,9 @@ class ControllerRuntime:
             self.quorum.propose(decision.records, proposed, now)
 
     def _give_way(self, _now: Now) -> None:
-        """Propose in the next turn. This alarm may ring in the turn of the decision, and a second one cannot."""
+        """Defer the proposal to the next turn. This alarm may still fire in the turn of the decision; a second
+        cannot.
+        """
         self.out.alarms.set(self.propose_deferred, MonoNs(0))
 
     def propose_deferred(self, now: Now) -> None:
@@ -280,13 +290,13 @@ class ControllerRuntime:
 
     def _arm(self, now: Now) -> None:
         """Set the controller's alarm, if there are other brokers to watch. A full disk delays it by PAUSE_NS."""
-        at = None
+        deadline = None
         has_others = any(node_id != self.image.node_id for node_id in self.image.brokers)
         if self._is_active and not self._is_deciding and has_others:
-            at = self.controller.deadline()
-        if at is not None and self.quorum.refusal is not None:
-            at = MonoNs(max(at, now.mono + PAUSE_NS))
-        if at is None:
+            deadline = self.controller.deadline()
+        if deadline is not None and self.quorum.refusal is not None:
+            deadline = MonoNs(max(deadline, now.mono + PAUSE_NS))
+        if deadline is None:
             self.out.alarms.clear(self.tick)
         else:
-            self.out.alarms.set(self.tick, at)
+            self.out.alarms.set(self.tick, deadline)

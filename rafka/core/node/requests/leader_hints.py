@@ -20,7 +20,10 @@ HintedEndpoint = tuple[int, str, int, str | None]
 
 @mutable
 class LeaderHints:
-    """Reads the committed metadata. A broker with several listeners gets no address: a client may reach only one."""
+    """Looks up the leaders and their addresses in the committed metadata.
+
+    No address is given for a broker with several listeners, because a client may be able to reach only one of them.
+    """
 
     image: Image
 
@@ -28,21 +31,21 @@ class LeaderHints:
         """Return the error for a partition without a local replica: it is elsewhere, or does not exist."""
         if self._find(topic, index) is not None:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
-        known = isinstance(topic, str) or self.image.topic_by_id(Uuid(topic)) is not None
-        return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if known else ErrorCode.UNKNOWN_TOPIC_ID
+        is_name_or_known_id = isinstance(topic, str) or self.image.topic_by_id(Uuid(topic)) is not None
+        return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if is_name_or_known_id else ErrorCode.UNKNOWN_TOPIC_ID
 
     def leader(self, topic: str | bytes, index: int) -> Hint:
         """Return a partition's leader and leader epoch. A broker that rebuilds a diskless log does not name itself."""
-        found, image = self._find(topic, index), self.image
-        named = image.topic(topic) if isinstance(topic, str) else image.topic_by_id(Uuid(topic))
-        if found is None or named is None:
+        partition, image = self._find(topic, index), self.image
+        topic_image = image.topic(topic) if isinstance(topic, str) else image.topic_by_id(Uuid(topic))
+        if partition is None or topic_image is None:
             return -1, -1
-        is_own = found.leader == image.node_id and image.log_config(named.name).is_diskless
-        return (-1, -1) if is_own else (found.leader, found.leader_epoch)
+        is_own_diskless = partition.leader == image.node_id and image.log_config(topic_image.name).is_diskless
+        return (-1, -1) if is_own_diskless else (partition.leader, partition.leader_epoch)
 
     def add_to(self, response: ProduceResponse) -> None:
         """Name the leaders of the partitions that a Produce must go to instead."""
-        places: dict[int, NodeEndpoint] = {}
+        endpoints: dict[int, NodeEndpoint] = {}
         for topic in response.responses:
             name = topic.name or topic.topic_id
             for result in topic.partition_responses:
@@ -50,14 +53,14 @@ class LeaderHints:
                     continue
                 leader, epoch = self.leader(name, result.index)
                 result.current_leader = LeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch)
-                place = self.place(leader)
-                if place is not None:
-                    node_id, host, port, rack = place
-                    places[node_id] = NodeEndpoint(node_id=node_id, host=host, port=port, rack=rack)
-        response.node_endpoints = list(places.values())
+                endpoint = self.place(leader)
+                if endpoint is not None:
+                    node_id, host, port, rack = endpoint
+                    endpoints[node_id] = NodeEndpoint(node_id=node_id, host=host, port=port, rack=rack)
+        response.node_endpoints = list(endpoints.values())
 
     def place(self, node_id: int) -> HintedEndpoint | None:
-        """Return the address of an unfenced broker."""
+        """Return a broker's address; None if it is unknown or fenced, or has several listeners."""
         broker = self.image.brokers.get(node_id)
         if broker is None or broker.fenced or len(broker.endpoints) != 1:
             return None
@@ -65,7 +68,9 @@ class LeaderHints:
         return node_id, endpoint.host, endpoint.port, broker.rack
 
     def _find(self, topic: str | bytes, index: int) -> PartitionImage | None:
-        found = self.image.topic(topic) if isinstance(topic, str) else self.image.topic_by_id(Uuid(topic))
-        if found is None or not 0 <= index < len(found.partitions):
+        topic_image = (
+            self.image.topic(topic) if isinstance(topic, str) else self.image.topic_by_id(Uuid(topic))
+        )
+        if topic_image is None or not 0 <= index < len(topic_image.partitions):
             return None
-        return found.partitions[index]
+        return topic_image.partitions[index]

@@ -1,8 +1,11 @@
-"""Holds a response to Fetch or ShareFetch back until its slices of files are replaced by plain batches in memory.
+"""Delays a Fetch or ShareFetch response until its slices of files have been read into memory as plain batches.
 
-That is needed where the log says so (`needs_load`: encrypted, tiered or damaged), and for a native session, which
-turns batches into lines. A session that follows a log's end gets the last write from memory, in the turn of its commit.
-A follower gets the batches of a damaged log as they are stored.
+Records normally go from the segment file to the socket without a copy. They must be loaded if the log says so
+(`needs_load`: it is encrypted, tiered or damaged), and for a session of Rafka's native text protocol, which turns
+batches into lines.
+
+A native session that follows a log's end gets the last write from memory, in the turn of its commit. A follower
+gets the batches of a damaged log as they are stored.
 """
 
 from collections import Counter
@@ -23,11 +26,15 @@ if TYPE_CHECKING:
 LOADED_BYTES_MAX: Final = 4 << 20
 """A response of this size takes no more loaded batches, which unlike slices are held in memory."""
 PIPELINED_MAX: Final = 4
-"""Further concurrent responses of a connection leave without the batches that need loading."""
+"""The most responses of one connection that load at a time. Further ones are sent without the batches to load."""
 
 
 class SliceLoad:
-    """One partition's part of a response, in the turn in which its slices were cut."""
+    """One partition's part of a response, whose slices are to be loaded.
+
+    It must be created in the turn in which the slices were chosen, because it notes the log's generation. The
+    slices are stale once that has changed.
+    """
 
     __slots__ = ("data", "generation", "partition")
 
@@ -37,7 +44,9 @@ class SliceLoad:
         self.generation = partition.log.generation
 
     def recall(self) -> bool:
-        """Complete it without a read if its slice is the log's kept write, and have the next write kept."""
+        """Fill in the records without a read, if the log has kept them in memory as its last write. Return whether
+        it has.
+        """
         kept = self.partition.log.recall(self.generation, cast("list[FileSlice]", self.data.records))
         if kept is not None:
             self.data.records = bytearray(kept)
@@ -57,10 +66,11 @@ class SliceLoad:
 
 @mutable(repr=False)
 class LoadedReplies:
-    """The responses of one handler."""
+    """Loads the records of one request handler's responses, and then sends the responses."""
 
     out: Outbox
     _pending: Counter[ConnId] = field(factory=Counter)
+    """The number of responses that are loading, by connection."""
 
     def send(self, reply: Reply, reads: list[SliceLoad], *, is_native: bool, decrypts: bool = True) -> None:
         """Send a response once its reads are complete. A native session limits its own requests."""

@@ -1,7 +1,8 @@
-"""Tells a follower to copy a compacted log anew if it may have missed tombstones or markers (`removals.py`).
+"""Tells a follower to copy a compacted log again if it may have missed tombstones or transaction markers.
 
-The response has OFFSET_OUT_OF_RANGE and, unlike any other error, the leader's offsets. Kafka and Rafka 0.1.0 would ask
-again for ever, so such a follower gets the records, and the operator a warning.
+That happens when compaction removes them while the follower is away (`log/compaction/removals.py`). The response
+has OFFSET_OUT_OF_RANGE and, unlike any other error, the leader's offsets. Kafka and Rafka 0.1.0 would repeat the
+fetch for ever, so such a follower gets the records, and the operator gets a warning.
 """
 
 from rafka.core.api.fetch_request import FetchPartition

@@ -80,7 +80,9 @@ LATEST_TIERED = -5
 EARLIEST_PENDING_UPLOAD = -6
 """KIP-1023: the earliest not yet in the object store."""
 EPOCHS_FROM = 4
+"""The first version of ListOffsets with leader epochs."""
 NOT_AVAILABLE_FROM = 5
+"""The first version of ListOffsets that knows the error OFFSET_NOT_AVAILABLE."""
 ROOM_FROM = 4
 """The first DescribeLogDirs that says how large the volume is (KIP-827)."""
 LISTED_FROM = {MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9, EARLIEST_PENDING_UPLOAD: 11}
@@ -89,7 +91,7 @@ MISSING = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
 class PartialResponse:
-    """A response being assembled. missing: the number of unfinished parts."""
+    """A response that is being assembled, and is sent once all its parts are finished."""
 
     __slots__ = ("event", "missing", "response")
 
@@ -97,6 +99,7 @@ class PartialResponse:
         self.event = event
         self.response = response
         self.missing = 0
+        """The number of unfinished parts."""
 
 
 class TimestampQuery:
@@ -129,7 +132,7 @@ class DelayedDeleteRecords:
         self.result = result
         self.target = target
         self.ticket = Ticket(0)
-        """Not 0 while it waits for the other replicas."""
+        """Its ticket in the purgatory while it waits for the other replicas; 0 before that."""
 
 
 class VolumeQuery:
@@ -144,12 +147,13 @@ class VolumeQuery:
 
 @mutable(repr=False)
 class PartitionQueries:
-    """Serves the requests of this file. image: the committed metadata; only read here."""
+    """Serves the requests that the module lists, from the local partitions."""
 
     out: Outbox
     partitions: Partitions
     codecs: Codecs
     image: Image
+    """The committed metadata, which is only read here."""
     purgatory: Purgatory
     hints: LeaderHints
     _lookups: TimeLookups = field(init=False)
@@ -158,7 +162,7 @@ class PartitionQueries:
         self._lookups = TimeLookups(self.out, self.partitions, self.codecs)
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
-        """Serve a request of the family."""
+        """Serve one of these requests."""
         if isinstance(event.body, DescribeProducersRequest) and event.body.history_offset >= 0:
             from rafka.core.node.requests.record_history import record_history
 
@@ -181,19 +185,19 @@ class PartitionQueries:
         assert isinstance(request, ListOffsetsRequest)
         response = ListOffsetsResponse()
         partial = PartialResponse(event, response)
-        twice = repeated([(t.name, p.partition_index) for t in request.topics for p in t.partitions])
+        duplicates = repeated([(t.name, p.partition_index) for t in request.topics for p in t.partitions])
         for topic in request.topics:
             hosted, results = self.partitions.by_name(topic.name) or {}, []
-            for wanted in topic.partitions:
-                index, timestamp = wanted.partition_index, wanted.timestamp
+            for requested in topic.partitions:
+                index, timestamp = requested.partition_index, requested.timestamp
                 result = _blank_offset(index)
                 results.append(result)
                 partition = hosted.get(index)
-                if twice and (topic.name, index) in twice:
+                if duplicates and (topic.name, index) in duplicates:
                     result.error_code = ErrorCode.INVALID_REQUEST
                 elif partition is None:
                     result.error_code = self.hints.refusal(topic.name, index)
-                elif refusal := _refusal(partition, wanted, request.replica_id, event.api_version):
+                elif refusal := _refusal(partition, requested, request.replica_id, event.api_version):
                     result.error_code = refusal
                 elif timestamp >= 0 or timestamp == MAX_TIMESTAMP:
                     self._look_up(partial, partition, timestamp, result)
@@ -229,7 +233,7 @@ class PartitionQueries:
         self._reply(event, OffsetForLeaderEpochResponse(topics=topics))
 
     def _led(self, topic: str, index: int) -> tuple[Partition | None, ErrorCode | None]:
-        """Return a partition, and why it is not served here: another broker leads it, or there is none."""
+        """Return a local partition, if there is one, and the error to answer with unless this broker leads it."""
         partition = self.partitions.find(topic, index)
         if partition is None:
             return None, self.hints.refusal(topic, index)
@@ -243,18 +247,18 @@ class PartitionQueries:
         partial = PartialResponse(event, response)
         for topic in request.topics:
             results = []
-            for wanted in topic.partitions:
+            for requested in topic.partitions:
                 result = DeleteRecordsPartitionResult(
-                    partition_index=wanted.partition_index, low_watermark=-1
+                    partition_index=requested.partition_index, low_watermark=-1
                 )
                 results.append(result)
-                partition, refusal = self._led(topic.name, wanted.partition_index)
+                partition, refusal = self._led(topic.name, requested.partition_index)
                 if is_internal(topic.name) and event.conn != LOCAL_CONN:  # coordinators prune their own
                     result.error_code = ErrorCode.INVALID_TOPIC_EXCEPTION
                 elif partition is None or refusal is not None:
                     result.error_code = refusal or MISSING
                 else:
-                    self._delete_before(partial, partition, wanted.offset, result, now)
+                    self._delete_before(partial, partition, requested.offset, result, now)
             response.topics.append(DeleteRecordsTopicResult(name=topic.name, partitions=results))
         self._answer(partial)
 
@@ -274,7 +278,9 @@ class PartitionQueries:
             self._deleted_everywhere(deletion)
 
     def moved(self, partition: Partition, *, is_gone: bool = False) -> None:
-        """Complete the deletions that waited for the replicas' log starts. is_gone: the topic was deleted."""
+        """Complete the deletions that waited for the replicas' log start offsets. `is_gone` says the topic was
+        deleted.
+        """
         waiting, partition.purges = partition.purges, ()
         for deletion in waiting:
             assert isinstance(deletion, DelayedDeleteRecords)
@@ -290,7 +296,7 @@ class PartitionQueries:
     def _timed_out(self, deletion: DelayedDeleteRecords, _now: Now) -> None:
         """Answer for a partition whose replicas were too slow."""
         partition = deletion.partition
-        partition.purges = tuple(one for one in partition.purges if one is not deletion)
+        partition.purges = tuple(waiting for waiting in partition.purges if waiting is not deletion)
         self._fail(deletion, ErrorCode.REQUEST_TIMED_OUT)
 
     def _deleted_everywhere(self, deletion: DelayedDeleteRecords) -> None:
@@ -316,12 +322,12 @@ class PartitionQueries:
         """Answer DescribeLogDirs: the one directory and its replicas."""
         request = event.body
         assert isinstance(request, DescribeLogDirsRequest)
-        asked: dict[tuple[str, int], None] | None = None
+        requested: dict[tuple[str, int], None] | None = None
         if request.topics is not None:
-            asked = {(topic.topic, index): None for topic in request.topics for index in topic.partitions}
+            requested = {(topic.topic, index): None for topic in request.topics for index in topic.partitions}
         topics: dict[str, DescribeLogDirsTopic] = {}
         for partition in self.partitions:
-            if asked is None or (partition.topic, partition.index) in asked:
+            if requested is None or (partition.topic, partition.index) in requested:
                 topic = topics.setdefault(partition.topic, DescribeLogDirsTopic(name=partition.topic))
                 topic.partitions.append(_described(partition, now))
         result = DescribeLogDirsResult(
@@ -365,14 +371,14 @@ class PartitionQueries:
 
         Only the time of the append is in memory: producers expire by it, so old timestamps do not expire them early.
         """
-        wanted = [
+        last_batches = [
             (partition.log, state, partition.log.producers.last_offset(state.producer_id))
             for topic in topics
             for result in topic.partitions
             if (partition := self.partitions.find(topic.name, result.partition_index)) is not None
             for state in result.active_producers
         ]
-        for log, state, offset in wanted:
+        for log, state, offset in last_batches:
             timestamp = yield from log.batch_timestamp(offset)
             if not isinstance(timestamp, ErrorCode):
                 state.last_timestamp = timestamp
@@ -473,6 +479,7 @@ def _blank_offset(index: int) -> ListOffsetsPartitionResponse:
 def _refusal(
     partition: Partition, wanted: ListOffsetsPartition, replica_id: int, version: int
 ) -> ErrorCode | None:
+    """Return the error with which one partition of a ListOffsets is refused, if any."""
     if partition.following is not None:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
     refusal = _no_end(partition) or partition.epoch_refusal(wanted.current_leader_epoch)
@@ -494,8 +501,8 @@ def _not_yet(partition: Partition, version: int) -> ErrorCode | None:
     """Refuse to report the end while the previous leader may have reported a higher one (KIP-207)."""
     if partition.leading is None or partition.leading.is_caught_up:
         return None
-    known = version >= NOT_AVAILABLE_FROM
-    return ErrorCode.OFFSET_NOT_AVAILABLE if known else ErrorCode.LEADER_NOT_AVAILABLE
+    client_knows_error = version >= NOT_AVAILABLE_FROM
+    return ErrorCode.OFFSET_NOT_AVAILABLE if client_knows_error else ErrorCode.LEADER_NOT_AVAILABLE
 
 
 def _no_end(partition: Partition) -> ErrorCode | None:
@@ -511,6 +518,7 @@ def _readable_end(partition: Partition, request: object) -> int:
 def _special(
     partition: Partition, timestamp: int, request: ListOffsetsRequest, result: ListOffsetsPartitionResponse
 ) -> None:
+    """Fill in the result for a special timestamp that needs no read of the log."""
     if timestamp == LATEST:
         result.offset = (
             _readable_end(partition, request) if request.replica_id < 0 else partition.log.log_end_offset
@@ -560,15 +568,17 @@ def _producers(partition: Partition | None, index: int, missing: ErrorCode) -> P
     if partition is None:
         return PartitionResponse(partition_index=index, error_code=missing)
     # A mirrored log's transactions have their coordinators in another cluster, and would look as if they hung.
-    known = None if partition.log.config.is_mirrored else partition.log.transactions
+    transactions = None if partition.log.config.is_mirrored else partition.log.transactions
     active = [
         ProducerState(
             producer_id=producer_id,
             producer_epoch=epoch,
             last_sequence=last_sequence,
             last_timestamp=wall_ms,
-            coordinator_epoch=-1 if known is None else known.coordinator_epochs.get(producer_id, -1),
-            current_txn_start_offset=-1 if known is None else known.open.get(producer_id, -1),
+            coordinator_epoch=-1
+            if transactions is None
+            else transactions.coordinator_epochs.get(producer_id, -1),
+            current_txn_start_offset=-1 if transactions is None else transactions.open.get(producer_id, -1),
         )
         for producer_id, epoch, last_sequence, wall_ms in partition.log.producers.active()
     ]

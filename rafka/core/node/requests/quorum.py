@@ -11,7 +11,11 @@ from rafka.core.types import ConnId, Now
 
 
 class QuorumHandler:
-    """Hands requests to the quorum. follows: takes the connection and id of a replica; None on a single node."""
+    """Passes requests to the metadata quorum.
+
+    `follows` is called with the connection and the node id of each replica that fetches. It is None on a single
+    node.
+    """
 
     def __init__(self, quorum: RaftManager, follows: Callable[[ConnId, int], None] | None) -> None:
         self._quorum = quorum

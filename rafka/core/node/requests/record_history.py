@@ -1,4 +1,7 @@
-"""The history of one record, which a client asks for by Rafka's own tags in DescribeProducers."""
+"""Answers a request for the history of one record: the events that this broker remembers about it.
+
+A client asks for it with Rafka's own tagged fields in DescribeProducers.
+"""
 
 from typing import Final
 
@@ -24,11 +27,12 @@ def record_history(
     partition = partitions.find(topic.name, topic.partition_indexes[0])
     if partition is not None and request.history_offset < partition.log.log_end_offset:
         events = partitions.history.events(partition.log, request.history_epoch, request.history_offset)
-        response.history = [_message(one, client.tenant) for one in events[:EVENTS_MAX]]
+        response.history = [_message(event, client.tenant) for event in events[:EVENTS_MAX]]
     return response
 
 
 def _message(event: RememberedEvent, tenant: str) -> HistoryEvent:
+    """Convert an event for the response. A tenant sees only its own clients, and those that act in a group."""
     actor = event.actor or HistoryActor()
     if tenant and not actor.group_id and prefix_of_principal(actor.principal) != tenant:
         actor = HistoryActor()

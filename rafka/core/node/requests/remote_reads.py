@@ -1,8 +1,9 @@
-"""A consumer's fetch below the local files of a tiered log.
+"""Serves a consumer's fetch from the object store, for an offset below the local files of a tiered log.
 
-It never waits for the object store itself. It gets the batches of a chunk that is in memory; otherwise the chunk is
-loaded, and the partition has no records until then. So a slow store delays no other partition of the same fetch, and
-a fetch that ends leaves its chunk for the next. A fetch of many partitions loads the chunks of a few at a time.
+The store is read in chunks (`log/tiered/chunk.py`), and a fetch never waits for the store itself. It gets the
+batches of a chunk that is in memory. Otherwise the chunk is loaded, and the partition has no records until then. So
+a slow store delays no other partition of the same fetch, and a fetch that ends leaves its chunk for the next. A
+fetch of many partitions loads the chunks of a few at a time.
 """
 
 from rafka.core.api.fetch_request import FetchPartition
@@ -17,7 +18,10 @@ from rafka.core.replication.partition import Partition
 def read_remote(
     fetch: DelayedFetch, partition: Partition, wanted: FetchPartition, limit: int, taken: FetchAttempt
 ) -> PartitionData:
-    """Return a partition's part of the response. limit: the most bytes of the whole response."""
+    """Return a partition's part of a fetch response.
+
+    `limit` is the size limit of the whole response, and `taken` is what the response holds so far.
+    """
     log, offset = partition.log, wanted.fetch_offset
     refusal = partition.epoch_refusal(wanted.current_leader_epoch)
     if refusal is None and partition.following is not None:

@@ -25,14 +25,14 @@ class RackAwareSelector:
         leading = partition.leading
         if leading is None or not rack or self._is_in(rack, self._image.node_id):
             return NO_NODE
-        near = [
-            copy
-            for copy in leading.copies.values()
-            if copy.node_id in leading.isr.members
-            and copy.log_start_offset <= offset <= copy.end_offset
-            and self._is_in(rack, copy.node_id)
+        candidates = [
+            replica
+            for replica in leading.copies.values()
+            if replica.node_id in leading.isr.members
+            and replica.log_start_offset <= offset <= replica.end_offset
+            and self._is_in(rack, replica.node_id)
         ]
-        return max(near, key=_rank).node_id if near else NO_NODE
+        return max(candidates, key=_rank).node_id if candidates else NO_NODE
 
     def _is_in(self, rack: str, node_id: int) -> bool:
         broker = self._image.brokers.get(node_id)

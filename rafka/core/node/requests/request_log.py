@@ -1,6 +1,7 @@
 """The request log: a line for each failed request at INFO, and for every request at DEBUG. It shows no contents.
 
-It is the first stage, and exists only while its logger has one of these levels.
+It is the first of the stages that a request passes before its handler, and exists only while its logger has one of
+these levels.
 """
 
 from typing import Any, Final
@@ -26,7 +27,9 @@ class RequestLog:
     levels: LoggerLevels
 
     def admit(self, request: Requested, client: ClientIdentity, now: Now, /) -> Requested:
-        """Wait for the response, unless the request has been here before and a quota held it."""
+        """Arrange to log the request at its response. A request that a quota has held comes twice, and is logged
+        once.
+        """
         if request.correlation not in self.stages.amendments.get(request.conn, ()):
             fields: dict[str, object] = {
                 "request": request_id(request.conn, request.correlation),
@@ -49,13 +52,15 @@ class RequestLog:
 
 @mutable(repr=False)
 class _LoggedRequest:
+    """A request that waits for its response, with the fields of its log line."""
+
     log: RequestLog
     fields: dict[str, object]
     begun: MonoNs
 
     def answered(self, response: Any, now: Now) -> object:
         out, ms = self.log.stages.out, round((now.mono - self.begun) / 1e6, 1)
-        errors = [] if response is None else [one for one in outcomes(response) if one != SUCCESS]
+        errors = [] if response is None else [outcome for outcome in outcomes(response) if outcome != SUCCESS]
         if errors:
             out.note("info", "request failed", **self.fields, ms=ms, errors=",".join(errors))
         elif self.log.levels.shows(REQUEST_LOGGER, "debug"):

@@ -29,7 +29,7 @@ class _LargeBatch(Exception):
 
 
 class _SmallBatchCodecs:
-    """`Codecs` whose `decompress_pieces` raises _LargeBatch."""
+    """A wrapper of `Codecs` that raises _LargeBatch when a batch decompresses to more than SMALL_BYTES."""
 
     def __init__(self, codecs: Codecs) -> None:
         self._codecs = codecs
@@ -50,7 +50,7 @@ class _SmallBatchCodecs:
 
 
 class TimeLookups:
-    """The lookups of one broker."""
+    """Runs the lookups by time of one broker: the small ones concurrently, and the large ones in a queue."""
 
     def __init__(self, out: Outbox, partitions: Partitions, codecs: Codecs) -> None:
         self._out = out
