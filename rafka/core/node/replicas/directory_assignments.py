@@ -64,7 +64,7 @@ class DirectoryAssignments:
         """Check the image again after the backoff. Only the image confirms success."""
         self.reporter.back_off(now)
 
-    def _misplaced(self, own: BrokerImage) -> list[TopicData]:
+    def _misplaced(self, broker: BrokerImage) -> list[TopicData]:
         """Return the replicas to report. Partitions with a leader come first: the others may have to wait for one."""
         topics: list[TopicData] = []
         room = PARTITIONS_MAX
@@ -74,8 +74,8 @@ class DirectoryAssignments:
                     PartitionData(partition_index=partition.index)
                     for partition in topic.partitions
                     if (partition.leader != NO_LEADER) == has_leader
-                    and own.node_id in partition.replicas
-                    and _is_unknown(partition.directory_of(own.node_id), own)
+                    and broker.node_id in partition.replicas
+                    and _is_unknown(partition.directory_of(broker.node_id), broker)
                 ]
                 if partitions and room > 0:
                     topics.append(TopicData(topic_id=topic.topic_id, partitions=partitions[:room]))
@@ -83,6 +83,6 @@ class DirectoryAssignments:
         return topics
 
 
-def _is_unknown(directory: Uuid, own: BrokerImage) -> bool:
+def _is_unknown(directory: Uuid, broker: BrokerImage) -> bool:
     """Whether a directory is unknown to this broker. `offline_replicas.py` handles LOST."""
-    return directory != LOST and not is_online(directory, own)
+    return directory != LOST and not is_online(directory, broker)

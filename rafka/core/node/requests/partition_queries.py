@@ -206,14 +206,16 @@ class PartitionQueries:
             response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=results))
         self._answer(partial)
 
-    def _found(self, query: TimestampQuery, found: TimestampLookupResult, _now: Now) -> None:
+    def _found(self, query: TimestampQuery, outcome: TimestampLookupResult, _now: Now) -> None:
         """Take the result of a lookup; answer if it was the last."""
         result = query.result
-        if isinstance(found, ErrorCode):
-            result.error_code = query.partition.read_refusal(found)
-        elif isinstance(found, tuple) and found[1] < _readable_end(query.partition, query.partial.event.body):
-            result.timestamp, result.offset, result.leader_epoch = found
-        elif isinstance(found, tuple):
+        if isinstance(outcome, ErrorCode):
+            result.error_code = query.partition.read_refusal(outcome)
+        elif isinstance(outcome, tuple) and outcome[1] < _readable_end(
+            query.partition, query.partial.event.body
+        ):
+            result.timestamp, result.offset, result.leader_epoch = outcome
+        elif isinstance(outcome, tuple):
             result.error_code = _not_yet(query.partition, query.partial.event.api_version) or ErrorCode.NONE
         query.partial.missing -= 1
         self._answer(query.partial)
@@ -477,15 +479,15 @@ def _blank_offset(index: int) -> ListOffsetsPartitionResponse:
 
 
 def _refusal(
-    partition: Partition, wanted: ListOffsetsPartition, replica_id: int, version: int
+    partition: Partition, requested: ListOffsetsPartition, replica_id: int, version: int
 ) -> ErrorCode | None:
     """Return the error with which one partition of a ListOffsets is refused, if any."""
     if partition.following is not None:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
-    refusal = _no_end(partition) or partition.epoch_refusal(wanted.current_leader_epoch)
+    refusal = _no_end(partition) or partition.epoch_refusal(requested.current_leader_epoch)
     if refusal is not None:
         return refusal
-    timestamp = wanted.timestamp
+    timestamp = requested.timestamp
     if timestamp < EARLIEST_PENDING_UPLOAD or version < LISTED_FROM.get(timestamp, 0):
         return ErrorCode.UNSUPPORTED_VERSION
     log = partition.log
@@ -548,20 +550,20 @@ def _special(
 
 
 def _epoch_end(
-    partition: Partition | None, refusal: ErrorCode | None, wanted: OffsetForLeaderPartition
+    partition: Partition | None, refusal: ErrorCode | None, requested: OffsetForLeaderPartition
 ) -> EpochEndOffset:
     if partition is None or refusal is not None:
-        return EpochEndOffset(partition=wanted.partition, error_code=refusal or MISSING)
-    refusal = _no_end(partition) or partition.epoch_refusal(wanted.current_leader_epoch)
+        return EpochEndOffset(partition=requested.partition, error_code=refusal or MISSING)
+    refusal = _no_end(partition) or partition.epoch_refusal(requested.current_leader_epoch)
     if refusal is not None:
-        return EpochEndOffset(partition=wanted.partition, error_code=refusal)
-    if wanted.leader_epoch == partition.leader_epoch:
+        return EpochEndOffset(partition=requested.partition, error_code=refusal)
+    if requested.leader_epoch == partition.leader_epoch:
         # A sole replica reports its durable end: a crash may give the offsets above it to other records.
         end = partition.high_watermark if partition.leading is None else partition.log.log_end_offset
-        epoch = wanted.leader_epoch
+        epoch = requested.leader_epoch
     else:
-        epoch, end = partition.epoch_end(wanted.leader_epoch)
-    return EpochEndOffset(partition=wanted.partition, leader_epoch=epoch, end_offset=end)
+        epoch, end = partition.epoch_end(requested.leader_epoch)
+    return EpochEndOffset(partition=requested.partition, leader_epoch=epoch, end_offset=end)
 
 
 def _producers(partition: Partition | None, index: int, missing: ErrorCode) -> PartitionResponse:

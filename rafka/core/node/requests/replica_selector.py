@@ -39,5 +39,5 @@ class RackAwareSelector:
         return broker is not None and not broker.fenced and broker.rack == rack
 
 
-def _rank(copy: RemoteReplica) -> tuple[int, int, int]:
-    return copy.end_offset, copy.caught_up_ns, copy.node_id
+def _rank(replica: RemoteReplica) -> tuple[int, int, int]:
+    return replica.end_offset, replica.caught_up_ns, replica.node_id

@@ -77,9 +77,9 @@ class TimeLookups:
         except _LargeBatch:
             return ErrorCode.MESSAGE_TOO_LARGE
 
-    def _small_done(self, lookup: TimeLookup, found: TimestampLookupResult, now: Now) -> None:
-        if found is not ErrorCode.MESSAGE_TOO_LARGE:
-            lookup[2](found, now)
+    def _small_done(self, lookup: TimeLookup, result: TimestampLookupResult, now: Now) -> None:
+        if result is not ErrorCode.MESSAGE_TOO_LARGE:
+            lookup[2](result, now)
             return
         self._large.append(lookup)
         if len(self._large) == 1:
@@ -88,7 +88,7 @@ class TimeLookups:
     def _start_large(self) -> None:
         run(self._search(self._large[0], self._codecs), self._out, self._large_done)
 
-    def _large_done(self, found: TimestampLookupResult, now: Now) -> None:
-        self._large.popleft()[2](found, now)
+    def _large_done(self, result: TimestampLookupResult, now: Now) -> None:
+        self._large.popleft()[2](result, now)
         if self._large:
             self._start_large()
