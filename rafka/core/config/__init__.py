@@ -1,13 +1,24 @@
 """All settings, under Kafka's names, with their types, defaults and bounds.
 
-    setting.py   one setting and its parser      topic.py     the table of topic settings
-    broker.py    the table of broker settings    unserved.py  Kafka's settings without effect here
-    resolve.py   precedence between layers       settings.py  a node's settings as one value
-    log.py       the settings of one log         quorum.py    roles, controllers and their listeners
-    group.py     the settings of one group       group_protocols.py  their defaults and bounds on the broker
+    setting.py          one setting and its parser
+    broker.py           the table of broker settings
+    topic.py            the table of topic settings
+    group.py            the settings of one group
+    group_protocols.py  their defaults and bounds on the broker
+    unserved.py         Kafka's settings that have no effect here
+    resolve.py          the precedence between topic, broker and default values
+    settings.py         a node's settings as one validated value
+    quorum.py           roles, controllers and their listeners
+    log.py              the settings of one log
 
-A feature such as racks, quotas or the native protocol has its rows in a module of its own. `security` has those of
-authentication, authorization, encryption and tenants; `remote` those of the object store and of mirrors.
+A feature such as racks, quotas or the native protocol has its settings in a module of its own. `security` has those
+of authentication, authorization, encryption and tenants; `remote` has those of the object store and of mirrors.
+
+These words are used throughout the package:
+
+- A row is one `Setting` in a table.
+- A value is canonical once `Setting.parse` has validated and normalized its text.
+- `given` holds the values that were set explicitly, by name. `own` holds the overrides of one topic or group.
 
 Importing this package imports only `log.py`; callers import the tables from their modules.
 """

@@ -1,6 +1,8 @@
-"""Hosts for listeners that name none, such as `PLAINTEXT://:9092`, where other nodes or clients must be told one.
+"""Finds a host to advertise for a listener that names none, such as `PLAINTEXT://:9092`.
 
-A controller is advertised at its entry in controller.quorum.voters, anything else under the name of the machine.
+A controller listener is advertised at the node's entry in controller.quorum.voters. Any other is advertised under
+the name of the machine.
+
 Source: Kafka's `ListenerInfo.withWildcardHostnamesResolved`.
 """
 
@@ -13,18 +15,21 @@ ADVERTISED = "advertised.listeners"
 
 
 def with_advertised_hosts(pairs: Mapping[str, str], host_name: Callable[[], str]) -> dict[str, str]:
-    """Complete advertised.listeners; malformed entries are left for `Settings` to refuse. host_name: may be slow."""
+    """Return the settings with advertised.listeners completed. Malformed entries are left for `Settings` to refuse.
+
+    `host_name` is called only if it is needed, because it may be slow.
+    """
     advertised = list(entries(pairs.get(ADVERTISED, "")))
-    names = [one.partition("://")[0].upper() for one in advertised]
+    names = [entry.partition("://")[0].upper() for entry in advertised]
     voters = {str(node_id): address for node_id, address in static_voters(pairs).items()}
-    own = voters.get(pairs.get("node.id", pairs.get("broker.id", "")).strip())
+    voter_address = voters.get(pairs.get("node.id", pairs.get("broker.id", "")).strip())
     for listener in entries(pairs.get("listeners", "")) if is_clustered(pairs) else ():
         name, _, address = listener.partition("://")
         host = address.rpartition(":")[0].strip("[]")
         if name.upper() in names or host not in EVERYWHERE:
             continue
-        if own is not None and name.upper() in controller_names(pairs)[:1]:
-            advertised.append(f"{name}://{own}")
+        if voter_address is not None and name.upper() in controller_names(pairs)[:1]:
+            advertised.append(f"{name}://{voter_address}")
         elif not host:
             advertised.append(listener)
     text = ",".join(advertised)

@@ -58,7 +58,9 @@ _OWN_DEFAULTS: dict[str, tuple[ConfigType, str | None, int | None, str]] = {
         "The longest time that records may stay unsynced; obeyed as flush=fsync.",
     ),
 }
+"""The type, default, lower bound and description of the synonyms that do not copy these from their topic setting."""
 _STATIC = ("log.retention.minutes", "log.retention.hours", "log.roll.hours", "log.roll.jitter.hours")
+"""The synonyms that cannot be changed while the broker runs."""
 
 
 def _address(text: str) -> str | None:
@@ -81,6 +83,7 @@ def _protocols(text: str) -> str | None:
 
 
 def _topic_default(topic: Setting, name: str) -> Setting:
+    """Return the broker setting `name`, which supplies the default of a topic setting."""
     kind, default, low, text = _OWN_DEFAULTS.get(name, (topic.kind, topic.default, topic.low, topic.text))
     # A fixed setting is compared with its default; an unset default behaves like zero.
     return Setting(

@@ -58,9 +58,10 @@ SUBSCRIPTION_SETTINGS: Final = table(
 
 @value
 class RequestedMetrics:
-    """The union of the subscriptions that match one client. prefixes: sorted; empty: the client pushes nothing."""
+    """The metrics that one client is asked to push: the union of the subscriptions that match it."""
 
     prefixes: tuple[str, ...]
+    """The sorted prefixes of the metrics' names. If it is empty, the client pushes nothing."""
     interval_ms: int
 
     def includes(self, name: str) -> bool:
@@ -71,23 +72,23 @@ class RequestedMetrics:
 def requested_metrics(
     subscriptions: Iterable[Mapping[str, str]], client: Mapping[str, str]
 ) -> RequestedMetrics:
-    """Combine the subscriptions that match a client. client: its value for each of SELECTORS."""
+    """Combine the subscriptions that match a client. `client` has its value for each of SELECTORS."""
     prefixes: set[str] = set()
     interval_ms = _DEFAULT_INTERVAL_MS
-    for given in subscriptions:
+    for subscription in subscriptions:
         try:
-            own = {
-                name: one.parse(given.get(name, one.default or ""))
-                for name, one in SUBSCRIPTION_SETTINGS.items()
+            values = {
+                name: setting.parse(subscription.get(name, setting.default or ""))
+                for name, setting in SUBSCRIPTION_SETTINGS.items()
             }
         except ConfigError:
             continue  # an Apache Kafka controller accepts patterns that only Java understands
-        conditions = [entry.split("=", 1) for entry in entries(own["match"])]
+        conditions = [entry.split("=", 1) for entry in entries(values["match"])]
         if all(
             _compiled(pattern.strip()).fullmatch(client[selector.strip()]) for selector, pattern in conditions
         ):
-            prefixes.update(entries(own["metrics"]))
-            interval_ms = min(interval_ms, int(own[INTERVAL]))
+            prefixes.update(entries(values["metrics"]))
+            interval_ms = min(interval_ms, int(values[INTERVAL]))
     return RequestedMetrics(
         (ALL_METRICS,) if ALL_METRICS in prefixes else tuple(sorted(prefixes)), interval_ms
     )

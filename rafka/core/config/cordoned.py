@@ -17,17 +17,19 @@ ALL: Final = "*"
 
 
 def names_of(data_dir: str, static: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the valid names of the data directory. data_dir: its full path; static: the start-up settings."""
+    """Return the names that stand for the data directory: its full path, and log.dirs as the start-up settings have
+    it.
+    """
     configured = static.get("log.dirs")
     return (data_dir,) if configured is None else (data_dir, configured)
 
 
 def wrong_with_cordon(text: str, names: tuple[str, ...]) -> str | None:
-    """Return the error in a canonical value, or None. names: see `names_of`."""
-    given = entries(text)
-    if ALL in given and len(given) > 1:
+    """Return the error in a canonical value, or None. `names` is the result of `names_of`."""
+    directories = entries(text)
+    if ALL in directories and len(directories) > 1:
         return f"When {CORDONED} is set to {ALL}, it must not contain other values"
-    missing = [entry for entry in given if entry != ALL and entry not in names]
+    missing = [entry for entry in directories if entry != ALL and entry not in names]
     if not missing:
         return None
     return (

@@ -28,9 +28,9 @@ _BY_DURATION: Final = (
     r"(?:T(?=.)(?:(\d{1,19})H)?(?:(\d{1,19})M)?(?:(\d{1,19})(?:[.,](\d{0,9}))?S)?)?)"
 )
 _INHERITED: Final = (
-    *(f"{one}.session.timeout.ms" for one in GROUP_PROTOCOLS),
-    *(f"{one}.heartbeat.interval.ms" for one in GROUP_PROTOCOLS),
-    *(f"{one}.assignment.interval.ms" for one in GROUP_PROTOCOLS),
+    *(f"{protocol}.session.timeout.ms" for protocol in GROUP_PROTOCOLS),
+    *(f"{protocol}.heartbeat.interval.ms" for protocol in GROUP_PROTOCOLS),
+    *(f"{protocol}.assignment.interval.ms" for protocol in GROUP_PROTOCOLS),
     "share.record.lock.duration.ms",
     "share.delivery.count.limit",
     "share.partition.max.record.locks",
@@ -42,7 +42,7 @@ _INHERITED: Final = (
     "streams.rack.aware.assignment.tags",
 )
 """The settings whose default is the broker's setting of the same name after "group."."""
-_OFFLOADS: Final = tuple(f"{one}.assignor.offload.enable" for one in GROUP_PROTOCOLS)
+_OFFLOADS: Final = tuple(f"{protocol}.assignor.offload.enable" for protocol in GROUP_PROTOCOLS)
 INTERNAL_GROUP_SETTINGS: Final = (
     *_OFFLOADS,
     "streams.num.warmup.replicas",
@@ -59,10 +59,10 @@ def _inherited(name: str) -> Setting:
 
 def _duration_ms(text: str) -> int | None:
     """Return the duration in "by_duration:PnDTnHnMn.nS"; None for any other text."""
-    found = re.fullmatch(_BY_DURATION, text)
-    if found is None:
+    duration = re.fullmatch(_BY_DURATION, text)
+    if duration is None:
         return None
-    *whole, fraction = found.groups("0")
+    *whole, fraction = duration.groups("0")
     days, hours, minutes, seconds = map(int, whole)
     seconds += ((days * 24 + hours) * 60 + minutes) * 60
     return min(seconds * 1000 + int(fraction.ljust(3, "0")[:3]), INT64_MAX)
@@ -188,13 +188,15 @@ def group_text(setting: Setting, own: Mapping[str, str], broker: Mapping[str, st
 
 
 def group_config_of(own: Mapping[str, str], broker: Mapping[str, str]) -> GroupConfig:
-    """Return the settings of a group. own: its overrides; broker: the broker settings that are set, canonical."""
+    """Return the settings in effect for a group, from its overrides and the broker's canonical settings."""
     # A test checks that the types in the tables match the types of the fields.
     typed: dict[str, Any] = {
         name.removeprefix("group."): setting.typed(broker_text(name, broker))
         for name, setting in GROUP_PROTOCOL_SETTINGS.items()
     }
-    typed |= {name: one.typed(group_text(one, own, broker)) for name, one in GROUP_SETTINGS.items()}
+    typed |= {
+        name: setting.typed(group_text(setting, own, broker)) for name, setting in GROUP_SETTINGS.items()
+    }
     typed |= {
         "consumer.assignors": assignors_of("consumer", broker),
         "consumer.migration.policy": typed["consumer.migration.policy"].lower(),

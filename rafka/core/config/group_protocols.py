@@ -23,9 +23,9 @@ _ASSIGNORS: Final = {
 _POLICIES: Final = ("bidirectional", "upgrade", "downgrade", "disabled")
 
 _BOUNDS: Final = {
-    **{f"{one}.session.timeout.ms": (45_000, 60_000) for one in GROUP_PROTOCOLS},
-    **{f"{one}.heartbeat.interval.ms": (5000, 15_000) for one in GROUP_PROTOCOLS},
-    **{f"{one}.assignment.interval.ms": (0, 15_000) for one in GROUP_PROTOCOLS},
+    **{f"{protocol}.session.timeout.ms": (45_000, 60_000) for protocol in GROUP_PROTOCOLS},
+    **{f"{protocol}.heartbeat.interval.ms": (5000, 15_000) for protocol in GROUP_PROTOCOLS},
+    **{f"{protocol}.assignment.interval.ms": (0, 15_000) for protocol in GROUP_PROTOCOLS},
     "share.delivery.count.limit": (2, 10),
     "share.record.lock.duration.ms": (15_000, 60_000),
     "share.partition.max.record.locks": (100, 4000),
@@ -185,7 +185,7 @@ GROUP_PROTOCOL_SETTINGS: Final = _VALUES | table(*_bound_rows())
 
 
 def broker_text(name: str, broker: Mapping[str, str]) -> str:
-    """Return the value of one of these settings. broker: the canonical values that are set."""
+    """Return the value of one of these settings: from `broker`, the canonical values that are set, or its default."""
     return broker.get(name, GROUP_PROTOCOL_SETTINGS[name].default or "")
 
 
@@ -199,14 +199,15 @@ def bounds_of(name: str, broker: Mapping[str, str]) -> tuple[int | None, int | N
 
 
 def _assignor_name(protocol: str, entry: str) -> str | None:
-    known = _ASSIGNORS[protocol]
-    return entry if entry in known.values() else known.get(entry.removeprefix(_PACKAGE))
+    names_by_class = _ASSIGNORS[protocol]
+    return entry if entry in names_by_class.values() else names_by_class.get(entry.removeprefix(_PACKAGE))
 
 
 def assignors_of(protocol: str, broker: Mapping[str, str]) -> tuple[str, ...]:
     """Return the names of a protocol's configured assignors; all built-in ones if none of them is configured."""
     names = [
-        _assignor_name(protocol, one) for one in entries(broker_text(f"group.{protocol}.assignors", broker))
+        _assignor_name(protocol, entry)
+        for entry in entries(broker_text(f"group.{protocol}.assignors", broker))
     ]
     return tuple(name for name in names if name) or tuple(_ASSIGNORS[protocol].values())
 

@@ -1,4 +1,9 @@
-"""The typed settings of one partition's log, built by `resolve.py`, and the shortcuts that they allow an append."""
+"""The typed settings of one partition's log, which `resolve.py` builds, and the shortcuts that they allow.
+
+A shortcut is a faster way to append that skips some checks, and so is correct only under certain settings. Every
+field of `LogConfig` must be classified here: in SHORTCUTS, `_OBEYED` or `_APPLIED_ELSEWHERE`. Otherwise all
+shortcuts are off, so that a new setting cannot be bypassed by accident.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -15,7 +20,7 @@ DECOMPRESSED_BYTES_MAX = 2_147_483_639
 """The default of max.decompressed.message.bytes, which stands for no limit."""
 UNPACK_LIMIT = "batch.unpack.max.bytes"
 UNPACK_BYTES = 64 << 20
-"""The default of UNPACK_LIMIT, unless UNPACK_RATIO times the message.max.bytes of the start is more."""
+"""The default of UNPACK_LIMIT. It rises to UNPACK_RATIO times the message.max.bytes that the broker started with."""
 UNPACK_RATIO = 32
 UNPACK_BYTES_HIGH = 256 << 20
 INDEX_BYTES = 10 << 20
@@ -38,13 +43,13 @@ SHORTCUTS: dict[str, dict[str, tuple[object, ...]]] = {
     },
     "has_roll_limits": {"encryption_key_ids": ((),)},
 }
-"""For each shortcut, which is a flag of `LogConfig`: the values that it needs of some settings."""
+"""For each shortcut, which is a flag of `LogConfig`: the settings that it depends on, and the values that allow it."""
 _OBEYED = """
     cleanup_compact index_interval_bytes is_reading_cheap max_compaction_lag_ms max_decompressed_message_bytes
     max_message_bytes message_timestamp_after_max_ms record_validation segment_bytes segment_index_bytes
     segment_jitter_ms segment_ms
 """
-"""The shortcuts compare a batch with these themselves."""
+"""The settings that the shortcuts themselves check a batch against."""
 _APPLIED_ELSEWHERE = """
     erasures is_diskless is_mirrored
     cleanup_delete compression_gzip_level compression_lz4_level compression_zstd_level delete_retention_ms
@@ -52,24 +57,29 @@ _APPLIED_ELSEWHERE = """
     min_insync_racks preferred_leader_rack
     min_insync_replicas receipts retention_bytes retention_ms tiering unpack_bytes_max
 """
-"""These concern no append, or only code that no shortcut bypasses."""
+"""The settings that do not concern appends, or only concern code that no shortcut bypasses."""
 CLASSIFIED = frozenset((_OBEYED + _APPLIED_ELSEWHERE).split()).union(*SHORTCUTS.values())
 """While `LogConfig` has a setting that is not among these, no topic allows any shortcut."""
 
 
 @value
 class Hold:
-    """A named limit on a log's retention and compaction, which its owner moves with `Log.move_hold`.
+    """A named limit on a log's retention and compaction.
 
-    keep_from: no record from here on is deleted. compact_to: no batch from here on is changed.
-    needs_originals: the owner reads each batch as its leader appended it. A follower that got batches compacted, or
-    not at all, stays out of the ISR until `keep_from` has passed them.
+    A feature that must process records before they disappear owns a hold, and advances it with `Log.move_hold`.
     """
 
     name: str
     keep_from: int = 0
+    """No record from this offset on is deleted."""
     compact_to: int = 0
+    """No batch from this offset on is changed."""
     needs_originals: bool = False
+    """Whether the owner must read each batch as its leader appended it.
+
+    A follower that received some batches compacted, or not at all, then stays out of the ISR until `keep_from` has
+    passed them.
+    """
 
 
 RECEIPTS_HOLD = Hold("receipts", needs_originals=True)
@@ -78,28 +88,30 @@ TIER_HOLD = Hold("tier")
 
 @value
 class Tiering:
-    """The settings of a tiered topic. retention_ms, retention_bytes: of the whole log; -1: no limit.
-
-    copies: whether segments are still uploaded. lag_ms, lag_bytes: a closed one waits until it is so old, or so much
-    has followed it; -1: that does not end its wait.
-    """
+    """The settings of a tiered topic, whose older records are in the object store."""
 
     retention_ms: int
+    """The time limit of the whole log, including its part in the store; -1 means none."""
     retention_bytes: int
+    """The size limit of the whole log; -1 means none."""
     copies: bool = True
+    """Whether segments are still uploaded."""
     lag_ms: int = 0
+    """A closed segment is uploaded once it is this old. With -1, its age does not count."""
     lag_bytes: int = -1
+    """A closed segment is also uploaded once this many bytes follow it. With -1, that size does not count."""
 
 
 @value
 class LogConfig:
     """A log's configuration: topic settings, resolved against the broker's defaults.
 
-    Names are Kafka's topic settings with underscores; times in ms, sizes in bytes, -1 = without limit.
+    The names are those of Kafka's topic settings, with underscores. Times are in ms, sizes are in bytes, and -1
+    means no limit.
     """
 
     flush_fsync: bool = True
-    """Rafka's `flush=fsync|os`: acknowledged means synced, or means written to the page cache."""
+    """Whether a batch is synced before it is acknowledged (`flush=fsync`), or only written (`flush=os`)."""
     segment_bytes: int = 1 << 30
     segment_ms: int = 7 * 24 * 3600 * 1000
     segment_index_bytes: int = INDEX_BYTES
@@ -125,7 +137,7 @@ class LogConfig:
     min_insync_replicas: int = 1
     """With fewer replicas in sync an acks=all produce is refused with NOT_ENOUGH_REPLICAS."""
     min_insync_racks: int = 1
-    """The same for the racks of the replicas in sync. It is already under min.insync.racks.limit."""
+    """The same for the racks of the replicas in sync. It is already capped by min.insync.racks.limit."""
     preferred_leader_rack: str = ""
     leader_quota: Quota | None = None
     """The throttle on followers that fetch from this replica; None: unlimited."""
@@ -138,21 +150,25 @@ class LogConfig:
     key_schema_validation: bool = False
     value_schema_validation: bool = False
     encryption_key_ids: tuple[str, ...] = ()
-    """The first encrypts new batches. Empty: the log is plain."""
+    """The ids of the topic's keys. The first encrypts new batches. If there is none, the log is not encrypted."""
     receipts: bool = False
     tiering: Tiering | None = None
     """If it is set, `retention_ms` and `retention_bytes` concern only the local files."""
     is_diskless: bool = False
-    """It is tiered, and a record is committed once it is in the store. The local files are a cache, and not synced."""
+    """Whether a record is committed once it is in the object store. The local files are then a cache, and not
+    synced.
+    """
     unpack_bytes_max: int = UNPACK_BYTES
     """The broker's UNPACK_LIMIT. No client can change it, so bounds on memory follow it and no topic setting."""
     is_reading_cheap: bool = False
-    """Whether the broker's VALIDATION_BUILD is the compiled one."""
+    """Whether reading every record is cheap, because the broker's VALIDATION_BUILD is the compiled one."""
     is_read_only: bool = False
     is_mirrored: bool = False
-    """Its leader copies it from another cluster, with that one's leader epochs and log start. It is read-only."""
+    """Whether the leader copies the log from another cluster, with its leader epochs and start. It is then
+    read-only.
+    """
     erasures: "Erasures | None" = None
-    """The topic's list, which grows in place; None until the first."""
+    """The topic's erasures, a list that grows in place; None until the first erasure."""
 
     reads_all: bool = field(init=False, repr=False)
     """The records of every produced batch are read, whatever its header says."""
@@ -167,7 +183,9 @@ class LogConfig:
 
     @property
     def holds(self) -> tuple[Hold, ...]:
-        """The holds that these settings demand, as they stand until their owners move them, also after a restart."""
+        """The holds that these settings require, at the offsets that apply after each start until their owners move
+        them.
+        """
         receipts = (RECEIPTS_HOLD,) if self.receipts else ()
         return receipts if self.tiering is None else (*receipts, TIER_HOLD)
 

@@ -1,4 +1,7 @@
-"""The loggers, their levels, and the logger that each note belongs to. Levels have Kafka's names (KIP-412)."""
+"""The loggers, their levels, and the logger that each note belongs to.
+
+A note is a line that the core wants logged; it has a name, a level and fields. Levels have Kafka's names (KIP-412).
+"""
 
 from typing import Final
 
@@ -35,7 +38,9 @@ LOGGERS: Final = (ROOT, *NOTE_PREFIXES)
 
 def logger_of(note_name: str) -> str:
     """Return the logger of a note."""
-    return next((one for one, prefixes in NOTE_PREFIXES.items() if note_name.startswith(prefixes)), ROOT)
+    return next(
+        (logger for logger, prefixes in NOTE_PREFIXES.items() if note_name.startswith(prefixes)), ROOT
+    )
 
 
 def wrong_with_level(logger: str, level: str | None) -> str | None:
@@ -54,7 +59,10 @@ def level_pairs(text: str) -> list[tuple[str, str]]:
 
 
 class LoggerLevels:
-    """The level of each logger. One without a level has the root's. text: a checked list of `logger=level`."""
+    """The current level of each logger. A logger without a level of its own has the root's.
+
+    The initial levels come from `text`, a validated list of `logger=level`.
+    """
 
     def __init__(self, text: str) -> None:
         self._levels = {ROOT: "INFO", REQUEST_LOGGER: "WARN", **dict(level_pairs(text))}

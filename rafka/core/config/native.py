@@ -1,4 +1,4 @@
-"""The listeners that speak the native protocol, over TCP or inside a WebSocket."""
+"""The settings of the listeners that speak Rafka's native text protocol, over TCP or inside a WebSocket."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -13,24 +13,32 @@ WEBSOCKET_ORIGINS: Final = "native.websocket.origins"
 
 def native_listeners(given: Mapping[str, str]) -> dict[str, str]:
     """Return the names of both kinds of listener, each with the setting that names it."""
-    kinds = (NATIVE_LISTENERS, WEBSOCKET_LISTENERS)
-    return {name.upper(): kind for kind in kinds if kind in given for name in entries(given[kind])}
+    setting_names = (NATIVE_LISTENERS, WEBSOCKET_LISTENERS)
+    return {
+        name.upper(): setting_name
+        for setting_name in setting_names
+        if setting_name in given
+        for name in entries(given[setting_name])
+    }
 
 
 def check_native_listeners(given: Mapping[str, str], names: list[str], of_nodes: list[str]) -> None:
-    """Raise ConfigError unless they are listeners that no node needs. names: of all listeners, in their order."""
-    for name, kind in native_listeners(given).items():
+    """Raise ConfigError unless the native listeners exist and nothing needs Kafka's protocol on them.
+
+    `names` are all listeners in their order, and `of_nodes` are those that other nodes connect to.
+    """
+    for name, setting_name in native_listeners(given).items():
         for is_wrong, why in (
             (name not in names, "is not in listeners"),
             (name == names[0], "is the first of listeners, which speaks Kafka's protocol for the tools"),
             (name in of_nodes, "is a listener for other nodes"),
             (
-                name in entries(given.get(NATIVE_LISTENERS, "").upper()) and kind != NATIVE_LISTENERS,
+                name in entries(given.get(NATIVE_LISTENERS, "").upper()) and setting_name != NATIVE_LISTENERS,
                 "is named twice",
             ),
         ):
             if is_wrong:
-                raise ConfigError(kind, given[kind], f"{name} {why}")
+                raise ConfigError(setting_name, given[setting_name], f"{name} {why}")
 
 
 def _check_origins(text: str) -> str | None:

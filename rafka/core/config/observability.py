@@ -20,8 +20,8 @@ def _levels(text: str) -> str | None:
 
 
 def _endpoint(text: str) -> str | None:
-    found = re.fullmatch(r"https?://(?:[\w.-]+|\[[0-9a-fA-F:.]+\])(?::(\d{1,5}))?(?:/[^\s?#]*)?", text)
-    if not text or (found and int(found[1] or 0) < 1 << 16):
+    url = re.fullmatch(r"https?://(?:[\w.-]+|\[[0-9a-fA-F:.]+\])(?::(\d{1,5}))?(?:/[^\s?#]*)?", text)
+    if not text or (url and int(url[1] or 0) < 1 << 16):
         return None
     return "must be a URL such as http://127.0.0.1:4318; credentials belong in OTEL_EXPORTER_OTLP_HEADERS"
 

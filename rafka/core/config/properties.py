@@ -14,16 +14,16 @@ _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 
 def read_properties(text: str) -> dict[str, str]:
     """Return the entries; the last of a name wins. Raises ValueError, naming the line, for a malformed escape."""
-    found: dict[str, str] = {}
+    properties: dict[str, str] = {}
     for number, line in _logical_lines(text):
         entry = re.fullmatch(_ENTRY, line)
         assert entry is not None, "every part is optional"
         try:
-            found[_unescaped(entry[1])] = _unescaped(entry[2])
+            properties[_unescaped(entry[1])] = _unescaped(entry[2])
         except ValueError:
             why = f"line {number} has a malformed \\u escape: write a backslash as \\\\, or / in a path"
             raise ValueError(why) from None
-    return found
+    return properties
 
 
 def write_properties(entries: Mapping[str, str]) -> str:
@@ -39,8 +39,8 @@ def _escaped(character: re.Match[str]) -> str:
 def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
     """Yield each entry with the number of its first line. An odd number of backslashes continues a line."""
     parts: list[str] = []
-    for number, natural in enumerate([*re.split(r"\r\n|\r|\n", text), ""], 1):
-        line = natural.lstrip(_BLANKS)
+    for number, physical_line in enumerate([*re.split(r"\r\n|\r|\n", text), ""], 1):
+        line = physical_line.lstrip(_BLANKS)
         if not parts and line[:1] in ("", "#", "!"):
             continue
         if (len(line) - len(line.rstrip("\\"))) % 2 == 0:

@@ -46,15 +46,15 @@ def address_of(text: str) -> tuple[str, int] | None:
 
 
 def _addresses(text: str) -> str | None:
-    for one in entries(text):
-        if address_of(one) is None or one.endswith(":0"):
-            return f"{one} is not host:port"
+    for address in entries(text):
+        if address_of(address) is None or address.endswith(":0"):
+            return f"{address} is not host:port"
     return None
 
 
 def static_voters(given: Mapping[str, str]) -> dict[int, str]:
     """Return host:port by node id for the well-formed entries of controller.quorum.voters."""
-    parts = (one.partition("@") for one in entries(given.get(VOTERS, "")))
+    parts = (entry.partition("@") for entry in entries(given.get(VOTERS, "")))
     return {
         int(node_id): address
         for node_id, _, address in parts
@@ -225,13 +225,16 @@ class ListenerAddress(Protocol):
 
 
 class Membership(NamedTuple):
-    """A node's validated cluster settings. inter_broker: the listener name for replication; "": none."""
+    """A node's validated place in its cluster: its roles, and how it reaches the other nodes."""
 
     is_clustered: bool
     roles: tuple[str, ...]
     controller_names: tuple[str, ...]
+    """The names of the controller listeners, in upper case."""
     bootstrap: tuple[tuple[str, int], ...]
+    """The host and port of each controller that the node contacts first."""
     inter_broker: str
+    """The name of the listener for replication; "" if there is none."""
 
 
 def is_clustered(given: Mapping[str, str]) -> bool:
@@ -264,7 +267,7 @@ def membership(
     names = controller_names(given)
     clustered = is_clustered(given)
     addresses = entries(given.get(BOOTSTRAP, "")) or static_voters(given).values()
-    servers = tuple(found for one in addresses if (found := address_of(one)))
+    servers = tuple(host_and_port for address in addresses if (host_and_port := address_of(address)))
     if clustered:
         _check_cluster(given, roles, names, listeners)
     _check_roles(given, roles, names, listeners, advertised)
@@ -275,7 +278,7 @@ def membership(
 
 
 def check_times(given: Mapping[str, str], number: Mapping[str, object]) -> None:
-    """Check timeouts that depend on each other. number: every setting's value. Raises: ConfigError."""
+    """Check timeouts that depend on each other. `number` has the typed value of every setting. Raises ConfigError."""
     pairs = (
         ("broker.heartbeat.interval.ms", "broker.session.timeout.ms", "must be less than", 1),
         ("replica.fetch.wait.max.ms", "replica.socket.timeout.ms", "must not be more than", 0),
@@ -305,7 +308,7 @@ def _check_cluster(
         raise ConfigError(VOTERS, given[VOTERS], why.format(given["node.id"]), f"check node.id and {ROLES}")
     if CONTROLLER not in roles and not (given.get(BOOTSTRAP) or voters):
         raise ConfigError(BOOTSTRAP, "", "a broker has to know where to find a controller", "set it")
-    missing = [name for name in names if name not in [one.name for one in listeners]]
+    missing = [name for name in names if name not in [listener.name for listener in listeners]]
     if CONTROLLER in roles and missing:
         why = f"a controller needs each of these listeners, and listeners has no {missing[0]}"
         raise ConfigError(
@@ -316,16 +319,18 @@ def _check_cluster(
 def _check_dialled(
     names: Sequence[str], listeners: Sequence[ListenerAddress], advertised: Sequence[ListenerAddress]
 ) -> None:
-    """Refuse a listener that is advertised with a wildcard host, which other nodes cannot dial.
+    """Refuse a listener that is advertised with a wildcard host, which other nodes cannot connect to.
 
-    names: the controller listeners, whose port must also be known before the first contact.
+    `names` are the controller listeners, whose port must also be known before the first contact.
     """
-    for one in listeners:
-        told = next((other for other in advertised if other.name == one.name), one)
-        if told.host in EVERYWHERE or (one.name in names and not (told.port or one.port)):
+    for listener in listeners:
+        advertised_as = next((other for other in advertised if other.name == listener.name), listener)
+        if advertised_as.host in EVERYWHERE or (
+            listener.name in names and not (advertised_as.port or listener.port)
+        ):
             why = "is no address that other nodes can dial"
-            hint = f"give one for {one.name} in advertised.listeners"
-            raise ConfigError("listeners", f"{one.name}://{one.host}:{one.port}", why, hint)
+            hint = f"give one for {listener.name} in advertised.listeners"
+            raise ConfigError("listeners", f"{listener.name}://{listener.host}:{listener.port}", why, hint)
 
 
 def _check_roles(
@@ -335,23 +340,24 @@ def _check_roles(
     listeners: Sequence[ListenerAddress],
     advertised: Sequence[ListenerAddress],
 ) -> None:
+    """Refuse listeners that do not fit the node's roles. `names` are the controller listeners."""
     text = given.get("listeners", "")
-    of_clients = [one.name for one in listeners if one.name not in names]
+    client_listeners = [listener.name for listener in listeners if listener.name not in names]
     if BROKER not in roles:
-        if of_clients:
-            why = f"{of_clients[0]} is not a controller listener, and this node is no broker"
+        if client_listeners:
+            why = f"{client_listeners[0]} is not a controller listener, and this node is no broker"
             raise ConfigError("listeners", text, why, f"remove it, or add broker to {ROLES}")
-        strangers = [one.name for one in advertised if one.name not in names]
-        if strangers:
-            why = f"{strangers[0]} is not a controller listener, and this node is no broker"
+        misplaced = [listener.name for listener in advertised if listener.name not in names]
+        if misplaced:
+            why = f"{misplaced[0]} is not a controller listener, and this node is no broker"
             raise ConfigError("advertised.listeners", given["advertised.listeners"], why, "remove it")
         return
     if CONTROLLER not in roles:
-        strangers = [one.name for one in listeners if one.name in names]
-        if strangers:
-            why = f"{strangers[0]} is a controller listener, and this node is no controller"
+        misplaced = [listener.name for listener in listeners if listener.name in names]
+        if misplaced:
+            why = f"{misplaced[0]} is a controller listener, and this node is no controller"
             raise ConfigError("listeners", text, why, f"remove it, or add controller to {ROLES}")
-    if not of_clients:
+    if not client_listeners:
         why = "a broker needs at least one that is not a controller's"
         raise ConfigError("listeners", text, why, "add PLAINTEXT://host:port")
 
@@ -359,16 +365,22 @@ def _check_roles(
 def _inter_broker(
     given: Mapping[str, str], roles: Sequence[str], names: Sequence[str], listeners: Sequence[ListenerAddress]
 ) -> str:
+    """Return the name of the listener for replication. `names` are the controller listeners."""
     if BROKER not in roles:  # it sends brokers nothing but probes and the entries of its audit log
-        wanted = (given.get(INTER_BROKER) or given.get(INTER_BROKER_PROTOCOL, "")).upper()
-        return wanted if is_audited(given) and wanted not in names else ""
-    mine = [one.name for one in listeners if one.name not in names]
-    wanted = given.get(INTER_BROKER, "").upper()
-    if not wanted:
+        configured = (given.get(INTER_BROKER) or given.get(INTER_BROKER_PROTOCOL, "")).upper()
+        return configured if is_audited(given) and configured not in names else ""
+    client_listeners = [listener.name for listener in listeners if listener.name not in names]
+    configured = given.get(INTER_BROKER, "").upper()
+    if not configured:
         protocol = given.get(INTER_BROKER_PROTOCOL, "")
-        return protocol if protocol in mine else mine[0]
-    if wanted in names:
-        raise ConfigError(INTER_BROKER, wanted, "is a controller's listener", "name another")
-    if wanted not in mine:
-        raise ConfigError(INTER_BROKER, wanted, "no listener has this name", f"name one of {', '.join(mine)}")
-    return wanted
+        return protocol if protocol in client_listeners else client_listeners[0]
+    if configured in names:
+        raise ConfigError(INTER_BROKER, configured, "is a controller's listener", "name another")
+    if configured not in client_listeners:
+        raise ConfigError(
+            INTER_BROKER,
+            configured,
+            "no listener has this name",
+            f"name one of {', '.join(client_listeners)}",
+        )
+    return configured

@@ -52,7 +52,7 @@ RACK_ROWS: Final = (
 
 
 def limited(min_racks: int, cluster: Mapping[str, str]) -> int:
-    """Return a topic's min.insync.racks under the limit, if the settings of all brokers have one."""
+    """Return a topic's min.insync.racks, capped by the RACK_LIMIT in the cluster-wide settings if they have one."""
     return min(min_racks, int(cluster.get(RACK_LIMIT, min_racks)))
 
 

@@ -76,17 +76,19 @@ class Layers:
 
 @value
 class Origin:
-    """A setting's value in one layer. name: the setting or its synonym; source: the layer's number."""
+    """The value that one layer has for a setting."""
 
     name: str
+    """The name of the setting, or of the synonym that has the value."""
     value: str
     source: int
+    """The number of the layer, such as TOPIC or STATIC."""
 
 
 def broker_origins(setting: Setting, layers: Layers) -> list[Origin]:
     """Return all values of a broker setting, the effective value first."""
     name = setting.name
-    found = [
+    origins = [
         Origin(name, layer[name], source)
         for source, layer in (
             (DYNAMIC_BROKER, layers.this_broker),
@@ -96,8 +98,8 @@ def broker_origins(setting: Setting, layers: Layers) -> list[Origin]:
         if name in layer
     ]
     if setting.default is not None:
-        found.append(Origin(name, setting.default, DEFAULT))
-    return found
+        origins.append(Origin(name, setting.default, DEFAULT))
+    return origins
 
 
 def broker_number(name: str, layers: Layers) -> int:
@@ -106,15 +108,15 @@ def broker_number(name: str, layers: Layers) -> int:
 
 
 def topic_origins(setting: Setting, own: Mapping[str, str], layers: Layers) -> list[Origin]:
-    """Return all values of a topic setting, the effective value first. own: the topic's overrides."""
-    found = [Origin(setting.name, own[setting.name], TOPIC)] if setting.name in own else []
+    """Return all values of a topic setting, the effective value first. `own` has the topic's overrides."""
+    origins = [Origin(setting.name, own[setting.name], TOPIC)] if setting.name in own else []
     defaults: list[Origin] = []
     for synonym in setting.synonyms:
         for origin in broker_origins(BROKER_SETTINGS[synonym], layers):
-            (defaults if origin.source == DEFAULT else found).append(origin)
+            (defaults if origin.source == DEFAULT else origins).append(origin)
     if setting.name in DISKLESS_DEFAULTS and is_diskless(own):
-        return [*found, Origin(setting.name, DISKLESS_DEFAULTS[setting.name], DEFAULT)]
-    return found + defaults[:1]
+        return [*origins, Origin(setting.name, DISKLESS_DEFAULTS[setting.name], DEFAULT)]
+    return origins + defaults[:1]
 
 
 def in_topic_units(origin: Origin) -> str:
@@ -134,7 +136,9 @@ def topic_value(setting: Setting, own: Mapping[str, str], layers: Layers) -> tup
 
 def topic_defaults(layers: Layers) -> Mapping[str, tuple[str, int]]:
     """Return the `topic_value` of each setting for a topic without overrides. Cheap enough for every topic."""
-    return _defaults(*(tuple(one.items()) for one in (layers.this_broker, layers.all_brokers, layers.static)))
+    return _defaults(
+        *(tuple(layer.items()) for layer in (layers.this_broker, layers.all_brokers, layers.static))
+    )
 
 
 def inherited_values(own: Mapping[str, str], layers: Layers) -> Mapping[str, tuple[str, int]]:
@@ -173,7 +177,7 @@ def _unpack_bytes_max(static: Mapping[str, str]) -> int:
 
 
 def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
-    """Return the configuration of a topic's logs. own: the topic's overrides."""
+    """Return the configuration of a topic's logs. `own` has the topic's overrides."""
     values = effective(own, layers)
     deletes, compacts = policies(values["cleanup.policy"])
     is_mirrored = values[MIRROR_STATE] in (MIRRORING, STOPPING)

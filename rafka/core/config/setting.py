@@ -40,14 +40,7 @@ SettingValue = bool | int | float | str | tuple[str, ...]
 
 
 class Setting:
-    """One setting, of a topic or of the broker.
-
-    name: Kafka's; default: canonical text, None: unset; low, high: inclusive bounds; choices: of a string, or
-    of each entry of a list; text: its documentation, one sentence; synonyms: for a topic setting the broker's
-    settings that give its default, first wins; fixed: why only the default is accepted; dynamic: a broker
-    setting that can be altered while running; per_listener, per_mechanism: a listener, or a SASL mechanism of
-    one, may override it (`security/listeners.py`).
-    """
+    """The definition of one setting of a broker, a topic or another resource: a row in a table of settings."""
 
     __slots__ = (
         "check",
@@ -85,16 +78,25 @@ class Setting:
         self.name = name
         self.kind = kind
         self.default = default
+        """The canonical text of the default; None if the setting is unset by default."""
         self.text = text
+        """The description in the manual."""
         self.low = low
+        """The inclusive lower bound of a number. `high` is the inclusive upper bound."""
         self.high = high
         self.choices = choices
+        """The allowed values of a string, or of each entry of a list. If it is empty, all are allowed."""
         self.check = check
         self.synonyms = synonyms
+        """The broker settings that supply a topic or group setting's default. The first that is set wins."""
         self.fixed = fixed
+        """The reason why only the default is accepted; "" for an ordinary setting."""
         self.dynamic = dynamic
+        """Whether a broker setting can be altered while the broker runs."""
         self.per_listener = per_listener
+        """Whether a listener may override the setting (`security/listeners.py`)."""
         self.per_mechanism = per_mechanism
+        """Whether one SASL mechanism of a listener may override it."""
 
     @property
     def is_secret(self) -> bool:
@@ -111,9 +113,9 @@ class Setting:
             return given
         canonical, number = self._read(given.strip())
         self._bound(canonical if number is None else given, number)
-        wrong = self.check(canonical) if self.check is not None else None
-        if wrong is not None:
-            raise ConfigError(self.name, self.shown(given), wrong)
+        error = self.check(canonical) if self.check is not None else None
+        if error is not None:
+            raise ConfigError(self.name, self.shown(given), error)
         if self.fixed and canonical != self.default:
             raise ConfigError(self.name, self.shown(given), self.fixed)
         return canonical
@@ -133,6 +135,7 @@ class Setting:
                 return canonical
 
     def _read(self, text: str) -> tuple[str, float | None]:
+        """Return the canonical text of a value, and the value as a number if it is one."""
         match self.kind:
             case ConfigType.BOOLEAN:
                 return self._boolean(text), None

@@ -83,15 +83,19 @@ SECRETS = (
 ALIASES = {"broker.id": "node.id", "log.dir": "log.dirs"}
 """Other names of settings, as older configurations have them."""
 REFERENCE_OF = "reference.of."
-"""With a setting's name, the key of the reference that its value was resolved from (`rafka/tls/references.py`)."""
+"""The prefix of the key that holds the reference from which a setting's value was resolved
+(`rafka/tls/references.py`).
+"""
 
 
 @value
 class Listener:
-    """A listener. name: upper case; host: without brackets, "" for all addresses; port: 0 to 65535."""
+    """An address on which a node listens or is advertised, with its name and security protocol."""
 
     name: str
+    """In upper case."""
     host: str
+    """Without brackets; "" stands for all addresses."""
     port: int
     protocol: str = PLAINTEXT
 
@@ -103,15 +107,16 @@ class Listener:
 
 @value
 class Settings:
-    """A node's configuration. Fields have Kafka's names with underscores, and Kafka's units; None: unset.
+    """A node's validated configuration.
 
-    given: every value that was set, canonical, by Kafka's name; warnings: one for each setting without
-    effect. Topic defaults are not fields: `log_config()` and `rafka.core.config.resolve` read them from
-    `given`.
+    The fields have Kafka's names with underscores, and Kafka's units. None means unset. Topic defaults are not
+    fields: `log_config()` and `rafka.core.config.resolve` read them from `given`.
     """
 
     given: dict[str, str]
+    """The canonical text of every value that was set, by Kafka's name."""
     warnings: tuple[str, ...]
+    """One sentence for each setting that has no effect."""
     node_id: int
     broker_rack: str | None
     listeners: tuple[Listener, ...]
@@ -184,7 +189,9 @@ class Settings:
         """Read settings from Kafka's names and their text. Raises: ConfigError naming the setting."""
         given, warnings = _parse(pairs)
         secrets = {
-            key: Secret(text) for key, text in given.items() if (one := setting_of(key)) and one.is_secret
+            key: Secret(text)
+            for key, text in given.items()
+            if (setting := setting_of(key)) and setting.is_secret
         }
         given |= dict.fromkeys(secrets, HIDDEN)
         check_flush(given)
@@ -224,8 +231,8 @@ class Settings:
         _check_tenant_listeners(settings)
         _check_sasl(settings)
         of_nodes = [settings.membership.inter_broker, *settings.membership.controller_names]
-        check_native_listeners(given, [one.name for one in listeners], of_nodes)
-        in_use = (*(one.name for one in listeners), *controller_names(given))
+        check_native_listeners(given, [listener.name for listener in listeners], of_nodes)
+        in_use = (*(listener.name for listener in listeners), *controller_names(given))
         protocols = {name: settings.security_protocol(name) for name in in_use}
         return evolve(settings, warnings=warnings + tls_warnings(given, protocols, *settings.tls_listeners()))
 
@@ -268,7 +275,10 @@ class Settings:
     def uses_sasl(self) -> bool:
         """Whether this node accepts or makes logins."""
         return any(
-            map(self.has_sasl, (*(one.name for one in self.listeners), *self.membership.controller_names))
+            map(
+                self.has_sasl,
+                (*(listener.name for listener in self.listeners), *self.membership.controller_names),
+            )
         )
 
     def peer_listener(self, kind: str) -> str:
@@ -279,7 +289,7 @@ class Settings:
 
     def tls_listeners(self) -> tuple[list[str], list[str]]:
         """Return the names of the listeners with TLS that this node accepts on, and of those that it dials."""
-        accepted = [one.name for one in self.listeners if one.protocol in TLS_PROTOCOLS]
+        accepted = [listener.name for listener in self.listeners if listener.protocol in TLS_PROTOCOLS]
         if self.metrics_listen is not None and self.given.get(METRICS_PROTOCOL) in TLS_PROTOCOLS:
             accepted.append(METRICS_LISTENER)
         peers = map(
@@ -331,6 +341,7 @@ def canonical_pair(key: str, setting: Setting, text: str) -> tuple[str, str]:
 
 
 def _parse(pairs: Mapping[str, str]) -> tuple[dict[str, str], tuple[str, ...]]:
+    """Return the canonical settings, and the warnings. Raises one ConfigError that lists up to ERRORS_MAX errors."""
     given: dict[str, str] = {}
     warnings: list[str] = []
     errors: list[ConfigError] = []
@@ -360,14 +371,14 @@ def _judge(key: str, text: str) -> str | None:
     """Return the warning for an unsupported setting, if any. Raises: ConfigError if it is refused."""
     from rafka.core.config.unserved import unserved
 
-    found = unserved(key)
-    hint = _nearest(key) if found is None else ""
+    verdict = unserved(key)
+    hint = _nearest(key) if verdict is None else ""
     shown = HIDDEN if any(part in f"{key.lower()} {hint}" for part in SECRETS) else text
-    if found is None:
+    if verdict is None:
         raise ConfigError(key, shown, "there is no such setting", hint)
-    if not found.harmless and text.strip() != found.default:
-        raise ConfigError(key, shown, found.reason, "remove it")
-    return f"{key} does nothing: {found.reason}" if found.harmless else None
+    if not verdict.harmless and text.strip() != verdict.default:
+        raise ConfigError(key, shown, verdict.reason, "remove it")
+    return f"{key} does nothing: {verdict.reason}" if verdict.harmless else None
 
 
 def _nearest(key: str) -> str:
@@ -410,10 +421,10 @@ def _check_listener_security(settings: Settings) -> None:
         if override and override.listener.upper() not in protocols and override.listener != METRICS_LISTENER:
             why = f"{override.listener.upper()} is not in listener.security.protocol.map"
             raise ConfigError(key, text, why, nearest(override.listener.upper(), protocols))
-    wanted, listener = given.get(INTER_BROKER_PROTOCOL), settings.membership.inter_broker
-    if wanted and BROKER in settings.membership.roles and protocols[listener] != wanted:
+    configured, listener = given.get(INTER_BROKER_PROTOCOL), settings.membership.inter_broker
+    if configured and BROKER in settings.membership.roles and protocols[listener] != configured:
         why = f"the listener for replication, {listener}, has the protocol {protocols[listener]}"
-        raise ConfigError(INTER_BROKER_PROTOCOL, wanted, why, f"set only {INTER_BROKER}")
+        raise ConfigError(INTER_BROKER_PROTOCOL, configured, why, f"set only {INTER_BROKER}")
 
 
 def _check_sasl(settings: Settings) -> None:
@@ -432,9 +443,9 @@ def _check_sasl(settings: Settings) -> None:
         if (
             override is not None
             and override.mechanism
-            and (wrong := wrong_with_mechanism(override.mechanism))
+            and (error := wrong_with_mechanism(override.mechanism))
         ):
-            raise ConfigError(key, text, wrong)
+            raise ConfigError(key, text, error)
         if key.endswith(".endpoint.url") and "@" in text.partition("//")[2].partition("/")[0]:
             raise ConfigError(key, HIDDEN, "a URL must not hold a user or a password")
 
@@ -442,9 +453,9 @@ def _check_sasl(settings: Settings) -> None:
 def _check_tenant_listeners(settings: Settings) -> None:
     """Refuse a listener that cannot serve tenants in the way that tenant.listeners asks. Raises: ConfigError."""
     membership, choices = settings.membership, tenant_listeners(settings.given)
-    names = {one.name for one in settings.listeners}.difference(membership.controller_names)
+    names = {listener.name for listener in settings.listeners}.difference(membership.controller_names)
     advertised = (*(settings.listeners if membership.is_clustered else ()), *settings.advertised_listeners)
-    hosts = {one.name: one.host for one in advertised}
+    hosts = {listener.name: listener.host for listener in advertised}
     for name, choice in choices.items():
         protocol, host = settings.security_protocol(name), hosts.get(name, "")
         is_address = ":" in host or host.replace(".", "").isdecimal()
@@ -508,11 +519,11 @@ def _check_advertised(listeners: tuple[Listener, ...], advertised: tuple[Listene
     if not listeners:
         raise ConfigError("listeners", "", "a broker needs at least one")
     names = [listener.name for listener in listeners]
-    for one in advertised:
-        text = f"{one.name}://{one.host}:{one.port}"
-        if one.name not in names:
-            raise ConfigError("advertised.listeners", text, f"no listener is named {one.name}")
-        if one.host in EVERYWHERE:
+    for endpoint in advertised:
+        text = f"{endpoint.name}://{endpoint.host}:{endpoint.port}"
+        if endpoint.name not in names:
+            raise ConfigError("advertised.listeners", text, f"no listener is named {endpoint.name}")
+        if endpoint.host in EVERYWHERE:
             raise ConfigError("advertised.listeners", text, "is an address that no client can dial")
 
 

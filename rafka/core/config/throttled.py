@@ -24,13 +24,12 @@ DIGITS_MAX: Final = 10
 
 @value
 class Quota:
-    """A topic's replication throttle on one broker. rate: bytes per second.
-
-    replicas: the throttled (partition, broker) pairs; None: all.
-    """
+    """A topic's replication throttle on one broker."""
 
     rate: int
+    """In bytes per second."""
     replicas: frozenset[tuple[int, int]] | None
+    """The partition and the broker of each throttled replica; None if all are throttled."""
 
     def covers(self, partition: int, broker: int) -> bool:
         """Whether a broker's replica of a partition is throttled."""
@@ -42,7 +41,12 @@ def quota_of(replicas: str, rate: str) -> Quota | None:
     if not replicas or int(rate) == UNLIMITED:
         return None
     pairs = (entry.partition(":") for entry in entries(replicas))
-    return Quota(int(rate), None if replicas == ALL else frozenset((int(p), int(b)) for p, _, b in pairs))
+    return Quota(
+        int(rate),
+        None
+        if replicas == ALL
+        else frozenset((int(partition), int(broker)) for partition, _, broker in pairs),
+    )
 
 
 def wrong_with_replicas(text: str) -> str | None:
@@ -58,4 +62,4 @@ def wrong_with_replicas(text: str) -> str | None:
 def _is_replica(entry: str) -> bool:
     partition, _, broker = entry.partition(":")
     numbers = (partition, broker)
-    return all(one.isascii() and one.isdecimal() and len(one) <= DIGITS_MAX for one in numbers)
+    return all(number.isascii() and number.isdecimal() and len(number) <= DIGITS_MAX for number in numbers)

@@ -43,7 +43,9 @@ MIRROR_MARKS = {
 }
 """The settings that only the controller writes, with their documentation."""
 SHOWN_IF_SET = frozenset((RECEIPTS, READ_ONLY, LEGAL_HOLD, DISKLESS, *MIRROR_MARKS))
-"""Tools that copy a topic's settings to Apache Kafka must not meet these on an ordinary topic."""
+"""The settings that are described only if they are set, so that tools do not copy them to Apache Kafka, which lacks
+them.
+"""
 SCHEMA_VALIDATION = {f"confluent.{side}.schema.validation": side for side in ("key", "value")}
 CODECS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
 
@@ -420,10 +422,10 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
 
 
 def check_together(own: Mapping[str, str], effective: Mapping[str, str]) -> None:
-    """Check settings that depend on each other.
+    """Check the settings of a topic that depend on each other. Raises ConfigError for conflicting values.
 
-    own: the topic's overrides; effective: overrides and defaults. Both canonical.
-    Raises: ConfigError for conflicting values.
+    `own` has the topic's overrides, and `effective` has the overrides together with the defaults. Both are
+    canonical.
     """
     check_tiering(effective)
     least, most = effective["min.compaction.lag.ms"], effective["max.compaction.lag.ms"]

@@ -1,10 +1,10 @@
-"""Every other broker setting of Kafka 4.4: refused with a reason, or accepted with a warning that it does
-nothing.
+"""The broker settings of Kafka 4.4 that Rafka does not obey: each is refused with a reason, or accepted with a
+warning.
 
 A setting is refused if it promises behaviour that this broker lacks: security, limits, other directories. Its
-default value promises nothing and is accepted. A setting is harmless if it tunes a mechanism that is
-different or absent here. A name that ends in a dot is a prefix. This module is imported only for a key that
-is not a supported setting.
+default value promises nothing and is accepted. A setting is harmless if it tunes a mechanism that is different or
+absent here. A name that ends in a dot is a prefix. This module is imported only for a key that is not a supported
+setting.
 
 Source: `KafkaConfig.configDef` of Kafka 4.4, internal settings included.
 """
@@ -14,11 +14,13 @@ from rafka.core.shape import value
 
 @value
 class Unserved:
-    """A setting without effect. harmless: any value is accepted; default: the value that is always accepted."""
+    """Why one of Kafka's settings has no effect here, and which of its values are accepted."""
 
     reason: str
     harmless: bool
+    """Whether any value is accepted, with a warning."""
     default: str | None
+    """The only value that is accepted if the setting is not harmless; None if there is none."""
 
 
 # Refused names by reason, each with its default after an equals sign.
@@ -148,11 +150,11 @@ _HARMLESS = {
 def unserved(name: str) -> Unserved | None:
     """Return why a broker setting does nothing here; None if Kafka has no such setting."""
     prefixed: Unserved | None = None
-    for known, found in _all().items():
-        if known == name:
-            return found
-        if known.endswith(".") and name.startswith(known):
-            prefixed = found
+    for name_or_prefix, verdict in _all().items():
+        if name_or_prefix == name:
+            return verdict
+        if name_or_prefix.endswith(".") and name.startswith(name_or_prefix):
+            prefixed = verdict
     if prefixed is None and ".sasl." in name and name.startswith("listener.name."):
         prefixed = unserved(name[name.rindex(".sasl.") + 1 :])
     if prefixed is None and name.startswith("listener.name."):
@@ -166,12 +168,12 @@ def unserved_names() -> list[str]:
 
 
 def _all() -> dict[str, Unserved]:
-    found: dict[str, Unserved] = {}
+    by_name: dict[str, Unserved] = {}
     for reason, text in _REFUSED.items():
         for word in text.split():
             name, equals, default = word.partition("=")
-            found[name] = Unserved(reason, harmless=False, default=default if equals else None)
+            by_name[name] = Unserved(reason, harmless=False, default=default if equals else None)
     for reason, text in _HARMLESS.items():
         for name in text.split():
-            found[name] = Unserved(reason, harmless=True, default=None)
-    return found
+            by_name[name] = Unserved(reason, harmless=True, default=None)
+    return by_name

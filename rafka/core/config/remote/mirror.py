@@ -1,4 +1,7 @@
-"""The settings of a mirror. Where the prototype of KIP-1279 has a name, it is that one."""
+"""The settings of a mirror, which copies topics from another cluster, its source.
+
+Where the prototype of KIP-1279 has the same setting, its name is used.
+"""
 
 import re
 from collections.abc import Mapping
@@ -18,18 +21,18 @@ COPIES_MIRRORED: Final = "mirrored.topics.enable"
 
 
 def _check_servers(text: str) -> str | None:
-    wrong = [one for one in entries(text) if address_of(one) is None]
-    return f"{wrong[0]} is not HOST:PORT" if wrong else None
+    malformed = [address for address in entries(text) if address_of(address) is None]
+    return f"{malformed[0]} is not HOST:PORT" if malformed else None
 
 
 def _check_patterns(text: str) -> str | None:
-    for one in entries(text):
-        if re.search(r"\{\d+$", one):
-            return f"a comma ends the pattern {one}: write a{{1,3}} as aa?a?, and a{{2,}} as aa+"
+    for pattern in entries(text):
+        if re.search(r"\{\d+$", pattern):
+            return f"a comma ends the pattern {pattern}: write a{{1,3}} as aa?a?, and a{{2,}} as aa+"
         try:
-            Pattern(one)
+            Pattern(pattern)
         except PatternError as error:
-            return f"{one} is no regular expression: {error}"
+            return f"{pattern} is no regular expression: {error}"
     return None
 
 
@@ -60,7 +63,10 @@ LOGIN_SETTINGS: Final = table(
         "ssl.endpoint.identification.algorithm", ConfigType.STRING, None, "Empty: names are not checked."
     ),
 )
-"""They name no file, so a mirror needs nothing on the brokers' disks, and cannot make them read anything."""
+"""The settings of the login at the source.
+
+None names a file, so a mirror needs nothing on the brokers' disks, and cannot make the brokers read one.
+"""
 
 MIRROR_SETTINGS: Final = LOGIN_SETTINGS | table(
     Setting(SERVERS, ConfigType.LIST, "", "Brokers of the source.", check=_check_servers),
@@ -116,9 +122,9 @@ def wrong_with_source(own: Mapping[str, str]) -> str | None:
     if not own.get(SERVERS):
         return f"A mirror needs {SERVERS}."
     for name in LOGIN_SETTINGS:
-        kind = name.partition(".")[0].upper()
-        if name in own and kind in ("SASL", "SSL") and kind not in protocol.split("_"):
+        prefix = name.partition(".")[0].upper()
+        if name in own and prefix in ("SASL", "SSL") and prefix not in protocol.split("_"):
             return f"{protocol} does not use {name}."
-        if kind == "SASL" and kind in protocol and not own.get(name):
+        if prefix == "SASL" and prefix in protocol and not own.get(name):
             return f"{protocol} needs {name}."
     return None

@@ -142,12 +142,12 @@ BACKUP_ROWS: Final = (
 
 
 def is_backed_up(cluster: Mapping[str, str]) -> bool:
-    """Return whether the settings of all brokers switch the backup on."""
+    """Return whether the cluster-wide settings switch the backup on."""
     return cluster.get(BACKUP_ENABLE) == "true"
 
 
 def check_static_backup(given: Mapping[str, str]) -> None:
-    """Refuse a setting of the backup at the start of one node. Raises: ConfigError."""
+    """Refuse a backup setting among one node's start-up settings. Raises: ConfigError."""
     for name in BACKUP_SETTINGS:
         if name in given:
             remedy = "run `rafka backup enable` once the cluster is up"
@@ -155,7 +155,7 @@ def check_static_backup(given: Mapping[str, str]) -> None:
 
 
 def store_warnings(given: Mapping[str, str]) -> Iterator[str]:
-    """Yield a sentence for each setting of a store that is not there."""
+    """Yield a warning for each setting of the object store that is set without the store's URL."""
     if STORE_URL not in given:
         for row in STORE_ROWS:
             if row.name in given:

@@ -1,5 +1,8 @@
 """The settings of tiered and diskless topics: the broker's, and the rules among a topic's own.
 
+A tiered topic moves old segments to the object store. A diskless topic commits new records there too: first in
+bundles, which are objects that several partitions share, and later in extents, which hold one partition each.
+
 Sources: KIP-405, KIP-950, KIP-1150, KIP-1241.
 """
 
@@ -16,7 +19,7 @@ DISKLESS: Final = "diskless.enable"
 COPY_DISABLE: Final = "remote.log.copy.disable"
 DELETE_ON_DISABLE: Final = "remote.log.delete.on.disable"
 FORK_OF: Final = "fork.of"
-"""Names the parent among the settings of a CreateTopics. It is not stored as a setting."""
+"""The setting in a CreateTopics request that names the topic to fork. It is not stored as a setting."""
 SYSTEM_ENABLE: Final = "remote.log.storage.system.enable"
 TASK_INTERVAL: Final = "remote.log.manager.task.interval.ms"
 UPLOADS: Final = "remote.log.manager.copier.thread.pool.size"
@@ -31,9 +34,9 @@ TAIL_BYTES: Final = 64 << 20
 CACHED_MS: Final = 3_600_000
 """The local retention of a diskless topic that sets none."""
 DISKLESS_DEFAULTS: Final = {IS_TIERED: "true", "segment.bytes": str(TAIL_BYTES)}
-"""They replace the built-in defaults. The cache shrinks only by whole segments."""
+"""The defaults of a diskless topic. Its segments are small, because the local cache shrinks only by whole segments."""
 _AS_WHOLE: Final = -2
-"""A local limit that equals the limit of the whole log."""
+"""The value of a local.retention setting that means: the same limit as for the whole log."""
 
 TIERING_ROWS: Final = (
     Setting(
@@ -155,8 +158,8 @@ def tiering_of(values: Mapping[str, str]) -> Tiering | None:
         return None
 
     def lag(unit: str) -> int:
-        given = int(values[f"remote.copy.lag.{unit}"])
-        return local_retention(values, unit) if given < 0 else given
+        configured = int(values[f"remote.copy.lag.{unit}"])
+        return local_retention(values, unit) if configured < 0 else configured
 
     return Tiering(
         _whole_retention(values, "ms"),

@@ -13,7 +13,7 @@ STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAutho
 
 
 def _principals(text: str) -> list[str]:
-    return [one.strip() for one in text.split(";") if one.strip()]
+    return [principal.strip() for principal in text.split(";") if principal.strip()]
 
 
 def _wrong_with_authorizer(text: str) -> str | None:
@@ -55,7 +55,7 @@ AUTHORIZATION_ROWS: Final = (
 
 @value
 class AuthorizationSettings:
-    """The settings above, parsed."""
+    """The parsed settings of the authorizer."""
 
     is_enabled: bool
     super_users: tuple[str, ...] = ()
@@ -75,9 +75,9 @@ def authorization_warnings(given: Mapping[str, str]) -> tuple[str, ...]:
     """Warn of settings that suggest a protection that is off."""
     if given.get(AUTHORIZER):
         return tuple(
-            f"{one} in {SUPER_USERS} stands for nobody: only a principal that begins with User: counts there"
-            for one in _principals(given.get(SUPER_USERS, ""))
-            if not one.startswith("User:")
+            f"{principal} in {SUPER_USERS} stands for nobody: only a principal that begins with User: counts there"
+            for principal in _principals(given.get(SUPER_USERS, ""))
+            if not principal.startswith("User:")
         )
     return tuple(
         f"{name} does nothing: without {AUTHORIZER} every client may do everything"

@@ -19,14 +19,14 @@ _LEGAL: Final = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0
 
 
 def wrong_with_key_name(name: str) -> str | None:
-    """Return the error in a key's name. The limit keeps a key's digits from passing as its name."""
+    """Return the error in a key's name, or None. The length limit keeps a key's 64 digits from passing as a name."""
     if 0 < len(name) < _NAME_LENGTH_MAX and _LEGAL.issuperset(name):
         return None
     return f"A key's name has 1 to {_NAME_LENGTH_MAX - 1} ASCII letters, digits, '.', '_' or '-'"
 
 
 def parse_keys(lines: Iterable[str], unit: str = "entry") -> dict[str, bytes]:
-    """Read lines of `name=hex`, without blank ones and comments. Raises ValueError, which quotes none of them."""
+    """Parse lines of `name=hex`, skipping blank lines and comments. Raises ValueError, which never quotes a key."""
     keys: dict[str, bytes] = {}
     for number, line in enumerate(lines, 1):
         name, equals, digits = (part.strip() for part in line.partition("#")[0].partition("="))
@@ -38,8 +38,8 @@ def parse_keys(lines: Iterable[str], unit: str = "entry") -> dict[str, bytes]:
             key = b""
         if len(key) != KEY_BYTES:
             raise ValueError(f"{unit} {number} is not a name, '=' and {2 * KEY_BYTES} hexadecimal digits")
-        if wrong := wrong_with_key_name(name):
-            raise ValueError(f"{unit} {number} has an invalid name. {wrong}")
+        if name_error := wrong_with_key_name(name):
+            raise ValueError(f"{unit} {number} has an invalid name. {name_error}")
         if keys.setdefault(name, key) != key:
             raise ValueError(f"two different keys are named {name}")
         if len(keys) > KEYS_MAX:

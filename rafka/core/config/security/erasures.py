@@ -1,9 +1,11 @@
-"""A topic's erasures. Each says that the records of one key, in batches below a leader epoch, are to go everywhere.
+"""A topic's erasures. An erasure orders that the records of one key be removed from every copy of the topic.
 
-The controller raises the leader epoch of all partitions together with an erasure. So all replicas agree on the batches
-that it covers, whatever elections have happened, and later records of the key stay.
+It covers the batches below a leader epoch. The controller raises the leader epoch of all partitions together with
+an erasure. So all replicas agree on the batches that it covers, whatever elections have happened, and later records
+of the key stay.
 
-The list only grows. Its entries are the ConfigRecords `rafka.erasure.1`, `rafka.erasure.2`, … of the topic:
+The list of erasures only grows. Its entries are the ConfigRecords `rafka.erasure.1`, `rafka.erasure.2`, … of the
+topic:
 
     <epoch>,<partitions>,<salt in hex>,<hash of the key in hex>,<time in ms>
 
@@ -22,17 +24,20 @@ _TEXT: Final = re.compile(r"([0-9]{1,10}),([0-9]{1,10}),([0-9a-f]{32}),([0-9a-f]
 
 
 class Erasure(NamedTuple):
-    """partitions: how many the topic had. salt: the id of the topic in which the key was first erased."""
+    """The order to remove one key's records from a topic. It holds a salted hash instead of the key."""
 
     epoch: int
+    """Batches of lower leader epochs are covered."""
     partitions: int
+    """How many partitions the topic had. Partitions that were added later are not covered."""
     salt: bytes
+    """The id of the topic in which the key was first erased."""
     key_hash: bytes
     time_ms: int
 
     @property
     def text(self) -> str:
-        """Its encoding."""
+        """The value of its ConfigRecord."""
         return f"{self.epoch},{self.partitions},{self.salt.hex()},{self.key_hash.hex()},{self.time_ms}"
 
 
@@ -52,33 +57,37 @@ def key_hash(key: bytes, salt: bytes) -> bytes:
 
 
 class Erasures:
-    """The list of one topic. The image adds to it, and the topic's logs share it."""
+    """All erasures of one topic, in order. The metadata image adds to the list, and the topic's logs share it."""
 
     __slots__ = ("_by_hash", "_epochs", "entries", "stored")
 
     def __init__(self) -> None:
         self.entries: list[Erasure] = []
         self.stored: dict[int, int] = {}
-        """By partition: how many of them are complete in the object store."""
+        """For each partition, how many of the erasures are complete in the object store."""
         self._by_hash: dict[bytes, dict[bytes, list[Erasure]]] = {}
         """By salt, and then by the hash of the key."""
         self._epochs: dict[int, int] = {}
         """The highest epoch for each number of partitions."""
 
     def add(self, number: str, text: str | None) -> None:
-        """Take a record of the metadata. One that is malformed or out of order is ignored."""
+        """Apply a ConfigRecord, unless it is malformed or out of order. `number` is its name after
+        `rafka.erasure.`.
+        """
         if stored := re.fullmatch(rf"{STORED}([0-9]{{1,10}})=([0-9]{{1,10}})", f"{number}={text}"):
             self.stored[int(stored[1])] = int(stored[2])
-        found = erasure_in(text or "")
-        if found is not None and number == str(len(self.entries) + 1):
-            self.entries.append(found)
-            self._by_hash.setdefault(found.salt, {}).setdefault(found.key_hash, []).append(found)
-            self._epochs[found.partitions] = max(found.epoch, self._epochs.get(found.partitions, 0))
+        erasure = erasure_in(text or "")
+        if erasure is not None and number == str(len(self.entries) + 1):
+            self.entries.append(erasure)
+            self._by_hash.setdefault(erasure.salt, {}).setdefault(erasure.key_hash, []).append(erasure)
+            self._epochs[erasure.partitions] = max(erasure.epoch, self._epochs.get(erasure.partitions, 0))
 
     def has(self, erasure: Erasure) -> bool:
-        """Return whether the list covers all that an erasure does."""
-        known = self._by_hash.get(erasure.salt, {}).get(erasure.key_hash, ())
-        return any(one.epoch >= erasure.epoch and one.partitions >= erasure.partitions for one in known)
+        """Return whether the list already covers everything that an erasure does."""
+        same_key = self._by_hash.get(erasure.salt, {}).get(erasure.key_hash, ())
+        return any(
+            other.epoch >= erasure.epoch and other.partitions >= erasure.partitions for other in same_key
+        )
 
     def epoch_of(self, index: int) -> int:
         """Return the leader epoch from which no erasure covers a partition's batches; -1: none concerns it."""
@@ -89,15 +98,21 @@ class Erasures:
         return self.stored.get(index, 0) >= len(self.entries) or self.epoch_of(index) < 0
 
     def mark(self, count: int) -> int:
-        """Return a number that tells the first `count` erasures from those of another history; -1: there are fewer."""
+        """Return a checksum that identifies the list's first `count` erasures; -1 if `count` is 0 or exceeds its
+        length.
+        """
         return crc32(self.entries[count - 1].text.encode()) if 0 < count <= len(self.entries) else -1
 
     def covering(self, key: bytes, index: int, leader_epoch: int) -> list[Erasure]:
         """Return the erasures that cover the records of a key in a batch of a partition."""
-        known = (
-            one for salt, by_hash in self._by_hash.items() for one in by_hash.get(key_hash(key, salt), ())
+        same_key = (
+            erasure
+            for salt, by_hash in self._by_hash.items()
+            for erasure in by_hash.get(key_hash(key, salt), ())
         )
-        return [one for one in known if leader_epoch < one.epoch and index < one.partitions]
+        return [
+            erasure for erasure in same_key if leader_epoch < erasure.epoch and index < erasure.partitions
+        ]
 
     def erased(self, keys: Collection[bytes], index: int, leader_epoch: int) -> set[bytes]:
         """Return those of some keys whose records are erased in a batch of a partition."""
@@ -105,6 +120,6 @@ class Erasures:
             key
             for salt, by_hash in self._by_hash.items()
             for key in keys
-            if (known := by_hash.get(blake2b(key, digest_size=HASH_BYTES, salt=salt).digest()))
-            and any(leader_epoch < one.epoch and index < one.partitions for one in known)
+            if (same_key := by_hash.get(blake2b(key, digest_size=HASH_BYTES, salt=salt).digest()))
+            and any(leader_epoch < erasure.epoch and index < erasure.partitions for erasure in same_key)
         }

@@ -25,11 +25,13 @@ LISTENER_PREFIX: Final = "listener.name."
 
 
 class ListenerOverride(NamedTuple):
-    """The parts of a prefixed name. listener, mechanism: lower case; mechanism: "" for the whole listener."""
+    """A setting that is overridden for one listener, or for one of its SASL mechanisms."""
 
     setting: Setting
     listener: str
+    """The listener's name, in lower case."""
     mechanism: str
+    """The mechanism, in lower case; "" if the override is for the whole listener."""
 
 
 def override_name(name: str, listener: str, mechanism: str = "") -> str:

@@ -16,26 +16,30 @@ _RULE: Final = r"(?:DEFAULT|RULE:((?:\\.|[^\\/])*+)/((?:\\.|[^\\/])*+)/([LU]?)|)
 
 
 class PrincipalRule(NamedTuple):
-    """One rule. template: for `re.sub`; case: "L", "U" or ""."""
+    """One rule that maps a certificate's subject to a user name."""
 
     pattern: re.Pattern[str]
     template: str
+    """The replacement, in the syntax of `re.sub`."""
     case: str
+    """"L" for lower case, "U" for upper case, or "" to keep the case."""
 
 
 def parse_rules(text: str) -> list[PrincipalRule]:
     """Read a list of rules. Raises: ValueError with the reason."""
-    rules, at = [], 0
-    while at < len(text):
-        found = re.compile(_RULE).match(text, at)
-        if found is None:
-            raise ValueError(f"{text[at : at + 60]} is neither DEFAULT nor RULE:pattern/replacement/[LU]")
-        if found[1] is not None:
-            pattern = _compiled(found[1])
-            rules.append(PrincipalRule(pattern, _template(found[2], pattern), found[3]))
-        elif found[0].startswith("DEFAULT"):
+    rules, position = [], 0
+    while position < len(text):
+        rule_match = re.compile(_RULE).match(text, position)
+        if rule_match is None:
+            raise ValueError(
+                f"{text[position : position + 60]} is neither DEFAULT nor RULE:pattern/replacement/[LU]"
+            )
+        if rule_match[1] is not None:
+            pattern = _compiled(rule_match[1])
+            rules.append(PrincipalRule(pattern, _template(rule_match[2], pattern), rule_match[3]))
+        elif rule_match[0].startswith("DEFAULT"):
             rules.append(PrincipalRule(re.compile(r"(?s)\A.*"), r"\g<0>", ""))
-        at = found.end()
+        position = rule_match.end()
     if not rules:
         raise ValueError("has no rule, so every certificate would be refused")
     return rules
@@ -51,6 +55,8 @@ def mapped_name(rules: Sequence[PrincipalRule], subject: str) -> str | None:
 
 
 def _compiled(pattern: str) -> re.Pattern[str]:
+    """Translate a Java pattern and compile it. Raises ValueError for syntax that is not supported."""
+
     def translate(found: re.Match[str]) -> str:
         return (
             {"(?<": "(?P<", r"\z": r"\Z"}.get(found[0], found[0]) if found[1] is None else re.escape(found[1])

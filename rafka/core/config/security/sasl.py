@@ -34,8 +34,8 @@ SWEEP_INTERVAL: Final = "delegation.token.expiry.check.interval.ms"
 def _mechanisms(text: str) -> str | None:
     for name in entries(text.upper()) or ("an empty value",):
         if name not in MECHANISMS:
-            wrong = "GSSAPI (Kerberos)" if name == "GSSAPI" else name
-            return f"{wrong} is not supported: use {', '.join(MECHANISMS[:-1])} or {MECHANISMS[-1]}"
+            unsupported = "GSSAPI (Kerberos)" if name == "GSSAPI" else name
+            return f"{unsupported} is not supported: use {', '.join(MECHANISMS[:-1])} or {MECHANISMS[-1]}"
     return None
 
 
@@ -51,11 +51,11 @@ def _url(text: str) -> str | None:
 
 def _builtin(*names: str) -> Check:
     """Return a check that accepts those of Kafka's classes whose work this broker does."""
-    wrong = f"this broker loads no classes; only Kafka's own {' and '.join(names)} can be named"
+    error = f"this broker loads no classes; only Kafka's own {' and '.join(names)} can be named"
 
     def check(text: str) -> str | None:
         package, _, name = text.rpartition(".")
-        return None if package.startswith("org.apache.kafka.common.security.") and name in names else wrong
+        return None if package.startswith("org.apache.kafka.common.security.") and name in names else error
 
     return check
 

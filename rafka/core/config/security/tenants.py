@@ -28,7 +28,9 @@ def tenant_listeners(given: Mapping[str, str]) -> dict[str, str]:
 
 def _check_listeners(text: str) -> str | None:
     choices = tenant_listeners({TENANT_LISTENERS: text})
-    if any(one not in (BY_SERVER_NAME, BY_USER) and wrong_with_tenant(one) for one in choices.values()):
+    if any(
+        choice not in (BY_SERVER_NAME, BY_USER) and wrong_with_tenant(choice) for choice in choices.values()
+    ):
         return f"Each entry is LISTENER:tenant, LISTENER:{BY_SERVER_NAME} or LISTENER:{BY_USER}"
     return "A listener is named twice" if len(choices) < len(entries(text)) else None
 

@@ -29,13 +29,15 @@ ALLOW_NAME_CHANGES: Final = "ssl.allow.san.changes"
 
 def _one_of(*choices: str) -> Check:
     """Return a check that ignores case, as Java does for these names."""
-    wrong = f"must be one of: {', '.join(choice or '(empty)' for choice in choices)}"
-    return lambda text: None if text.lower() in map(str.lower, choices) else wrong
+    error = f"must be one of: {', '.join(choice or '(empty)' for choice in choices)}"
+    return lambda text: None if text.lower() in map(str.lower, choices) else error
 
 
 def _versions(text: str) -> str | None:
-    wrong = [name for name in entries(text) if name not in TLS_VERSIONS]
-    return f"{wrong[0]} is not supported: only {' and '.join(TLS_VERSIONS)} are" if wrong else None
+    unsupported = [name for name in entries(text) if name not in TLS_VERSIONS]
+    return (
+        f"{unsupported[0]} is not supported: only {' and '.join(TLS_VERSIONS)} are" if unsupported else None
+    )
 
 
 def _rules(text: str) -> str | None:
@@ -169,9 +171,10 @@ def tls_warnings(
     accepted: Collection[str],
     dialled: Collection[str],
 ) -> tuple[str, ...]:
-    """Return a sentence for each TLS setting that does less than it seems to.
+    """Return a warning for each TLS setting that does less than it seems to.
 
-    protocols: of this node's listeners and of those that it may dial. accepted, dialled: those with TLS in use.
+    `protocols` has the security protocols of this node's listeners and of those that it may connect to. `accepted`
+    are the listeners on which it accepts TLS, and `dialled` are those to which it connects with TLS.
     """
     uses = _TlsUses(given, protocols, accepted, dialled)
     reasons = {key: uses.why_unused(key) for key in given if ".ssl." in f".{key}" or key == METRICS_PROTOCOL}
@@ -179,7 +182,7 @@ def tls_warnings(
 
 
 class _TlsUses:
-    """What a node does with TLS on each listener."""
+    """Knows on which listeners a node uses TLS, and from that finds the TLS settings that have no effect."""
 
     def __init__(
         self,
@@ -201,7 +204,7 @@ class _TlsUses:
             if not in_use:
                 return "no listener has the protocol SSL or SASL_SSL"
             return self._why_idle(
-                key, key, [one for one in in_use if override_name(key, one) not in self._given]
+                key, key, [listener for listener in in_use if override_name(key, listener) not in self._given]
             )
         name = override.listener if override.listener == METRICS_LISTENER else override.listener.upper()
         if name in in_use:
@@ -220,8 +223,12 @@ class _TlsUses:
 
     def _why_idle(self, key: str, setting: str, listeners: Collection[str]) -> str:
         """Return why a setting about peers' certificates has no effect on any of its listeners, or ""."""
-        asking = [one for one in listeners if one in self._accepted and self._asks(one)]
-        if setting == CRL_LOCATION and not asking and not any(one in self._dialled for one in listeners):
+        asking = [listener for listener in listeners if listener in self._accepted and self._asks(listener)]
+        if (
+            setting == CRL_LOCATION
+            and not asking
+            and not any(listener in self._dialled for listener in listeners)
+        ):
             return f"no client is asked for a certificate; set {CLIENT_AUTH}"
         if setting == MAPPING_RULES and self._given[key] != "DEFAULT" and all(map(self._has_sasl, asking)):
             return f"no certificate names a user; that takes the protocol SSL and {CLIENT_AUTH}"
@@ -230,6 +237,7 @@ class _TlsUses:
         return ""
 
     def _asks(self, listener: str) -> bool:
+        """Return whether a listener asks its clients for a certificate."""
         general = "none" if self._has_sasl(listener) else self._given.get(CLIENT_AUTH, "none")
         return self._given.get(override_name(CLIENT_AUTH, listener), general).lower() != "none"
 

@@ -23,24 +23,28 @@ _BOUNDED: Final = {
     PARTITIONS: Setting(PARTITIONS, ConfigType.INT, None, "", low=1),
     REPLICAS: Setting(REPLICAS, ConfigType.SHORT, None, "", low=1),
 } | {
-    name: one for name, one in TOPIC_SETTINGS.items() if one.kind not in (ConfigType.STRING, ConfigType.LIST)
+    name: setting
+    for name, setting in TOPIC_SETTINGS.items()
+    if setting.kind not in (ConfigType.STRING, ConfigType.LIST)
 }
 _UNLIMITED_IF_NEGATIVE: Final = ("retention.ms", "retention.bytes")
 
 
 @value
 class TopicBound:
-    """A ceiling or a floor. limit: canonical; source: where it is set, as in "topic.floors of the cluster"."""
+    """A ceiling or a floor on one setting of topics."""
 
     name: str
     limit: str
+    """The bound, as a canonical value of the setting."""
     is_ceiling: bool
     source: str
+    """Where the bound is set, for messages: for example "topic.floors of the cluster"."""
 
     def admits(self, text: str) -> bool:
         """Whether a canonical value is within the bound."""
-        given, limit = _rank(self.name, text), _rank(self.name, self.limit)
-        return given <= limit if self.is_ceiling else given >= limit
+        rank, limit = _rank(self.name, text), _rank(self.name, self.limit)
+        return rank <= limit if self.is_ceiling else rank >= limit
 
     def contradicts(self, other: "TopicBound") -> bool:
         """Whether no value is within both bounds."""
@@ -62,24 +66,27 @@ def bounds_in(settings: Mapping[str, str], tenant: str = "") -> list[TopicBound]
 
 def bounds_text(bounds: Iterable[TopicBound], setting: str) -> str:
     """Return the value of CEILINGS or FLOORS that stands for these bounds."""
-    return ",".join(f"{one.name}:{one.limit}" for one in bounds if one.is_ceiling == (setting == CEILINGS))
+    return ",".join(
+        f"{bound.name}:{bound.limit}" for bound in bounds if bound.is_ceiling == (setting == CEILINGS)
+    )
 
 
 def overridden(of_cluster: Iterable[TopicBound], of_tenant: list[TopicBound]) -> list[TopicBound]:
     """Return a tenant's bounds, and those of the cluster that they neither replace nor contradict."""
     return of_tenant + [
-        one
-        for one in of_cluster
+        cluster_bound
+        for cluster_bound in of_cluster
         if not any(
-            (own.name, own.is_ceiling) == (one.name, one.is_ceiling) or own.contradicts(one)
-            for own in of_tenant
+            (tenant_bound.name, tenant_bound.is_ceiling) == (cluster_bound.name, cluster_bound.is_ceiling)
+            or tenant_bound.contradicts(cluster_bound)
+            for tenant_bound in of_tenant
         )
     ]
 
 
 def broken_bound(bounds: Iterable[TopicBound], name: str, text: str) -> TopicBound | None:
     """Return the bound that a canonical value is outside of, if there is one."""
-    return next((one for one in bounds if one.name == name and not one.admits(text)), None)
+    return next((bound for bound in bounds if bound.name == name and not bound.admits(text)), None)
 
 
 def check_bounds(settings: Mapping[str, str]) -> None:
@@ -93,6 +100,7 @@ def check_bounds(settings: Mapping[str, str]) -> None:
 
 
 def _rank(name: str, text: str) -> float:
+    """Return a value as a number for comparisons. Unlimited retention is larger than any limit."""
     number = _BOUNDED[name].typed(text)
     assert isinstance(number, int | float)
     return inf if number < 0 and name in _UNLIMITED_IF_NEGATIVE else number
