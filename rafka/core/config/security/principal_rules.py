@@ -57,9 +57,9 @@ def mapped_name(rules: Sequence[PrincipalRule], subject: str) -> str | None:
 def _compiled(pattern: str) -> re.Pattern[str]:
     """Translate a Java pattern and compile it. Raises ValueError for syntax that is not supported."""
 
-    def translate(found: re.Match[str]) -> str:
+    def translate(token: re.Match[str]) -> str:
         return (
-            {"(?<": "(?P<", r"\z": r"\Z"}.get(found[0], found[0]) if found[1] is None else re.escape(found[1])
+            {"(?<": "(?P<", r"\z": r"\Z"}.get(token[0], token[0]) if token[1] is None else re.escape(token[1])
         )
 
     translated = re.sub(r"\\Q(.*?)(?:\\E|$)|\\.|\(\?<(?=[A-Za-z])", translate, pattern)
@@ -78,13 +78,13 @@ def _compiled(pattern: str) -> re.Pattern[str]:
 def _template(replacement: str, pattern: re.Pattern[str]) -> str:
     """Translate Java's replacement. A reference to a missing group number is literal text, as in Kafka."""
 
-    def translate(found: re.Match[str]) -> str:
-        escaped, digits, name = found.groups()
+    def translate(token: re.Match[str]) -> str:
+        escaped, digits, name = token.groups()
         if escaped is not None:
-            return found[0] if escaped == "\\" else str(escaped)
+            return token[0] if escaped == "\\" else str(escaped)
         if digits is not None:
             length = next((n for n in range(len(digits), 0, -1) if int(digits[:n]) <= pattern.groups), 0)
-            return rf"\g<{digits[:length]}>{digits[length:]}" if length else found[0]
+            return rf"\g<{digits[:length]}>{digits[length:]}" if length else token[0]
         if name not in pattern.groupindex:
             raise ValueError(rf"{replacement} has a $ that names no group; write a dollar sign as \$")
         return rf"\g<{name}>"
