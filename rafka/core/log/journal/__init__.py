@@ -3,7 +3,7 @@
 Without it, a node that appends to a thousand partitions in one turn of its event loop needs a thousand syncs. Batches
 are always written to their segments and read from there. The journal holds a second copy until the segments are synced.
 
-A write's way through the journal:
+A write's way through the journal, in a log with flush=fsync:
 
     log/writer.py       writes the batches to their segment, without a sync
           │
