@@ -21,9 +21,10 @@ def minority(hosts: int) -> int:
 
 
 class FaultBudget:
-    """The budget of one run.
+    """Decides whether another host may be made faulty.
 
-    most: the limit on faulty hosts, ignored for a single host; respite_ms: the minimum time between faults.
+    `most` is the limit on faulty hosts, which is ignored for a single host. `respite_ms` is the minimum time
+    between two faults.
     """
 
     def __init__(self, hosts: Sequence[Host], most: int, respite_ms: int = 0) -> None:

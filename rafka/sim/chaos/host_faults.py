@@ -1,6 +1,14 @@
-"""The faults of one host: kills, power losses, pauses, restarts, clock steps, and faults at trigger points.
+"""The faults of one simulated host: kills, power losses, pauses, restarts and clock steps.
 
-Each host has its own decisions. A fault that would exceed the budget is skipped.
+Each enabled kind of fault has a source, which decides whether the fault strikes now. It answers with a strength
+between 0 and 1, where 0 means no fault; the strength selects the fault's duration or variant. Sources are asked at
+three kinds of moment:
+
+- periodically, in `tick`;
+- at a site, which is a kind of disk operation on a kind of file, or a send: the process may die just before it;
+- at a trigger point, such as a segment roll or a rebalance, where a fault is most likely to expose a bug.
+
+A fault that would exceed the budget, the limit on simultaneously faulty hosts, is skipped.
 """
 
 from collections.abc import Callable
@@ -22,6 +30,7 @@ SLOW_CPU_NS = 2_000 * MS
 DEAF_NS = 1_000 * MS
 STEP_MS = 3_600_000
 SITES_ACTIVE = 0.25
+"""The probability that a run can crash a host at a given site."""
 KILLS_MAX = 40
 """The limit on crashes of one host per run: a broker that never comes up tests nothing."""
 SITE_KINDS = frozenset((Write, Sync, SyncDir, Rename, Truncate, Unlink, Send))
@@ -32,12 +41,13 @@ OF_NODES = ("dead", "blank", "quorum-leader", "partition-leader", "unanswered", 
 
 
 class HostFaults(EffectHook):
-    """The faults of one host. on_listen: called before its broker listens, with all logs open and unchanged."""
+    """Injects the faults of one host. It sees each I/O operation (effect) of the host's broker beforehand."""
 
     def __init__(self, host: Host, chance: RandomStream, budget: FaultBudget) -> None:
         self.host = host
         self.is_active = False
         self.on_listen: Callable[[Host], None] = lambda _: None
+        """Called just before the broker listens, when all logs are open and unchanged."""
         self.on_isolate: Callable[[Host, float], None] = lambda *_: None
         """Called with a strength to cut the host off from the others."""
         self.may_blank: Callable[[Host], bool] = lambda _: True
@@ -55,6 +65,7 @@ class HostFaults(EffectHook):
         self._site_prefix = "" if is_alone else f"{name} "
         self._sites: dict[str, Source | None] = {}
         self._hits: dict[str, int] = {}
+        """The number of visits to each site and trigger point."""
         host.effect_hook = self
 
     def _strikes(self, kind: str, share: float = 1.0) -> float:
@@ -120,20 +131,23 @@ class HostFaults(EffectHook):
         return True
 
     def crash(self, *, power: bool, down_ns: int | None = None) -> bool:
-        """Crash the broker and schedule its restart, if it is up and within the budget and KILLS_MAX.
+        """Crash the broker and schedule its restart. Return whether it was crashed.
 
-        down_ns: the time until the restart; None to draw it.
+        Nothing happens if the broker is down, or if the budget or KILLS_MAX forbids the crash. `down_ns` is the
+        time until the restart, which is drawn at random if None.
         """
         host, world = self.host, self._world
         if host.process is None or len(host.crashes) >= KILLS_MAX or not self._budget.allows(host):
             return False
         self._budget.struck()
         host.crash(power=power)
-        slow = self._strikes("slow-reboot")
-        down = 1 + (
-            int(slow**self._duration_exponent * SLOW_REBOOT_NS) if slow else self._chance.below(DOWN_NS)
+        slow_reboot = self._strikes("slow-reboot")
+        drawn_down_ns = 1 + (
+            int(slow_reboot**self._duration_exponent * SLOW_REBOOT_NS)
+            if slow_reboot
+            else self._chance.below(DOWN_NS)
         )
-        world.at(world.time_ns + (down if down_ns is None else down_ns), self.start, None)
+        world.at(world.time_ns + (drawn_down_ns if down_ns is None else down_ns), self.start, None)
         return True
 
     def start(self, _: None = None) -> None:
@@ -142,10 +156,10 @@ class HostFaults(EffectHook):
         if host.process is not None or host in self._budget.dead:
             return
         host.start()
-        loop = self._strikes("crash-loop")
-        if loop:
-            span = 40 * (host.latencies.disk_ns + host.latencies.turn_ns)
-            world.at(world.time_ns + 1 + int(loop**3 * span), self._crash_again, host.process)
+        crash_loop = self._strikes("crash-loop")
+        if crash_loop:
+            span_ns = 40 * (host.latencies.disk_ns + host.latencies.turn_ns)
+            world.at(world.time_ns + 1 + int(crash_loop**3 * span_ns), self._crash_again, host.process)
 
     def _die(self) -> None:
         """Crash the host until the faults end."""
@@ -183,18 +197,18 @@ class HostFaults(EffectHook):
 
     def before(self, effect: Effect) -> bool:
         """Return whether the process dies just before this effect."""
-        kind = type(effect)
-        if kind is Listen:
+        effect_type = type(effect)
+        if effect_type is Listen:
             self.on_listen(self.host)
-        if kind not in SITE_KINDS or not self.is_active:
+        if effect_type not in SITE_KINDS or not self.is_active:
             return False
-        site = kind.__name__
-        if kind is not Send:
+        site = effect_type.__name__
+        if effect_type is not Send:
             site += " " + _role(effect.file)  # type: ignore[union-attr]  # all other SITE_KINDS have a file
         if self._dies_at(site):
             return self.crash(power=self._chance.happens(0.5))
-        rolls = kind is Write and effect.position == 0  # type: ignore[union-attr]
-        if kind in TRIGGER_EFFECTS or rolls:
+        rolls = effect_type is Write and effect.position == 0  # type: ignore[union-attr]
+        if effect_type in TRIGGER_EFFECTS or rolls:
             self.trigger_point("roll" if rolls else site)
         return False
 
@@ -216,7 +230,7 @@ class HostFaults(EffectHook):
         return self._strikes("unanswered") if self.is_active else 0.0
 
     def leads(self, what: str) -> None:
-        """Decide on a fault after the host has become a leader. what: "quorum" or "partition"."""
+        """Decide on a fault after the host has become a leader. `what` is "quorum" or "partition"."""
         kind = f"{what}-leader"
         if self._sources[kind] is None or not self.is_active:
             return

@@ -1,4 +1,8 @@
-"""The fault injector: it decides on broker and client faults every NEMESIS_MS and at trigger points.
+"""The fault injector, called the nemesis as in Jepsen. It decides on the faults of brokers and clients.
+
+It decides every NEMESIS_MS, and at trigger points: moments such as an ISR change, at which a fault is most likely
+to expose a bug. Each enabled kind of fault has a source, which answers with a strength between 0 and 1. A strength
+of 0 means no fault, and a higher one usually a longer fault.
 
 Connection and disk faults are injected in world/network.py and world/disk_scheduler.py. This module drives
 host_faults.py and partitions.py, and adds client faults, rolling restarts and the power loss of all hosts.
@@ -32,10 +36,10 @@ OF_CLIENTS = ("client.crash", "client.zombie", "client.hang-up", "net.clog")
 
 
 class Nemesis:
-    """The fault injector of one cluster. `clients`: the clients that can take faults, by name.
+    """The fault injector of one cluster.
 
-    is_beyond: whether more than a minority of hosts can be faulty at once; respite_ms: see FaultBudget;
-    cluster: its name, if the world has several.
+    At most a minority of hosts is faulty at once, unless `is_beyond` is true. `respite_ms` is the minimum time
+    between two faults of hosts. `cluster` is the cluster's name, if the world has several.
     """
 
     def __init__(
@@ -49,6 +53,7 @@ class Nemesis:
     ) -> None:
         self.world = world
         self.clients: dict[str, SimClient] = {}
+        """The clients that faults can strike, by name."""
         self.killed_clients: list[str] = []
         """The names of killed clients, which the run restarts."""
         hosts = self._hosts = world.clusters[cluster]
@@ -61,6 +66,7 @@ class Nemesis:
             HostFaults(host, chance if alone else chance.fork(host.name), self.budget) for host in hosts
         ]
         self._swizzle = world.book.source("net.swizzle", cluster or "clients")
+        """The source of the fault that stalls about half of the clients' connections, at staggered times."""
         self._of_clients: dict[str, list[Source]] = {}
         """The enabled fault sources of each client."""
         self.partitions = (
@@ -156,36 +162,36 @@ class Nemesis:
         for wire in host.process.network.wires.values():
             if isinstance(wire, HostConnection):
                 wire.hold_back(self.world.time_ns + int(strength * LATE_NS))
-        other, kind = self.of(joining), self._chance.below(4)
-        if kind == 0:
-            other.shut_down()
-        elif kind == 1 and joining.process is not None:
-            other.pause(joining.process, strength)
+        joining_faults, variant = self.of(joining), self._chance.below(4)
+        if variant == 0:
+            joining_faults.shut_down()
+        elif variant == 1 and joining.process is not None:
+            joining_faults.pause(joining.process, strength)
         else:
-            other.crash(power=self._chance.happens(0.5), down_ns=self._chance.one_of(1, LATE_NS))
+            joining_faults.crash(power=self._chance.happens(0.5), down_ns=self._chance.one_of(1, LATE_NS))
 
     def on_isr_change(self, host: Host) -> None:
         """Decide on a fault at any ISR change: lose or delay the request or its response."""
         strength, process = self.of(host).is_unanswered(), host.process
         if not strength or process is None:
             return
-        world, kind = self.world, self._unanswered.below(4)
+        world, variant = self.world, self._unanswered.below(4)
         until = world.time_ns + int(strength * UNANSWERED_NS)
         dialled = [
-            one for one in process.network.wires.values() if isinstance(one, HostConnection) and one.port
+            wire for wire in process.network.wires.values() if isinstance(wire, HostConnection) and wire.port
         ]
-        asking = [wire for wire in dialled if wire.is_sending]
-        for wire in asking:
-            if kind == 0:
+        sending = [wire for wire in dialled if wire.is_sending]
+        for wire in sending:
+            if variant == 0:
                 wire.stop()
                 world.at(until, HostConnection.release, wire)
-            elif kind == 1:
+            elif variant == 1:
                 wire.reset_soon()
-            elif kind == 2:
+            elif variant == 2:
                 wire.hold_answers(until)
             else:  # the request may arrive, but the response is lost
                 world.at(world.time_ns + self._unanswered.below(HEARD_NS), HostConnection.reset_soon, wire)
-        if kind == 3:
+        if variant == 3:
             for wire in dialled:
                 wire.hold_answers(until)
 
@@ -227,16 +233,16 @@ class Nemesis:
         swizzle = self._swizzle.strikes() if self._swizzle is not None else 0.0
         if swizzle:
             for client in self.clients.values():
-                stopped, length = self._chance.draw(), self._chance.draw()
-                if stopped < 0.5:
-                    world.at(world.time_ns + int(stopped * 2 * CUT_NS / 3), self._swizzled, (client, length))
+                start, length = self._chance.draw(), self._chance.draw()
+                if start < 0.5:
+                    world.at(world.time_ns + int(start * 2 * CUT_NS / 3), self._swizzled, (client, length))
 
     def _client_sources(self, name: str) -> list[Source]:
-        found = self._of_clients.get(name)
-        if found is None:
+        enabled = self._of_clients.get(name)
+        if enabled is None:
             sources = (self.world.book.source(kind, name) for kind in OF_CLIENTS)
-            found = self._of_clients[name] = [source for source in sources if source is not None]
-        return found
+            enabled = self._of_clients[name] = [source for source in sources if source is not None]
+        return enabled
 
     def _swizzled(self, what: tuple[SimClient, float]) -> None:
         self._cut(what[0], int(what[1] * CUT_NS / 2))
@@ -277,7 +283,7 @@ class Nemesis:
         world = self.world
         for faults in self.host_faults:
             host = faults.host
-            down = 1 + int(self._chance.draw() * strength * ALL_DOWN_NS)
+            down_ns = 1 + int(self._chance.draw() * strength * ALL_DOWN_NS)
             if host.process is not None:
                 host.crash(power=True)
-                world.at(world.time_ns + down, faults.start, None)
+                world.at(world.time_ns + down_ns, faults.start, None)

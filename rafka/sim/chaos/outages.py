@@ -27,11 +27,11 @@ COPY_SHARE = 0.05
 
 
 class Outages:
-    """Decides on the faults every NEMESIS_MS.
+    """Decides every NEMESIS_MS whether a blackout or an amnesia strikes.
 
-    may_forget: whether other replicas can make up for a host's disk now. is_watched: whether the oracles can excuse a
-    topic's loss. on_forget: called with a host that has lost data, and whether its disk looks like that of its last
-    start.
+    `may_forget` returns whether other replicas can make up for a host's disk now. `is_watched` returns whether the
+    checkers follow a topic, and so can excuse its loss. `on_forget` is called with a host that has lost data, and
+    with whether the loss is hidden: its disk still looks like that of its last start.
     """
 
     def __init__(
@@ -50,7 +50,7 @@ class Outages:
         self._blackout = nemesis.world.book.source("outage.blackout", "nodes")
         self._amnesia = nemesis.world.book.source("outage.amnesia", "nodes")
         self._copies: dict[tuple[Host, int], DiskCopy] = {}
-        """By host and the number of its disk."""
+        """An earlier copy of each disk, by host and the number of its disk."""
 
     def begin(self) -> None:
         """Start deciding, if one of the faults is enabled."""
@@ -88,6 +88,7 @@ class Outages:
                 budget.dead[host] = None
 
     def _forget(self, host: Host, *, is_emptied: bool) -> None:
+        """Empty a host's disk or put an earlier copy back, but keep its current metadata log."""
         present = host.disk.copy()
         older = {} if is_emptied else self._copies.get((host, host.disks), {})
         is_hidden = older.get(INCARNATIONS) == present.get(INCARNATIONS)

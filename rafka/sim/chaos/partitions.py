@@ -24,13 +24,15 @@ PartitionShape = Callable[[Sequence[str], RandomStream], list[LinkPath]]
 
 def between(some: Iterable[str], others: Sequence[str]) -> list[LinkPath]:
     """Return the paths in both directions between two sets of names."""
-    return [path for one in some for other in others if one != other for path in ((one, other), (other, one))]
+    return [
+        path for name in some for other in others if name != other for path in ((name, other), (other, name))
+    ]
 
 
 def halves(names: Sequence[str], chance: RandomStream) -> list[LinkPath]:
     """Split the hosts into two groups."""
-    at = 1 + chance.below(len(names) - 1)
-    return between(names[:at], names[at:])
+    split = 1 + chance.below(len(names) - 1)
+    return between(names[:split], names[split:])
 
 
 def isolated(names: Sequence[str], _: RandomStream) -> list[LinkPath]:
@@ -40,22 +42,22 @@ def isolated(names: Sequence[str], _: RandomStream) -> list[LinkPath]:
 
 def one_way(names: Sequence[str], chance: RandomStream) -> list[LinkPath]:
     """Cut either all inbound or all outbound paths of one host."""
-    one = names[0]
+    victim = names[0]
     is_deaf = chance.happens(0.5)
-    return [(other, one) if is_deaf else (one, other) for other in names[1:]]
+    return [(other, victim) if is_deaf else (victim, other) for other in names[1:]]
 
 
 def half_way(names: Sequence[str], chance: RandomStream) -> list[LinkPath]:
     """Cut one direction between two groups."""
-    at = 1 + chance.below(len(names) - 1)
-    return [(one, other) for one in names[:at] for other in names[at:]]
+    split = 1 + chance.below(len(names) - 1)
+    return [(sender, receiver) for sender in names[:split] for receiver in names[split:]]
 
 
 def bridge(names: Sequence[str], _: RandomStream) -> list[LinkPath]:
     """Split the hosts into two groups, except for one host that reaches both."""
     others = names[1:]
-    at = len(others) // 2
-    return between(others[:at], others[at:])
+    split = len(others) // 2
+    return between(others[:split], others[split:])
 
 
 def ring(names: Sequence[str], _: RandomStream) -> list[LinkPath]:
@@ -66,8 +68,15 @@ def ring(names: Sequence[str], _: RandomStream) -> list[LinkPath]:
     count = len(names)
     before, after = (count // 2) // 2, (count // 2 + 1) // 2
     steps = range(-before, after + 1)
-    heard = {(names[(at + step) % count], names[at]) for at in range(count) for step in steps}
-    return [(one, other) for one in names for other in names if one != other and (one, other) not in heard]
+    open_paths = {
+        (names[(position + step) % count], names[position]) for position in range(count) for step in steps
+    }
+    return [
+        (sender, receiver)
+        for sender in names
+        for receiver in names
+        if sender != receiver and (sender, receiver) not in open_paths
+    ]
 
 
 def pair(names: Sequence[str], _: RandomStream) -> list[LinkPath]:
@@ -87,7 +96,7 @@ SHAPES: dict[str, PartitionShape] = {
 
 
 class NetworkPartitions:
-    """The network partitions of one cluster."""
+    """Injects network partitions into one cluster, and heals each after a while."""
 
     def __init__(self, world: World, chance: RandomStream, budget: FaultBudget, cluster: str) -> None:
         self._world = world
@@ -101,7 +110,7 @@ class NetworkPartitions:
                 self._sources[kind] = source
 
     def tick(self, clients: Iterable[str]) -> None:
-        """Decide on new partitions. clients: the entities of the current clients."""
+        """Decide on new partitions. `clients` holds the names under which the network knows the current clients."""
         for kind, source in self._sources.items():
             strength = source.strikes()
             if not strength or not self._budget.is_rested:
@@ -123,6 +132,7 @@ class NetworkPartitions:
         self._keep(between([name], others), 1 + int(strength**3 * CUT_NS))
 
     def _keep(self, paths: Iterable[LinkPath], duration_ns: int) -> None:
+        """Cut the paths now, and heal them after a duration."""
         world = self._world
         world.at(world.time_ns + duration_ns, world.links.heal, world.links.cut(paths))
 
@@ -146,8 +156,8 @@ class NetworkPartitions:
         world = self._world
         for name in names[: (len(names) + 1) // 2]:
             begins, lasts = chance.draw(), chance.draw()
-            at = world.time_ns + 1 + int(begins * strength * SWIZZLE_NS)
-            world.at(at, self._swizzled, (name, strength * (0.2 + lasts) / 2))
+            start_ns = world.time_ns + 1 + int(begins * strength * SWIZZLE_NS)
+            world.at(start_ns, self._swizzled, (name, strength * (0.2 + lasts) / 2))
 
     def _swizzled(self, what: tuple[str, float]) -> None:
         self.isolate(*what)

@@ -11,7 +11,10 @@ from rafka.sim.world.process import MS
 
 
 class Renumbering:
-    """Decides on the fault every NEMESIS_MS. on_change: called while the hosts are down, with their new addresses."""
+    """Decides every NEMESIS_MS whether the hosts get new addresses.
+
+    `on_change` is called while the hosts are down, once they have their new addresses.
+    """
 
     def __init__(self, nemesis: Nemesis, on_change: Callable[[], None]) -> None:
         self._nemesis = nemesis

@@ -1,4 +1,7 @@
-"""Faults of whole sites (`world/sites.py`): cuts in one direction or both, and losses of power."""
+"""Faults of whole sites, such as data centres (`world/sites.py`): network cuts and losses of power.
+
+A cut either isolates a site, or blocks only the direction from it to one other site.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
@@ -27,7 +30,10 @@ SITE_FAULTS: Final = kinds_of(
 
 
 class SiteFaults:
-    """Strikes sites for as long as a nemesis is active. start: starts a host unless it runs or must stay down."""
+    """Injects faults of sites for as long as a nemesis, the cluster's fault injector, is active.
+
+    `sites` holds the hosts of each site. `start` starts a host, unless the host is running or must stay down.
+    """
 
     def __init__(
         self,
@@ -69,8 +75,10 @@ class SiteFaults:
                 self.cut_power(site)
                 world.at(until, self.restore_power, site)
             else:
-                ways = [world.sites.paths(site, other) for other in self._sites if other != site]
+                one_way_cuts = [world.sites.paths(site, other) for other in self._sites if other != site]
                 chance = self._chance.fork(f"cut {site} {source.count}")
                 world.at(
-                    until, world.links.heal, world.links.cut(chance.one_of(world.sites.around(site), *ways))
+                    until,
+                    world.links.heal,
+                    world.links.cut(chance.one_of(world.sites.around(site), *one_way_cuts)),
                 )

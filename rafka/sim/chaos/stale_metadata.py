@@ -27,11 +27,14 @@ SETTLED_NS = 20 * MS
 
 @attrs.define(eq=False)
 class DelayedRequest:
-    """A delayed AlterPartition request. broker: the joining broker's registration when the request was sent."""
+    """An AlterPartition request that is being held back on its way to the controller."""
 
     broker: BrokerImage
+    """The registration that the joining replica's broker had when the request was sent."""
     wires: list[HostConnection]
+    """The leader's stopped connections to the controller."""
     cut: LinkCut
+    """The network cut between the leader and the joining broker, which keeps the replica from catching up."""
 
 
 class StaleMetadataFaults:
@@ -53,7 +56,10 @@ class StaleMetadataFaults:
     # ---- late.isr ------------------------------------------------------------------------------------
 
     def on_isr_expansion(self, host: Host, joining: Host, image: Image, controller: int) -> None:
-        """Handle a leader's request to expand an ISR. controller: the id of the active controller."""
+        """Maybe delay the request of the leader `host` to add `joining` to an ISR.
+
+        `controller` is the id of the active controller, or -1 if there is none.
+        """
         if self._isr is None or self._held is not None or controller in (host.number, joining.number, -1):
             return
         strength = self._isr.strikes()

@@ -1,4 +1,7 @@
-"""Scripted admin clients: they create, expand, alter and delete topics, and delete records."""
+"""Admin clients of the simulator: they create, expand, alter and delete topics, and delete records.
+
+They are scripts: generators that yield protocol requests and receive the responses (`scripted_client.py`).
+"""
 
 from collections.abc import Generator, Sequence
 from typing import Any
@@ -31,7 +34,7 @@ SCRATCH = ("s0", "s1")
 """Topics that are only created and deleted, never read or written."""
 PARTITIONS_MAX = 5
 INTERNAL_PARTITIONS = 7
-"""More than an internal topic of a run has."""
+"""A partition count above that of any internal topic in a run, used to try to expand those topics."""
 
 
 def topics_of(shared: SharedState) -> list[CreatableTopic]:
@@ -50,17 +53,20 @@ def topics_of(shared: SharedState) -> list[CreatableTopic]:
 def set_up(
     shared: SharedState, topics: Sequence[CreatableTopic], others: Sequence[CreatableTopic] = ()
 ) -> WorkloadScript:
-    """Create the workload's topics. others: extra topics that are kept out of the shared state."""
+    """Create topics, retrying until all of `topics` appear in the metadata and in the shared state.
+
+    `others` are created too, but are kept out of the shared state, so the ordinary clients do not use them.
+    """
     names = [topic.name for topic in topics]
     while True:
         try:
-            (made,) = yield [CreateTopicsRequest(topics=[*topics, *others], timeout_ms=TIMEOUT_MS)]
-            (known,) = yield ask_for(names)
+            (created,) = yield [CreateTopicsRequest(topics=[*topics, *others], timeout_ms=TIMEOUT_MS)]
+            (metadata,) = yield ask_for(names)
         except ScriptDisconnected:
             yield Wait(20)
             continue
-        assert isinstance(made, CreateTopicsResponse)
-        learn(shared, known)
+        assert isinstance(created, CreateTopicsResponse)
+        learn(shared, metadata)
         if len(shared.topics) == len(names):
             return
         yield Wait(20)
@@ -76,13 +82,13 @@ class ScriptedAdmin:
 
     def script(self) -> WorkloadScript:
         """Send a request at random intervals until the run is over."""
-        acts = [self._create, self._delete, self._grow, self._alter]
+        operations = [self._create, self._delete, self._grow, self._alter]
         if self.shared.knobs.deletes_records:
-            acts += [self._delete_records] * 3
+            operations += [self._delete_records] * 3
         while not self.shared.is_over:
             yield Wait(20 + self.chance.draw() * 400)
-            act = acts[self.chance.below(len(acts))]
-            yield from act()
+            operation = operations[self.chance.below(len(operations))]
+            yield from operation()
 
     def _call(self, request: Message) -> Generator[WorkloadStep, list[Message], Any]:
         self.shared.ledger.count("administration")
@@ -107,9 +113,14 @@ class ScriptedAdmin:
         counts = {name: count}
         if self.shared.is_current and self._mistakes.happens(0.5):  # as a tool for all topics
             counts |= dict.fromkeys((CONSUMER_OFFSETS, *OTHER_INTERNAL), INTERNAL_PARTITIONS)
-        topics = [CreatePartitionsTopic(name=key, count=one, assignments=None) for key, one in counts.items()]
+        topics = [
+            CreatePartitionsTopic(name=topic_name, count=partition_count, assignments=None)
+            for topic_name, partition_count in counts.items()
+        ]
         granted = yield from self._call(CreatePartitionsRequest(topics=topics, timeout_ms=TIMEOUT_MS))
-        if granted is not None and any(one.name == name and not one.error_code for one in granted.results):
+        if granted is not None and any(
+            result.name == name and not result.error_code for result in granted.results
+        ):
             self.shared.ledger.grown[name] = count
         try:
             (answer,) = yield ask_for([name])

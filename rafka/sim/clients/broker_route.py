@@ -1,4 +1,7 @@
-"""Scripted clients that find their way to the leaders and coordinators of a cluster."""
+"""Routing for scripted clients, which have one connection and must move it to leaders and coordinators.
+
+A script is a generator that yields protocol requests and receives the responses (`scripted_client.py`).
+"""
 
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -25,7 +28,7 @@ RETRY_MS: Final = 40
 
 
 class BrokerRoute:
-    """The single connection of a script, which follows leaders and coordinators."""
+    """Chooses the broker to which a script's single connection goes. Its methods are used with `yield from`."""
 
     client: ScriptedClient
     any_broker: Callable[[], Address | None] = staticmethod(lambda: None)
@@ -44,17 +47,26 @@ class BrokerRoute:
         request = MetadataRequest(topics=[MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False)
         response = yield from self.ask(request)
         partitions = response.topics[0].partitions if response else []
-        leader = next((one.leader_id for one in partitions if one.partition_index == index), -1)
-        brokers = {one.node_id: (one.host, one.port) for one in (response.brokers if response else [])}
+        leader = next(
+            (partition.leader_id for partition in partitions if partition.partition_index == index), -1
+        )
+        brokers = {
+            broker.node_id: (broker.host, broker.port) for broker in (response.brokers if response else [])
+        }
         return response.topics[0] if (yield from self._dial(brokers.get(leader))) else None
 
     def to_coordinator(self, key: str, key_type: int = 0) -> WorkloadSubscript:
         """Connect to a key's coordinator; return False after a pause if that fails."""
         response = yield from self.ask(FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key]))
-        found = response and response.coordinators[0]
-        return (yield from self._dial((found.host, found.port) if found and not found.error_code else None))
+        coordinator = response and response.coordinators[0]
+        return (
+            yield from self._dial(
+                (coordinator.host, coordinator.port) if coordinator and not coordinator.error_code else None
+            )
+        )
 
     def _dial(self, address: Address | None) -> WorkloadSubscript:
+        """Direct the next request to an address and return True. Given None, pause and return False."""
         if address is None or address != self.client.address:
             self.client.address = address or self.any_broker()
             yield DropConnection()
@@ -67,9 +79,10 @@ RoutedScript = Callable[[str, BrokerRoute, RandomStream], WorkloadScript]
 
 
 class RoutedClients:
-    """Starts scripts, each incarnation with its own name, route and random stream.
+    """Starts scripted clients that need a `BrokerRoute`.
 
-    brokers: the addresses of their cluster, if the world has several.
+    Each start of a client is an incarnation, with its own name (`name.1`, `name.2`, ...), route and random stream.
+    If the world has several clusters, `brokers` holds the addresses of the one that these clients use.
     """
 
     def __init__(self, world: World, chance: RandomStream, brokers: Sequence[Address] = ()) -> None:
@@ -81,12 +94,12 @@ class RoutedClients:
     def start(self, name: str, script: RoutedScript, timeout_ms: int = 1500) -> SimClient:
         """Start the next incarnation of a client."""
         self._incarnations[name] += 1
-        own, route = f"{name}.{self._incarnations[name]}", BrokerRoute()
+        incarnation, route = f"{name}.{self._incarnations[name]}", BrokerRoute()
         route.client = self._world.add_script(
-            own, script(own, route, self._chance.fork(own)), timeout_ms=timeout_ms
+            incarnation, script(incarnation, route, self._chance.fork(incarnation)), timeout_ms=timeout_ms
         )
         route.client.entity = name
         if self._brokers:
-            route.any_broker = partial(self._chance.fork(f"{own} brokers").one_of, *self._brokers)
+            route.any_broker = partial(self._chance.fork(f"{incarnation} brokers").one_of, *self._brokers)
             route.client.address = route.any_broker()
         return route.client

@@ -39,24 +39,28 @@ CLOCKS = ("clock.step", "clock.offset", "clock.drift")
 
 @attrs.define(eq=False)
 class KeyedPartition:
-    """One partition. at: offset → record; of: the reverse; acked: offsets that were acknowledged, by key."""
+    """What the clients have learned about one partition of the compacted topic."""
 
     at: dict[int, str] = attrs.field(factory=dict)
+    """The id of the record that was acknowledged or read at each offset."""
     of: dict[str, int] = attrs.field(factory=dict)
+    """The offset of each record id: the reverse of `at`."""
     acked: dict[str, int] = attrs.field(factory=dict)
     """The highest offset of each key that was acknowledged."""
 
 
 @attrs.define(eq=False)
 class CompactedTopic:
-    """The compacted topic of a run and its checker. meaning: each record's partition, key and tombstone flag."""
+    """The compacted topic of a run, which checks the clients' acknowledgements and scans against each other."""
 
     name: str
     shared: SharedState
     delete_retention_ms: int
     clock_is_right: bool
+    """False if the run has clock faults, which can make a tombstone expire early."""
     books: dict[TopicPartition, KeyedPartition] = attrs.field(factory=dict)
     meaning: dict[str, tuple[TopicPartition, str, bool]] = attrs.field(factory=dict)
+    """For each record id that was sent: its partition, its key, and whether it is a tombstone."""
     _doubts: list[tuple[TopicPartition, int, Violation]] = attrs.field(factory=list)
     """Records that a scan missed. Each is a violation unless a later record of its key turns up."""
 
@@ -85,12 +89,12 @@ class CompactedTopic:
         if self.shared.ledger.may_lose(str(place)):
             return
         book = self.book(place)
-        there = book.at.setdefault(offset, record)
-        if there != record:
-            raise Violation("CO1", f"{place}: offset {offset} is {record}, and was {there}")
-        first = book.of.setdefault(record, offset)
-        if first != offset:
-            raise Violation("TX1", f"{place}: {record} is at {offset}, and at {first}")
+        earlier_record = book.at.setdefault(offset, record)
+        if earlier_record != record:
+            raise Violation("CO1", f"{place}: offset {offset} is {record}, and was {earlier_record}")
+        earlier_offset = book.of.setdefault(record, offset)
+        if earlier_offset != offset:
+            raise Violation("TX1", f"{place}: {record} is at {offset}, and at {earlier_offset}")
 
     def acknowledged(self, place: TopicPartition, offset: int, record: str) -> None:
         """Check an acknowledgement."""
@@ -101,7 +105,11 @@ class CompactedTopic:
         acked[key] = max(acked.get(key, -1), offset)
 
     def read(self, place: TopicPartition, begun: dict[str, int], found: dict[int, str], ms: float) -> None:
-        """Check the records of one full scan. begun: `acked` before the scan; ms: the scan's duration."""
+        """Check one full scan of a partition.
+
+        `begun` is the partition's `acked` from before the scan, `found` holds the ids of the records read, by
+        offset, and `ms` is the duration of the scan.
+        """
         if self.shared.ledger.may_lose(str(place)):
             return
         book = self.book(place)
@@ -111,15 +119,19 @@ class CompactedTopic:
                 continue
             record = book.at[offset]
             if not self.meaning[record][2]:
-                words = f"{place}: {record} is gone, the newest of {key} (at {offset})"
-                self._doubts.append((place, offset, Violation("CO2", words)))
-            older = [o for o, r in found.items() if self.meaning[r][1] == key]
+                description = f"{place}: {record} is gone, the newest of {key} (at {offset})"
+                self._doubts.append((place, offset, Violation("CO2", description)))
+            older = [
+                older_offset
+                for older_offset, older_record in found.items()
+                if self.meaning[older_record][1] == key
+            ]
             is_too_early = bool(older) and ms < self.delete_retention_ms
             if is_too_early and not self.shared.ledger.allows(MOVED_CLOCK, when=not self.clock_is_right):
-                words = (
+                description = (
                     f"{found[older[-1]]} of {key} is there at {older[-1]}, and its deletion {record} is not"
                 )
-                self._doubts.append((place, offset, Violation("CO3", f"{place}: {words}")))
+                self._doubts.append((place, offset, Violation("CO3", f"{place}: {description}")))
         self.shared.ledger.count("compacted: read to the end")
         self.shared.ledger.count("compacted: records gone", len(book.at) - len(found.keys() & book.at.keys()))
 
@@ -129,16 +141,18 @@ class CompactedTopic:
         A missed record may have been superseded by a record beyond the scan's end, which was unknown then. A
         tombstone that was neither acknowledged nor read before it expired stays unknown.
         """
-        for place, offset, violation in self._doubts:
-            if self.shared.ledger.may_lose(str(place)):
+        for partition, offset, violation in self._doubts:
+            if self.shared.ledger.may_lose(str(partition)):
                 continue
-            key = self.meaning[self.book(place).at[offset]][1]
-            unheard = [
-                r
-                for r, (p, k, deletes) in self.meaning.items()
-                if (p, k) == (place, key) and deletes and r not in self.book(place).of
+            key = self.meaning[self.book(partition).at[offset]][1]
+            unseen_tombstones = [
+                record
+                for record, (record_partition, record_key, is_tombstone) in self.meaning.items()
+                if (record_partition, record_key) == (partition, key)
+                and is_tombstone
+                and record not in self.book(partition).of
             ]
-            if self._newest(place)[key] <= offset and not unheard:
+            if self._newest(partition)[key] <= offset and not unseen_tombstones:
                 raise violation
 
     def _newest(self, place: TopicPartition) -> dict[str, int]:
@@ -184,37 +198,37 @@ class KeyedProducer:
 
     def _send(self) -> None:
         chance = self.chance
-        place = self.keyed.places[chance.below(PARTITIONS)]
-        key, deletes = f"key {chance.below(KEYS)}", chance.happens(0.2)
+        partition = self.keyed.places[chance.below(PARTITIONS)]
+        key, is_tombstone = f"key {chance.below(KEYS)}", chance.happens(0.2)
         padding = bytes(chance.below(self.shared.knobs.value_bytes))
         record = self.shared.value(self.name)
-        self.keyed.meaning[record] = (place, key, deletes)
+        self.keyed.meaning[record] = (partition, key, is_tombstone)
         delivery = self.machine.send(
-            place.topic,
-            None if deletes else padding,
+            partition.topic,
+            None if is_tombstone else padding,
             self.client.now,
             key=key.encode(),
             headers=[("record", record.encode())],
-            partition=place.partition,
+            partition=partition.partition,
         )
-        self._under_way.append((place, record, delivery))
+        self._under_way.append((partition, record, delivery))
 
     def _settle(self) -> None:
-        done = [one for one in self._under_way if one[2].is_done]
-        self._under_way = [one for one in self._under_way if not one[2].is_done]
+        done = [sent for sent in self._under_way if sent[2].is_done]
+        self._under_way = [sent for sent in self._under_way if not sent[2].is_done]
         ledger = self.shared.ledger
-        for place, record, delivery in done:
+        for partition, record, delivery in done:
             if delivery.error is not None:
-                if not ledger.may_be_corrupt(str(place)):
-                    raise Violation("LB1", f"{place}: {record} of {self.name}: {delivery.error}")
+                if not ledger.may_be_corrupt(str(partition)):
+                    raise Violation("LB1", f"{partition}: {record} of {self.name}: {delivery.error}")
             elif delivery.offset >= 0:
-                self.keyed.acknowledged(place, delivery.offset, record)
+                self.keyed.acknowledged(partition, delivery.offset, record)
 
 
 class KeyedReader:
-    """A client that repeatedly scans the topic with rafka.client.Consumer.
+    """A client that repeatedly scans the compacted topic with rafka.client.Consumer.
 
-    rounds: the number of scans; None to scan until the run is over.
+    It scans `rounds` times, or until the run is over if `rounds` is None.
     """
 
     def __init__(
@@ -242,8 +256,8 @@ class KeyedReader:
         rounds = 0
         while True:
             is_last = self.shared.is_over if self.rounds is None else rounds + 1 >= self.rounds
-            for place in self.keyed.places:
-                yield from self._read(place)
+            for partition in self.keyed.places:
+                yield from self._read(partition)
             rounds += 1
             if is_last:
                 break
@@ -253,9 +267,9 @@ class KeyedReader:
     def _read(self, place: TopicPartition) -> User:
         """Read one partition from its start to its end."""
         machine, client = self.machine, self.client
-        begun, begun_ns = dict(self.keyed.book(place).acked), self.shared.clock.time_ns
-        end = max(begun.values(), default=-1) + 1
-        found: dict[int, str] = {}
+        acked_before, begun_ns = dict(self.keyed.book(place).acked), self.shared.clock.time_ns
+        end = max(acked_before.values(), default=-1) + 1
+        scanned: dict[int, str] = {}
         machine.assign([place])
         machine.seek_to([place], EARLIEST)
         polls = 0
@@ -271,7 +285,7 @@ class KeyedReader:
                     raise Violation("LB2", f"{self.name}: {error}") from error
                 records = []
             for record in records:
-                self._take(place, record, found)
+                self._take(place, record, scanned)
             position = machine.position(place, client.now)
             yield TimedWait(position, 1000)
             is_known = position.is_done and position.error is None
@@ -282,14 +296,14 @@ class KeyedReader:
                 readable = machine.readable(client.now)
                 yield TimedWait(readable, FETCH_WAIT_MS)
                 machine.stop_waiting(readable)
-        self.keyed.read(place, begun, found, (self.shared.clock.time_ns - begun_ns) / MS)
+        self.keyed.read(place, acked_before, scanned, (self.shared.clock.time_ns - begun_ns) / MS)
 
     def _take(self, place: TopicPartition, record: ConsumerRecord, found: dict[int, str]) -> None:
         name = dict(record.headers).get("record") or b""
-        known = self.keyed.meaning.get(name.decode())
-        if known != (place, (record.key or b"").decode(), record.value is None):
-            words = f"{name!r} with {record.key!r} read at {record.offset}, and it is {known}"
-            raise Violation("LO3", f"{place}: {words}")
+        sent_as = self.keyed.meaning.get(name.decode())
+        if sent_as != (place, (record.key or b"").decode(), record.value is None):
+            description = f"{name!r} with {record.key!r} read at {record.offset}, and it is {sent_as}"
+            raise Violation("LO3", f"{place}: {description}")
         if found and record.offset <= next(reversed(found)):
             if not self.shared.ledger.may_lose(str(place)):
                 raise Violation("LO7", f"{place}: {record.offset} is read after {next(reversed(found))}")

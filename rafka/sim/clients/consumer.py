@@ -1,7 +1,9 @@
 """Scripted consumers: they assign themselves partitions, follow them, and sometimes seek back.
 
-Knobs set the size limits and the wait time of a fetch. A consumer verifies the CRC of every batch, as real clients
-do, and passes its records to the ledger.
+A script is a generator that yields protocol requests and receives the responses (`scripted_client.py`). The run's
+parameters (knobs) set the size limits and the wait time of a fetch. A consumer verifies the CRC of every batch, as
+real clients do, and passes its records to the ledger, which checks them against what producers sent. It also notes
+each operation in the run's history.
 """
 
 from typing import Any
@@ -23,7 +25,7 @@ NO_EPOCH = -1
 LARGE_LIMITS = (1 << 20, 1 << 20)
 """The fetch limits for final reads. The chaos phase has already tested that small fetches make progress."""
 POLLED = 3
-"""Partitions in one fetch."""
+"""The most partitions in one fetch, unless fetch sessions are used."""
 SHORT_MS = 20
 """The longest fetch wait after the run is over. A log of small segments needs many fetches."""
 ReadPartition = tuple[str, int]
@@ -31,7 +33,7 @@ ReadPartition = tuple[str, int]
 
 
 class ScriptedConsumer:
-    """One consumer. `positions`: the next offset to read, by partition."""
+    """A consumer without a group, which sends Fetch requests directly."""
 
     def __init__(
         self, name: str, shared: SharedState, chance: RandomStream, *, uses_knob_limits: bool = True
@@ -42,19 +44,21 @@ class ScriptedConsumer:
         self.process = shared.process(name)
         knobs = shared.knobs
         self._bytes = (knobs.fetch_bytes, knobs.partition_fetch_bytes) if uses_knob_limits else LARGE_LIMITS
-        """The bounds of a fetch and of a partition in it."""
+        """The `max_bytes` of a fetch, and its `partition_max_bytes`."""
         self.positions: dict[ReadPartition, int] = {}
+        """The next offset to read, by assigned partition."""
         self.ends: dict[ReadPartition, int] = {}
         """The last reported high watermark of each partition."""
         self.read_back: dict[ReadPartition, dict[int, str]] | None = None
-        """All records read, unless None."""
+        """The values of all records read, by partition and offset. They are collected only if this is not None."""
         self.starts: dict[ReadPartition, int] = {}
+        """The last reported log start offset of each partition."""
         self._session = NO_SESSION
-        """The id and the next epoch of the fetch session; the epoch is -1 if there is to be none."""
+        """The id and the next epoch of the fetch session, or NO_SESSION."""
         self._told: dict[ReadPartition, int] = {}
         """The fetch offsets that the session holds, by partition."""
         self.stuck: dict[ReadPartition, int] = {}
-        """Fetches in a row that failed, by partition."""
+        """The number of consecutive failed fetches, by partition."""
 
     def script(self) -> WorkloadScript:
         """Read until the run is over, and then to the end."""
@@ -73,12 +77,14 @@ class ScriptedConsumer:
 
     def all_places(self) -> list[ReadPartition]:
         """Return every partition known."""
-        return [(t.name, i) for t in self.shared.topics.values() for i in range(t.partitions)]
+        return [
+            (topic.name, index) for topic in self.shared.topics.values() for index in range(topic.partitions)
+        ]
 
     def assign(self, places: list[ReadPartition]) -> None:
         """Assign partitions. New ones are read from the start."""
         shared = self.shared
-        self.positions = {place: self.positions.get(place, 0) for place in places}
+        self.positions = {partition: self.positions.get(partition, 0) for partition in places}
         keys = [f"{name}-{index}" for name, index in places]
         shared.note(self.process, "invoke", "assign", keys)
         shared.note(self.process, "ok", "assign", keys)
@@ -86,13 +92,13 @@ class ScriptedConsumer:
     def seek_randomly(self) -> None:
         """Seek back in a random partition, or add new partitions to the assignment."""
         if self.chance.happens(0.3):
-            known = self.all_places()
-            if len(known) > len(self.positions):
-                self.assign(known)
+            all_partitions = self.all_places()
+            if len(all_partitions) > len(self.positions):
+                self.assign(all_partitions)
             return
-        places = list(self.positions)
-        place = places[self.chance.below(len(places))]
-        self.seek(place, self.chance.below(self.positions[place] + 1))
+        assigned = list(self.positions)
+        partition = assigned[self.chance.below(len(assigned))]
+        self.seek(partition, self.chance.below(self.positions[partition] + 1))
 
     def seek(self, place: ReadPartition, offset: int) -> None:
         """Continue at an offset."""
@@ -104,9 +110,9 @@ class ScriptedConsumer:
     def is_at_end(self) -> bool:
         """Return whether all records known to be committed were read or are unavailable."""
         return all(
-            self.positions[place] >= max(self.ends.get(place, 1 << 62), self._known_end(place))
-            or self._is_excused(place)
-            for place in self.positions
+            self.positions[partition] >= max(self.ends.get(partition, 1 << 62), self._known_end(partition))
+            or self._is_excused(partition)
+            for partition in self.positions
         )
 
     def _known_end(self, place: ReadPartition) -> int:
@@ -118,6 +124,7 @@ class ScriptedConsumer:
         return ledger.book(key).acked_end
 
     def _is_excused(self, place: ReadPartition) -> bool:
+        """Return whether a partition keeps failing, and a fault may have made it unreadable."""
         ledger = self.shared.ledger
         key = f"{place[0]}-{place[1]}"
         return self.stuck.get(place, 0) > 5 and ledger.may_be_unreadable(key)
@@ -127,16 +134,16 @@ class ScriptedConsumer:
     def poll(self) -> WorkloadSubscript:
         """Fetch once from all partitions, or some."""
         shared = self.shared
-        places = list(self.positions)
-        if not places:
+        partitions = list(self.positions)
+        if not partitions:
             return
-        if len(places) > POLLED and not shared.knobs.has_sessions:  # a subset from a random start
-            first = self.chance.below(len(places))
-            places = (places + places)[first : first + POLLED]
-        asked = dict(self.positions)
+        if len(partitions) > POLLED and not shared.knobs.has_sessions:  # a subset from a random start
+            first = self.chance.below(len(partitions))
+            partitions = (partitions + partitions)[first : first + POLLED]
+        fetch_offsets = dict(self.positions)
         shared.note(self.process, "invoke", "poll", [["poll"]])
         try:
-            (answer,) = yield [self._request(places)]
+            (answer,) = yield [self._request(partitions)]
         except ScriptDisconnected:
             shared.ledger.count("connections lost")
             shared.note(self.process, "info", "poll")
@@ -151,20 +158,22 @@ class ScriptedConsumer:
             return
         if shared.knobs.has_sessions:
             self._session = (answer.session_id, self._session[1] + 1) if answer.session_id else NO_SESSION
-            self._told = asked
+            self._told = fetch_offsets
         polled: dict[str, list[list[Any]]] = {}
         out_of_range: list[ReadPartition] = []
         try:
             for topic in answer.responses:
-                found = shared.named(topic.topic_id) if not topic.topic else shared.topics.get(topic.topic)
+                known_topic = (
+                    shared.named(topic.topic_id) if not topic.topic else shared.topics.get(topic.topic)
+                )
                 for data in topic.partitions:
-                    place = ("" if found is None else found.name, data.partition_index)
-                    if place in asked:
-                        self._take(place, asked[place], data, polled, out_of_range)
+                    partition = ("" if known_topic is None else known_topic.name, data.partition_index)
+                    if partition in fetch_offsets:
+                        self._take(partition, fetch_offsets[partition], data, polled, out_of_range)
         finally:  # the history includes a poll that raised a violation
             shared.note(self.process, "ok", "poll", [["poll", polled]])
-        for place in out_of_range:
-            yield from self.reset(place)
+        for partition in out_of_range:
+            yield from self.reset(partition)
 
     def _request(self, places: list[ReadPartition]) -> FetchRequest:
         knobs = self.shared.knobs
@@ -195,10 +204,10 @@ class ScriptedConsumer:
         )
 
     def _forgotten(self) -> list[ForgottenTopic]:
-        gone = [place for place in self._told if place not in self.positions]
+        unassigned = [partition for partition in self._told if partition not in self.positions]
         return [
             ForgottenTopic(topic=name, topic_id=self.shared.topics[name].topic_id, partitions=[index])
-            for name, index in gone
+            for name, index in unassigned
         ]
 
     def _take(
@@ -209,6 +218,10 @@ class ScriptedConsumer:
         polled: dict[str, list[list[Any]]],
         out_of_range: list[ReadPartition],
     ) -> None:
+        """Check one partition of a fetch response, and advance its position.
+
+        Its records are added to `polled`, or the partition to `out_of_range`.
+        """
         key = f"{place[0]}-{place[1]}"
         ledger = self.shared.ledger
         if data.error_code:
@@ -220,7 +233,7 @@ class ScriptedConsumer:
         try:
             content = data.records or b""
             assert isinstance(content, bytes | bytearray | memoryview)
-            records, after = records_from(memoryview(bytes(content)), asked, self.shared.codecs)
+            records, next_offset = records_from(memoryview(bytes(content)), asked, self.shared.codecs)
         except CorruptRecord as error:
             self._found_corrupt(place, error)
             return
@@ -228,15 +241,15 @@ class ScriptedConsumer:
         self.ends[place] = data.high_watermark
         self.starts[place] = data.log_start_offset
         if not records:
-            self.positions[place] = after
+            self.positions[place] = next_offset
             return
-        pairs = [(r.offset, (r.value or b"").partition(b"\0")[0].decode()) for r in records]
+        pairs = [(record.offset, (record.value or b"").partition(b"\0")[0].decode()) for record in records]
         if pairs[-1][0] >= data.high_watermark:
             raise Violation(
                 "LO7", f"{key}: offset {pairs[-1][0]} is served with high watermark {data.high_watermark}"
             )
         polled[key] = [list(pair) for pair in pairs]
-        self.positions[place] = after
+        self.positions[place] = next_offset
         if self.read_back is not None:
             self.read_back.setdefault(place, {}).update(pairs)
         ledger.read(key, asked, pairs, data.log_start_offset)

@@ -1,4 +1,4 @@
-"""The records that a group has received, against those that it must receive (GR5)."""
+"""Tracks the records that a consumer group has received, to check that it gets each acknowledged one (GR5)."""
 
 import attrs
 
@@ -12,6 +12,7 @@ class GroupDeliveries:
 
     group: str
     given: dict[str, set[int]] = attrs.field(factory=dict)
+    """The delivered offsets, by partition key (`topic-index`)."""
 
     def missing(self, shared: SharedState, key: str, before: int) -> list[int]:
         """Return the acknowledged offsets below `before` that no member received, unless their loss is permitted."""
@@ -19,12 +20,12 @@ class GroupDeliveries:
         is_deleting = ledger.deletes or ledger.book(key).may_delete > 0
         if ledger.may_lose(key) or ledger.allows(DELETED_RECORDS, when=is_deleting):
             return []
-        given = self.given.get(key, set())
-        return [offset for offset in ledger.book(key).acked if offset < before and offset not in given]
+        delivered = self.given.get(key, set())
+        return [offset for offset in ledger.book(key).acked if offset < before and offset not in delivered]
 
     def is_through(self, shared: SharedState) -> bool:
         """Return whether the group has received all required records."""
-        keys = [topic.key(n) for topic in shared.topics.values() for n in range(topic.partitions)]
+        keys = [topic.key(index) for topic in shared.topics.values() for index in range(topic.partitions)]
         return all(
             not self.missing(shared, key, 1 << 62) or shared.ledger.may_be_unreadable(key) for key in keys
         )

@@ -1,7 +1,8 @@
-"""Scripted members of consumer groups: they join, sync, fetch, commit, and rejoin on a rebalance.
+"""Scripted members of classic consumer groups: they join, sync, fetch, commit, and rejoin on a rebalance.
 
-A member keeps reading until it learns of a rebalance, and commits with the generation that it last saw. The ledger
-checks its assignments and the committed offsets that it fetches.
+A script is a generator that yields protocol requests and receives the responses (`scripted_client.py`). A member
+keeps reading until it learns of a rebalance, and commits with the generation that it last saw. The ledger, which
+records what all clients were told, checks its assignments and the committed offsets that it fetches.
 """
 
 from collections.abc import Generator
@@ -68,12 +69,13 @@ class ScriptedMember:
         is_static = shared.chance.fork(f"static {entity}").happens(shared.knobs.static_share)
         self.instance_id = entity if is_static else None
         self.since = 0
-        """The instant since which the membership has been continuous."""
+        """The ledger's instant from which this client has been a member without a break, or 0 if it is no member."""
         self._doubts: list[str] = []
         """The partitions whose commits expired while this client believed that it was a member."""
         self._rounds_after = 0
         self._has_settled = False
         self._is_found = False
+        """Whether FindCoordinator has succeeded since the last error that called for it."""
 
     def script(self) -> WorkloadScript:
         """Stay in the group until the run is over and the group has settled, then leave."""
@@ -82,13 +84,13 @@ class ScriptedMember:
             if not self._is_found:
                 answer = yield from self._call(FindCoordinatorRequest(coordinator_keys=[self.group]))
                 self._is_found = answer is not None and not answer.coordinators[0].error_code
-            given = yield from self._join()
-            if given is None:
+            assignment = yield from self._join()
+            if assignment is None:
                 yield Wait(10 + self.chance.draw() * 40)
                 continue
             if self.reader.positions and self.chance.happens(0.2):
                 yield from self._commit(self.generation - 1)  # a delayed commit from before the join
-            if (yield from self._begin(given)):
+            if (yield from self._begin(assignment)):
                 yield from self._read_on()
         yield from self._leave()
 
@@ -102,6 +104,7 @@ class ScriptedMember:
         return answer
 
     def _join(self) -> Generator[WorkloadStep, list[Message], list[ReadPartition] | None]:
+        """Join and sync, and return the assigned partitions. Return None if the join must be repeated."""
         knobs = self.shared.knobs
         names = sorted(name for name in self.shared.topics if name.startswith("t"))
         request = JoinGroupRequest(
@@ -140,18 +143,20 @@ class ScriptedMember:
         if synced.error_code:
             self._handle_error(synced.error_code)
             return None
-        shares = read_assignment(synced.assignment)
-        places = [(topic, index) for topic in sorted(shares) for index in shares[topic]]
-        keys = [f"{topic}-{index}" for topic, index in places]
+        assignment = read_assignment(synced.assignment)
+        partitions = [(topic, index) for topic in sorted(assignment) for index in assignment[topic]]
+        keys = [f"{topic}-{index}" for topic, index in partitions]
         ledger.assigned(self.group, self.generation, self.name, keys)
         if self.instance_id is not None:
             ledger.joined(self.group, self.instance_id, self.member_id)
-        return places
+        return partitions
 
     def _sync(self, joined: JoinGroupResponse) -> SyncGroupRequest:
         assignments: list[SyncGroupRequestAssignment] = []
         if joined.leader == joined.member_id and not joined.skip_assignment:
-            subscriptions = {m.member_id: read_subscription(m.metadata) for m in joined.members}
+            subscriptions = {
+                member.member_id: read_subscription(member.metadata) for member in joined.members
+            }
             partitions = {topic.name: topic.partitions for topic in self.shared.topics.values()}
             shares = assign_by_range(subscriptions, partitions)
             assignments = [
@@ -175,8 +180,10 @@ class ScriptedMember:
         request.assignments = []
         answer = yield from self._call(request)
         if answer is not None and not answer.error_code:
-            words = f"{self.group} generation {request.generation_id} is over, and its assignment was given"
-            raise Violation("GR1", words)
+            description = (
+                f"{self.group} generation {request.generation_id} is over, and its assignment was given"
+            )
+            raise Violation("GR1", description)
 
     def _handle_error(self, code: int) -> None:
         """Handle an error from the coordinator."""
@@ -205,49 +212,52 @@ class ScriptedMember:
             return False
         self.reader.positions = {}
         self.reader.assign(given)
-        for place, offset in offsets.items():
-            self.reader.seek(place, max(offset, 0))
+        for partition, offset in offsets.items():
+            self.reader.seek(partition, max(offset, 0))
         return True
 
     def _fetch_of(self, places: list[ReadPartition]) -> OffsetFetchRequest:
         topics: dict[str, list[int]] = {}
         for topic, index in places:
             topics.setdefault(topic, []).append(index)
-        wanted = [
+        request_topics = [
             OffsetFetchRequestTopics(
                 name=name, topic_id=self.shared.topics[name].topic_id, partition_indexes=indexes
             )
             for name, indexes in topics.items()
         ]
-        return OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=self.group, topics=wanted)])
+        return OffsetFetchRequest(
+            groups=[OffsetFetchRequestGroup(group_id=self.group, topics=request_topics)]
+        )
 
     def _committed(
         self, given: list[ReadPartition]
     ) -> Generator[WorkloadStep, list[Message], dict[ReadPartition, int] | None]:
+        """Fetch the group's committed offsets and have the ledger check them. Return None if the fetch fails."""
         since = self.shared.ledger.instant()
         self.shared.note(self.reader.process, "invoke", "committed", {"group": self.group})
         answer = yield from self._call(self._fetch_of(given))
         if not isinstance(answer, OffsetFetchResponse) or answer.groups[0].error_code:
             self.shared.note(self.reader.process, "info", "committed")
             return None
-        found: dict[ReadPartition, int] = {}
-        for told_of in answer.groups[0].topics:
-            known = self.shared.named(told_of.topic_id)
-            name = told_of.name or (known.name if known is not None else "")
-            for partition in told_of.partitions:
+        committed: dict[ReadPartition, int] = {}
+        for response_topic in answer.groups[0].topics:
+            known_topic = self.shared.named(response_topic.topic_id)
+            name = response_topic.name or (known_topic.name if known_topic is not None else "")
+            for partition in response_topic.partitions:
                 if partition.error_code:
                     self.shared.note(self.reader.process, "info", "committed")
                     if partition.error_code == ErrorCode.UNKNOWN_TOPIC_ID and self.shared.ledger.damaged:
                         yield Wait(500)  # a damaged metadata log has lost the topic for good
                     return None
-                found[name, partition.partition_index] = partition.committed_offset
-        told = {f"{t}-{i}": offset for (t, i), offset in found.items()}
-        offsets = {key: None if offset < 0 else offset for key, offset in told.items()}
+                committed[name, partition.partition_index] = partition.committed_offset
+        committed_by_key = {f"{topic}-{index}": offset for (topic, index), offset in committed.items()}
+        offsets = {key: None if offset < 0 else offset for key, offset in committed_by_key.items()}
         self.shared.note(self.reader.process, "ok", "committed", {"group": self.group, "offsets": offsets})
-        for key, offset in told.items():
+        for key, offset in committed_by_key.items():
             if self.shared.ledger.fetched(self.group, key, offset, since) > self.since > 0:
                 self._doubts.append(key)
-        return found
+        return committed
 
     def _read_on(self) -> WorkloadSubscript:
         """Read and commit until the group rebalances or the member is done."""
@@ -266,6 +276,7 @@ class ScriptedMember:
                 code = yield from self._commit()
                 if code:
                     return
+            # `session_ms * 300_000` is 30% of the session timeout, in nanoseconds.
             if self.shared.clock.time_ns - beat_ns > knobs.session_ms * 300_000 or chance.happens(0.05):
                 beat_ns = self.shared.clock.time_ns
                 request = HeartbeatRequest(
@@ -320,11 +331,11 @@ class ScriptedMember:
             group_instance_id=self.instance_id,
             topics=list(topics.values()),
         )
-        both: list[Message] = [request]
+        requests: list[Message] = [request]
         if self.chance.happens(0.2):  # a fetch right behind the commit, on the same connection, must see it
-            both.append(self._fetch_of(list(self.reader.positions)))
+            requests.append(self._fetch_of(list(self.reader.positions)))
         try:
-            answers = yield both
+            answers = yield requests
         except ScriptDisconnected:
             self.shared.ledger.count("connections lost")
             self.shared.note(self.reader.process, "info", "commit")
@@ -334,30 +345,31 @@ class ScriptedMember:
         assert isinstance(answer, OffsetCommitResponse)
         codes = [partition.error_code for topic in answer.topics for partition in topic.partitions]
         self._settle(dict(zip(offsets, zip(attempts, codes, strict=True), strict=True)))
-        bad = next((code for code in codes if code), 0)
-        if bad:
+        first_error = next((code for code in codes if code), 0)
+        if first_error:
             self.shared.note(self.reader.process, "info", "commit")
-            self._handle_error(bad)
+            self._handle_error(first_error)
         else:
             self.shared.note(self.reader.process, "ok", "commit", content)
             self._is_confirmed()
             if len(answers) > 1:
                 self._check_behind(answers[1])
-        return bad
+        return first_error
 
     def _check_behind(self, answer: Message) -> None:
         """Check an OffsetFetch response that was pipelined behind a commit."""
         assert isinstance(answer, OffsetFetchResponse)
         since = self.shared.ledger.instant()
-        for told_of in answer.groups[0].topics:
-            known = self.shared.named(told_of.topic_id)
-            name = told_of.name or (known.name if known is not None else "")
-            for partition in told_of.partitions:
+        for response_topic in answer.groups[0].topics:
+            known_topic = self.shared.named(response_topic.topic_id)
+            name = response_topic.name or (known_topic.name if known_topic is not None else "")
+            for partition in response_topic.partitions:
                 if not partition.error_code:
                     key = f"{name}-{partition.partition_index}"
                     self.shared.ledger.fetched(self.group, key, partition.committed_offset, since)
 
     def _settle(self, results: dict[str, tuple[CommitAttempt, int]]) -> None:
+        """Tell the ledger which commits succeeded and which were certainly refused. The others stay undecided."""
         done = []
         for key, (attempt, code) in results.items():
             if code == 0:

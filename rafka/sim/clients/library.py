@@ -1,11 +1,16 @@
-"""Workloads that use rafka.client: the library's machines run under faults and are checked against the ledger.
+"""Simulated clients that use rafka.client, so that the library itself runs under faults.
+
+Each client pairs a machine (the library's producer, consumer or admin logic, without I/O) with a `user` generator
+that plays the application; `library_driver.py` runs both. The clients check these invariants:
 
     LB1   every record given to the producer is eventually acknowledged, unless a disk is corrupted
     TX1   an idempotent producer's records are stored once each, in the order given
     LB2   a consumer receives every record of its partitions once and in order, except after an excused loss
     GR5   a group receives every acknowledged record at least once, across membership changes
 
-The ledger's rules (LO1, LO2, LO3, LO7, GR1) apply too.
+They also report to the ledger, which compares all reads with all writes (LO1, LO2, LO3, LO7, GR1) and knows which
+losses the injected faults excuse. Operations are noted in a Jepsen-style history, in which a "process" has at most
+one operation in progress.
 """
 
 from collections.abc import Callable, Generator
@@ -38,8 +43,9 @@ from rafka.sim.world.world import World
 DELIVERY_MS = 60_000
 """The delivery timeout, which is longer than any fault lasts."""
 ROUNDS_AFTER = 12
+"""The least number of polls by a group member after the run is over."""
 FETCH_WAIT_MS = 100
-"""The library prefetches continuously, so without a wait it would spin."""
+"""The least fetch wait. The library prefetches continuously, so without a wait it would spin."""
 FINAL_POLL_MS = 20
 """The longest wait of a poll once the faults have ended. The brokers' idle traffic makes every pause cost events."""
 METADATA_ATTEMPTS = 100
@@ -65,13 +71,17 @@ def settings_of(name: str, shared: SharedState) -> ClientSettings:
 
 @attrs.define(eq=False)
 class SentRecord:
-    """A record in flight. serial: the number of records sent before it; process: its process in the history."""
+    """A record that was given to the producer and whose delivery has not been checked yet."""
 
     serial: int
+    """The number of records that this producer sent before this one."""
     key: str
+    """The partition, as `topic-index`. This is not the record's key."""
     value: str
     slot: int
+    """The lowest number that no other record in flight had. Each slot is a separate process in the history."""
     process: int
+    """The process under which the history notes this send."""
     delivery: Delivery
 
 
@@ -91,7 +101,10 @@ class PipelinedProducer(ProducerMachine):
 
 
 class LibraryProducer:
-    """A client that sends records with rafka.client.Producer. wants_acks: acks=all if true, else acks=0."""
+    """A client that sends records with rafka.client.Producer.
+
+    It is idempotent and uses acks=all if `wants_acks` is true, and uses acks=0 otherwise.
+    """
 
     def __init__(
         self, name: str, shared: SharedState, chance: RandomStream, world: World, *, wants_acks: bool = True
@@ -113,14 +126,19 @@ class LibraryProducer:
             buffer_memory=chance.one_of(*BUFFERS),
             allow_auto_create_topics=False,
         )
-        kind = PipelinedProducer if chance.fork("hasty").happens(0.5) else ProducerMachine
-        self.machine = kind(settings_of(name, shared), producing, chance.fork("entropy"), shared.codecs)
+        machine_class = PipelinedProducer if chance.fork("hasty").happens(0.5) else ProducerMachine
+        self.machine = machine_class(
+            settings_of(name, shared), producing, chance.fork("entropy"), shared.codecs
+        )
         self.client = LibraryClient(name, self.machine, self.user, world, chance)
         self.client.on_turn = self._settle
         self._under_way: list[SentRecord] = []
         self._serial = 0
         self._doubts = 0
-        """The number of records with an unknown result. A history process sends nothing after such a record."""
+        """The number of records with an unknown result.
+
+        It is part of the process names, because a process in the history must do nothing after an unknown result.
+        """
         self._order: dict[str, list[tuple[int, int]]] = {}
         """The (serial, offset) of each acknowledged record in the order sent, by partition."""
 
@@ -145,11 +163,11 @@ class LibraryProducer:
         shared, chance = self.shared, self.chance
         topics = list(shared.topics.values())
         topic = topics[chance.below(len(topics))]
-        by_hand, by_key = chance.happens(0.3), chance.happens(0.5)
+        is_explicit, has_key = chance.happens(0.3), chance.happens(0.5)
         partition = chance.below(shared.knobs.partitions)
         padding = bytes(1 + chance.below(shared.knobs.value_bytes))
-        key = f"key {chance.below(20)}".encode() if by_key else None
-        return self.put(topic, partition, key, padding, must_go_there=by_hand)
+        key = f"key {chance.below(20)}".encode() if has_key else None
+        return self.put(topic, partition, key, padding, must_go_there=is_explicit)
 
     def put(
         self,
@@ -160,13 +178,14 @@ class LibraryProducer:
         *,
         must_go_there: bool = True,
     ) -> int:
-        """Send one record; return its size if there is no room for it, else 0.
+        """Send one record. Return 0, or the record's size if the producer's buffer has no room for it.
 
-        must_go_there: if false, the key selects the partition once the topic is known.
+        If `must_go_there` is false and the producer knows the topic, its partitioner chooses instead of
+        `partition`.
         """
         shared, machine = self.shared, self.machine
-        known = machine.cluster.topology.topics.get(topic.name)
-        is_placed = known is not None and not known.error and not must_go_there
+        topic_metadata = machine.cluster.topology.topics.get(topic.name)
+        uses_partitioner = topic_metadata is not None and not topic_metadata.error and not must_go_there
         value = shared.value(self.name)
         try:
             delivery = machine.send(
@@ -174,14 +193,14 @@ class LibraryProducer:
                 value.encode() + b"\0" + padding,
                 self.client.now,
                 key=key,
-                partition=None if is_placed else partition,
+                partition=None if uses_partitioner else partition,
             )
         except BufferFull as full:
             shared.ledger.count("library: waits for room")
             return full.size_bytes
         index = delivery.partition if delivery.partition >= 0 else partition
-        used = [sent.slot for sent in self._under_way]
-        slot = next(slot for slot in range(len(used) + 1) if slot not in used)
+        used_slots = [sent.slot for sent in self._under_way]
+        slot = next(slot for slot in range(len(used_slots) + 1) if slot not in used_slots)
         process = shared.process(f"{self.name}.{slot}.{self._doubts}")
         sent = SentRecord(self._serial, topic.key(index), value, slot, process, delivery)
         self._serial += 1
@@ -224,9 +243,11 @@ class LibraryProducer:
     def _is_in_order(self, sent: SentRecord, offset: int) -> None:
         if self.shared.ledger.may_lose(sent.key):
             return
-        around = misplaced(self._order.setdefault(sent.key, []), sent.serial, offset)
-        if around:
-            raise Violation("TX1", f"{sent.key}: {sent.value} of {self.name} is at {offset}, among {around}")
+        neighbours = misplaced(self._order.setdefault(sent.key, []), sent.serial, offset)
+        if neighbours:
+            raise Violation(
+                "TX1", f"{sent.key}: {sent.value} of {self.name} is at {offset}, among {neighbours}"
+            )
 
 
 class LibraryReader:
@@ -256,13 +277,15 @@ class LibraryReader:
     def user(self) -> User:
         """Read until the run is over, and then to the end."""
         shared = self.shared
-        self._assign([(topic.name, n) for topic in shared.topics.values() for n in range(topic.partitions)])
+        self._assign(
+            [(topic.name, index) for topic in shared.topics.values() for index in range(topic.partitions)]
+        )
         while True:
             is_last = shared.is_over
             yield from self.poll()
             if is_last:
                 yield from self._update_positions()
-                if all(self._is_at_end(place) for place in self.positions):
+                if all(self._is_at_end(partition) for partition in self.positions):
                     break
             yield self._rest()
         yield self.machine.close(self.client.now)
@@ -273,13 +296,13 @@ class LibraryReader:
         return Wait(min(rest_ms, 2) if self.shared.is_over else rest_ms)
 
     def _assign(self, places: list[tuple[str, int]]) -> None:
-        assigned = [TopicPartition(*place) for place in places]
+        assigned = [TopicPartition(*partition) for partition in places]
         self.machine.assign(assigned)
         self.positions = dict.fromkeys(assigned, 0)
         self._note_assigned()
 
     def _note_assigned(self) -> None:
-        keys = [str(place) for place in self.positions]
+        keys = [str(partition) for partition in self.positions]
         self.shared.note(self.process, "invoke", "assign", keys)
         self.shared.note(self.process, "ok", "assign", keys)
 
@@ -297,13 +320,13 @@ class LibraryReader:
             yield TimedWait(readable, FINAL_POLL_MS if self.shared.is_over else patience_ms)
             machine.stop_waiting(readable)
             records = self._polled()
-        by_place: dict[TopicPartition, list[ConsumerRecord]] = {}
+        by_partition: dict[TopicPartition, list[ConsumerRecord]] = {}
         for record in records:
-            by_place.setdefault(TopicPartition(record.topic, record.partition), []).append(record)
-        for place, some in by_place.items():
-            self._take(place, some)
-        if by_place:
-            self._note_polled(by_place)
+            by_partition.setdefault(TopicPartition(record.topic, record.partition), []).append(record)
+        for partition, partition_records in by_partition.items():
+            self._take(partition, partition_records)
+        if by_partition:
+            self._note_polled(by_partition)
 
     def _polled(self) -> list[ConsumerRecord]:
         try:
@@ -311,27 +334,30 @@ class LibraryReader:
         except ClientError as error:
             ledger = self.shared.ledger
             ledger.count(f"library: poll raises {type(error).__name__}")
-            if not any(ledger.may_be_corrupt(str(place)) for place in self.positions):
+            if not any(ledger.may_be_corrupt(str(partition)) for partition in self.positions):
                 raise Violation("LB2", f"{self.name}: {error}") from error
             return []
 
     def _take(self, place: TopicPartition, records: list[ConsumerRecord]) -> None:
         """Check the polled records of one partition against the ledger."""
         ledger, key = self.shared.ledger, str(place)
-        pairs = [(r.offset, (r.value or b"").partition(b"\0")[0].decode()) for r in records]
-        asked, first = self.positions.get(place, 0), records[0].offset
-        if first < asked and not ledger.may_rewind(key, asked):
-            raise Violation("LB2", f"{key}: {self.name} is given {first}, and had all up to {asked}")
-        if first < asked:
+        pairs = [(record.offset, (record.value or b"").partition(b"\0")[0].decode()) for record in records]
+        expected_offset, first_offset = self.positions.get(place, 0), records[0].offset
+        if first_offset < expected_offset and not ledger.may_rewind(key, expected_offset):
+            raise Violation(
+                "LB2", f"{key}: {self.name} is given {first_offset}, and had all up to {expected_offset}"
+            )
+        if first_offset < expected_offset:
             ledger.count("library: rewound after a loss")
-        if first != asked:
+        if first_offset != expected_offset:
             self._note_jump(key)
         ledger.count("library: read", len(pairs))
-        self._hold(key, asked, pairs)
+        self._hold(key, expected_offset, pairs)
         self.positions[place] = records[-1].offset + 1
 
     def _hold(self, key: str, asked: int, pairs: list[tuple[int, str]]) -> None:
-        first = pairs[0][0]
+        """Have the ledger check the (offset, value) pairs that were read at a position."""
+        first_offset = pairs[0][0]
         ledger = self.shared.ledger
         if ledger.may_lose(key):  # prefetched records may have been lost and replaced since
             for offset, value in pairs:
@@ -339,28 +365,30 @@ class LibraryReader:
                     raise Violation("LO3", f"{key}: {value!r} read at {offset} was never sent")
             return
         # A forward jump implies a new log start offset, which the ledger checks.
-        ledger.read(key, min(asked, first), pairs, first if first > asked else -1)
+        ledger.read(key, min(asked, first_offset), pairs, first_offset if first_offset > asked else -1)
 
     def _note_polled(self, by_place: dict[TopicPartition, list[ConsumerRecord]]) -> None:
         if self.shared.records_history:
             polled = {
-                str(place): [[r.offset, (r.value or b"").partition(b"\0")[0].decode()] for r in records]
-                for place, records in by_place.items()
+                str(partition): [
+                    [record.offset, (record.value or b"").partition(b"\0")[0].decode()] for record in records
+                ]
+                for partition, records in by_place.items()
             }
             self.shared.note(self.process, "invoke", "poll", [["poll"]])
             self.shared.note(self.process, "ok", "poll", [["poll", polled]])
 
     def _update_positions(self) -> User:
         """Query the positions of unfinished partitions, whose remaining records may have been deleted."""
-        for place in [place for place in self.positions if not self._is_at_end(place)]:
-            position: Pending[int] = self.machine.position(place, self.client.now)
+        for partition in [partition for partition in self.positions if not self._is_at_end(partition)]:
+            position: Pending[int] = self.machine.position(partition, self.client.now)
             yield TimedWait(position, 200)
             ledger = self.shared.ledger
             is_known = position.is_done and position.error is None
-            may_jump = ledger.deletes or ledger.book(str(place)).may_delete
-            if is_known and may_jump and position.result() > self.positions[place]:
-                self.positions[place] = position.result()
-                self._note_jump(str(place))
+            may_jump = ledger.deletes or ledger.book(str(partition)).may_delete
+            if is_known and may_jump and position.result() > self.positions[partition]:
+                self.positions[partition] = position.result()
+                self._note_jump(str(partition))
 
     def _is_at_end(self, place: TopicPartition) -> bool:
         ledger, key = self.shared.ledger, str(place)
@@ -452,7 +480,7 @@ class LibraryMember(LibraryReader):
             self._is_new = set()
             if isinstance(notice, Assigned) and notice is notices[-1]:
                 # Earlier notices belong to past generations.
-                keys = [str(place) for place in notice.partitions]
+                keys = [str(partition) for partition in notice.partitions]
                 ledger.assigned(self.deliveries.group, notice.generation, self.name, keys)
                 self.positions = dict.fromkeys(notice.partitions, 0)
                 self._is_new = set(notice.partitions)
@@ -460,25 +488,28 @@ class LibraryMember(LibraryReader):
             self._note_assigned()
 
     def _take(self, place: TopicPartition, records: list[ConsumerRecord]) -> None:
-        key, first = str(place), records[0].offset
+        key, first_offset = str(place), records[0].offset
         if place in self._is_new:
             self._is_new.remove(place)
-            lost = self.deliveries.missing(self.shared, key, first)
+            lost = self.deliveries.missing(self.shared, key, first_offset)
             if lost:
                 raise Violation(
-                    "GR5", f"{self.deliveries.group}: {key} resumes at {first}, but no member got {lost[0]}"
+                    "GR5",
+                    f"{self.deliveries.group}: {key} resumes at {first_offset}, but no member got {lost[0]}",
                 )
-            self.positions[place] = first
+            self.positions[place] = first_offset
             self._note_jump(key)
         self.deliveries.given.setdefault(key, set()).update(record.offset for record in records)
         super()._take(place, records)
 
     def _commit(self) -> User:
         ledger = self.shared.ledger
-        known = {place: offset for place, offset in self.positions.items() if place not in self._is_new}
-        if not known:
+        offsets = {
+            partition: offset for partition, offset in self.positions.items() if partition not in self._is_new
+        }
+        if not offsets:
             return
-        pending = self.machine.commit(self.client.now, known)
+        pending = self.machine.commit(self.client.now, offsets)
         yield pending
         try:
             pending.result()
@@ -507,10 +538,14 @@ class LibraryAdmin:
 
     def user(self) -> User:
         """Run a random operation at intervals until the run is over."""
-        acts: list[Callable[[], User]] = [self._make_and_delete, self._check_topics, self._check_end_offsets]
+        operations: list[Callable[[], User]] = [
+            self._make_and_delete,
+            self._check_topics,
+            self._check_end_offsets,
+        ]
         while not self.shared.is_over:
             yield Wait(20 + self.chance.draw() * 400)
-            yield from acts[self.chance.below(len(acts))]()
+            yield from operations[self.chance.below(len(operations))]()
             self.shared.ledger.count("library: administration")
         yield self.machine.close()
 
@@ -525,8 +560,8 @@ class LibraryAdmin:
         return True
 
     def _make_and_delete(self) -> User:
-        made = self.machine.create_topic(self._own, self.client.now, partitions=2)
-        yield made  # a retry after a lost response can fail because the topic exists
+        created = self.machine.create_topic(self._own, self.client.now, partitions=2)
+        yield created  # a retry after a lost response can fail because the topic exists
         described = yield from self._described()
         if self._attempts > 1 and isinstance(described.error, NotThere):
             # Unanswered requests to the controller are retried, so an earlier deletion may have arrived late.
@@ -534,9 +569,11 @@ class LibraryAdmin:
             return
         if self._is_excused(described):
             return
-        found = described.result()
-        if len(found.partitions) != 2:
-            raise Violation("LB1", f"{self._own} was made with 2 partitions, and has {found.partitions}")
+        description = described.result()
+        if len(description.partitions) != 2:
+            raise Violation(
+                "LB1", f"{self._own} was made with 2 partitions, and has {description.partitions}"
+            )
         deleted = self.machine.delete_topic(self._own, self.client.now)
         yield deleted  # a retry after a lost response can fail because the topic is gone
         for _ in range(self._attempts):
@@ -545,9 +582,13 @@ class LibraryAdmin:
             if self._is_excused(listed) or self._own not in listed.result():
                 return
             yield Wait(50)
-        again = self.machine.describe_topic(self._own, self.client.now)
-        yield again  # a delayed first CreateTopics attempt may have recreated the topic
-        if again.error is None and again.result().topic_id == found.topic_id and self.shared.is_current:
+        described_again = self.machine.describe_topic(self._own, self.client.now)
+        yield described_again  # a delayed first CreateTopics attempt may have recreated the topic
+        if (
+            described_again.error is None
+            and described_again.result().topic_id == description.topic_id
+            and self.shared.is_current
+        ):
             raise Violation("LB1", f"{self._own} was deleted ({deleted.error}), and is listed")
 
     def _described(self) -> Generator[UserStep, None, Pending[TopicDescription]]:
@@ -572,18 +613,21 @@ class LibraryAdmin:
     def _check_end_offsets(self) -> User:
         ledger = self.shared.ledger
         topic = self.chance.one_of(*self.shared.topics.values())
-        places = [TopicPartition(topic.name, n) for n in range(topic.partitions)]
+        partitions = [TopicPartition(topic.name, index) for index in range(topic.partitions)]
         # An isolated former leader reports stale offsets until it closes its connections.
-        least = {
-            place: 0
-            if ledger.allows(DEPOSED_LEADER, when=self.shared.has_former_leader(str(place)))
-            else ledger.book(str(place)).acked_end
-            for place in places
+        min_end_offsets = {
+            partition: 0
+            if ledger.allows(DEPOSED_LEADER, when=self.shared.has_former_leader(str(partition)))
+            else ledger.book(str(partition)).acked_end
+            for partition in partitions
         }
-        listed = self.machine.list_offsets(dict.fromkeys(places, LATEST), self.client.now)
+        listed = self.machine.list_offsets(dict.fromkeys(partitions, LATEST), self.client.now)
         yield listed
         if self._is_excused(listed):
             return
-        for place, told in listed.result().items():
-            if told.offset < least[place] and not ledger.may_lose(str(place)):
-                raise Violation("LO7", f"{place} ends at {told.offset}, and {least[place]} was acknowledged")
+        for partition, reported in listed.result().items():
+            if reported.offset < min_end_offsets[partition] and not ledger.may_lose(str(partition)):
+                raise Violation(
+                    "LO7",
+                    f"{partition} ends at {reported.offset}, and {min_end_offsets[partition]} was acknowledged",
+                )

@@ -1,4 +1,8 @@
-"""Drives a machine of rafka.client (producer, consumer or admin) and its user code in the simulated world.
+"""Runs a client of rafka.client (producer, consumer or admin) in the simulated world.
+
+The library's logic is a machine: an object without I/O that is given bytes and the time, and outputs what to send
+or dial. The application is a generator, called the user, that calls the machine and yields what it wants to wait
+for:
 
     def user():
         delivery = machine.send("t0", b"hello", client.now)
@@ -7,8 +11,9 @@
         yield TimedWait(machine.readable(client.now), 200)    # until it is done, or for 200 ms
     world.join(LibraryClient("producer-0.1", machine, user, world, chance))
 
-The driver works like those in `rafka/client`, with one virtual connection per link. The nemesis can kill, pause,
-cut off and disconnect it, like a ScriptedClient.
+The driver works like those in `rafka/client`. The machine numbers its connections, and calls them links; each gets
+one simulated connection, called a wire. In a turn, the driver ticks the machine and carries out its outputs. Faults
+can kill, pause, cut off and disconnect the client, as they can a ScriptedClient.
 """
 
 from collections.abc import Callable, Generator
@@ -51,7 +56,7 @@ class LibraryEnvironment(VirtualClock, Protocol):
 
 
 class LibraryClient:
-    """One client. It is done when its user's generator has returned, or it was killed."""
+    """The driver of one machine and its user. It is done when the user has returned, or the client was killed."""
 
     def __init__(
         self,
@@ -63,7 +68,7 @@ class LibraryClient:
     ) -> None:
         self.name = name
         self.entity = name
-        """The entity in the client's fault keys, shared by all its incarnations."""
+        """The name under which faults strike the client. It stays the same when the client is restarted."""
         self.machine = machine
         self.on_turn: Callable[[], None] = lambda: None
         """Called after each turn of the machine, before any other event."""
@@ -163,8 +168,9 @@ class LibraryClient:
             self._receive(wire, data)  # a reset would have discarded the unread data
 
     def _link_of(self, wire: SimConnection) -> int:
-        for link, known in self._links.items():
-            if known is wire:
+        """Return the machine's number for a connection, or 0 if the connection is no longer in use."""
+        for link, link_wire in self._links.items():
+            if link_wire is wire:
                 return link
         return 0
 
@@ -176,6 +182,7 @@ class LibraryClient:
             self._turn()
 
     def _alarm(self, at: int) -> None:
+        """Run the turn that was scheduled for this time, unless the schedule has changed since."""
         if self._is_armed_for == at:
             self._is_armed_for = 0
             self._schedule_turn(None)
@@ -206,12 +213,12 @@ class LibraryClient:
                     if ended is not None:
                         ended.hang_up()
         self.on_turn()
-        due = machine.deadline()
-        if due is not None:
-            at = max(due - self._mono_at_0, self._world.time_ns + 1)
-            if not self._is_armed_for or at < self._is_armed_for:
-                self._is_armed_for = at
-                self._world.at(at, self._alarm, at)
+        deadline = machine.deadline()
+        if deadline is not None:
+            alarm_ns = max(deadline - self._mono_at_0, self._world.time_ns + 1)
+            if not self._is_armed_for or alarm_ns < self._is_armed_for:
+                self._is_armed_for = alarm_ns
+                self._world.at(alarm_ns, self._alarm, alarm_ns)
 
     def _dial(self, link: int) -> None:
         if link not in self._dialling or self._is_asleep(self._dial, link):

@@ -1,8 +1,12 @@
 """Scripted producers, with real batches, pipelining and retries.
 
-An idempotent producer sends a window of batches, each to a random partition. It retries unanswered batches in
-order, with the same sequences, until all are acknowledged. A plain producer never retries, so the result of an
-unanswered batch is unknown.
+A script is a generator that yields protocol requests and receives the responses (`scripted_client.py`). An
+idempotent producer sends a window of batches, each to a random partition. It retries unanswered batches in order,
+with the same sequences, until all are acknowledged. A plain (not idempotent) producer never retries, so the result
+of an unanswered batch is unknown.
+
+Sends and acknowledgements are reported to the ledger, which checks reads against them, and are noted in a
+Jepsen-style history: "ok" is a success, "fail" a certain failure, and "info" an unknown result.
 """
 
 from collections.abc import Generator
@@ -41,20 +45,24 @@ REFUSED = frozenset((ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.INVALID_RECORD, Erro
 """Errors that guarantee that the batch is never appended."""
 UNKNOWN_TOPIC = frozenset((ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
 PATIENCE_NS = 30_000_000_000
+"""How long after the end of the run a batch may still be refused, if no fault excuses that."""
 ATTEMPTS = 60
 """The attempts after which a producer abandons a batch, once the run is over and a disk is corrupted."""
 
 
 @attrs.define(eq=False)
 class UnackedBatch:
-    """A batch in flight. slot: its place in the window; each slot is a separate process in the history."""
+    """A batch that was built and is not yet acknowledged or abandoned."""
 
     slot: int
+    """The batch's position in the window. Each slot is a separate process in the history."""
     process: int
     topic: WorkloadTopic
     index: int
+    """The index of the partition."""
     values: list[str]
     sequence: int
+    """The base sequence, or -1 for a plain producer."""
     request: ProduceRequest
     attempts: int = 0
 
@@ -65,7 +73,7 @@ class UnackedBatch:
 
 
 class ScriptedProducer:
-    """One producer. name: the client's name. It starts a new incarnation whenever its state is lost."""
+    """A producer that sends Produce requests directly. It gets a new producer id whenever its state is lost."""
 
     def __init__(self, name: str, shared: SharedState, chance: RandomStream, *, is_plain: bool) -> None:
         self.name = name
@@ -139,9 +147,9 @@ class ScriptedProducer:
             base_sequence=sequence,
         )
         data = PartitionProduceData(index=index, records=batch)
-        asked = TopicProduceData(name=topic.name, topic_id=topic.topic_id, partition_data=[data])
+        topic_data = TopicProduceData(name=topic.name, topic_id=topic.topic_id, partition_data=[data])
         acks = 1 if chance.happens(0.2) else -1
-        request = ProduceRequest(acks=acks, timeout_ms=knobs.client_timeout_ms, topic_data=[asked])
+        request = ProduceRequest(acks=acks, timeout_ms=knobs.client_timeout_ms, topic_data=[topic_data])
         process = shared.process(f"{self.name}.{slot}.{self._incarnation}")
         shared.ledger.sends(key, values)
         self._note_invoked(process, key, values, sequence)
@@ -169,26 +177,26 @@ class ScriptedProducer:
             self._give_up_some()
             yield Wait(5 + self.chance.draw() * 30)
             return
-        left: list[UnackedBatch] = []
-        blocked: set[str] = set()
-        fatal = False
-        stale = False
+        to_retry: list[UnackedBatch] = []
+        blocked_partitions: set[str] = set()
+        needs_new_id = False
+        needs_metadata = False
         for unacked, answer in zip(window, answers, strict=True):
             assert isinstance(answer, ProduceResponse)
             (result,) = answer.responses[0].partition_responses
             code = result.error_code
             if code == 0:
                 self._acknowledged(unacked, result.base_offset)
-            elif self._should_retry(unacked, code, blocked):
-                left.append(unacked)
-                blocked.add(unacked.key)
-                stale |= code in UNKNOWN_TOPIC
+            elif self._should_retry(unacked, code, blocked_partitions):
+                to_retry.append(unacked)
+                blocked_partitions.add(unacked.key)
+                needs_metadata |= code in UNKNOWN_TOPIC
             else:  # later batches would leave a sequence gap
-                fatal |= not self.is_plain
-        self._window = left
-        if fatal:
+                needs_new_id |= not self.is_plain
+        self._window = to_retry
+        if needs_new_id:
             yield from self._start_anew()
-        if stale:
+        if needs_metadata:
             yield from self._look_up()
         self._give_up_some()
 
@@ -210,8 +218,11 @@ class ScriptedProducer:
         producer = "" if self.is_plain else f"{self.name}.{self._incarnation}"
         shared = self.shared
         if shared.records_history:
-            done = [["send", unacked.key, [o, v]] for o, v in enumerate(unacked.values, base_offset)]
-            shared.note(unacked.process, "ok", "send", done)
+            sends = [
+                ["send", unacked.key, [offset, value]]
+                for offset, value in enumerate(unacked.values, base_offset)
+            ]
+            shared.note(unacked.process, "ok", "send", sends)
         shared.ledger.acknowledged(unacked.key, unacked.values, base_offset, producer)
 
     def _ended(self, unacked: UnackedBatch, kind: str) -> None:
@@ -224,14 +235,14 @@ class ScriptedProducer:
         if not is_over:
             self._begun_ns = self.shared.clock.time_ns
         for unacked in self._window:
-            gone = self.shared.topics.get(unacked.topic.name) is not unacked.topic
+            is_topic_gone = self.shared.topics.get(unacked.topic.name) is not unacked.topic
             is_hopeless = is_over and unacked.attempts > ATTEMPTS
-            if is_hopeless and not (self.is_plain or gone or self.shared.ledger.may_fail()):
+            if is_hopeless and not (self.is_plain or is_topic_gone or self.shared.ledger.may_fail()):
                 if self._begun_ns < self.shared.clock.time_ns - PATIENCE_NS:
-                    words = f"{unacked.values} not taken in {unacked.attempts} attempts"
-                    raise Violation("LV", f"{unacked.key}: {words}")
+                    description = f"{unacked.values} not taken in {unacked.attempts} attempts"
+                    raise Violation("LV", f"{unacked.key}: {description}")
                 is_hopeless = False  # a disk that was full may take a while
-            if self.is_plain or gone or is_hopeless:
+            if self.is_plain or is_topic_gone or is_hopeless:
                 self._ended(unacked, "info")
             else:
                 kept.append(unacked)

@@ -20,7 +20,7 @@ REST_MS = 200
 
 
 class Reassigner:
-    """One operator. Each move assigns a partition a new list of replicas, and elects the first.
+    """A scripted operator. Each move assigns a partition a new list of replicas, and elects the first as leader.
 
     A move is often reversed at once, so that the old leader leads again, possibly unaware of the leader in between.
     """
@@ -65,5 +65,5 @@ def _moved(topic: str, index: int, replicas: list[int] | None) -> Message:
 
 
 def _elected(topic: str, index: int) -> Message:
-    wanted = [TopicPartitions(topic=topic, partitions=[index])]
-    return ElectLeadersRequest(topic_partitions=wanted, timeout_ms=TIMEOUT_MS)
+    partitions = [TopicPartitions(topic=topic, partitions=[index])]
+    return ElectLeadersRequest(topic_partitions=partitions, timeout_ms=TIMEOUT_MS)

@@ -98,7 +98,7 @@ class ScriptedClient:
     ) -> None:
         self.name = name
         self.entity = name
-        """The entity in the client's fault keys, shared by all its incarnations."""
+        """The name under which faults strike the client. It stays the same when the client is restarted."""
         self.principal = ""
         """The principal of its connections, as if from a certificate."""
         self.is_done = False
@@ -113,6 +113,7 @@ class ScriptedClient:
         self._world = world
         self._connection = ClientSession(name)
         self._asked: list[Message] = []
+        """The requests of the script's latest step."""
         self._awaited = 0
         """The number of responses that the script awaits."""
         self._answers: list[Message] = []
@@ -120,6 +121,7 @@ class ScriptedClient:
         self._due = 0
         """The deadline of the awaited responses."""
         self._is_timed = False
+        """Whether a call of `_check_timeout` is scheduled."""
 
     @property
     def wires(self) -> list[SimConnection]:
@@ -181,6 +183,7 @@ class ScriptedClient:
     # ---- steps ---------------------------------------------------------------------------------------
 
     def _step(self, resume: Callable[..., WorkloadStep], *sent: object) -> None:
+        """Resume the script, and carry out the step that it yields."""
         if self.is_done:
             return
         try:
@@ -238,6 +241,7 @@ class ScriptedClient:
         self._give_up(self._asked)
 
     def _ask(self) -> None:
+        """Send the step's requests, or connect first. `received` calls this again once ApiVersions is answered."""
         if self.wire is None:
             self._dial(None)
         elif self._connection.is_ready:

@@ -1,4 +1,7 @@
-"""The state that the clients of one run share: known topics, the history and the run's progress."""
+"""The state that the simulated clients of one run share: known topics, the history and the run's progress.
+
+The history is a Jepsen-style list of the clients' operations, which the checkers in `sim/check` can read.
+"""
 
 from collections.abc import Callable, Generator
 from typing import Any
@@ -38,11 +41,13 @@ class WorkloadTopic:
 
 @attrs.define(eq=False)
 class SharedState:
-    """The shared state of one run. `is_over`: clients start no new work, and finish pending work."""
+    """What all clients of one run have in common."""
 
     clock: VirtualClock
     ledger: Ledger
+    """The checker to which clients report what they sent, what was acknowledged and what they read."""
     knobs: Knobs
+    """The run's parameters, such as batch sizes and timeouts."""
     chance: RandomStream
     records_history: bool = False
     prefix: str = ""
@@ -51,14 +56,15 @@ class SharedState:
     """The bootstrap servers."""
     topics: dict[str, WorkloadTopic] = attrs.field(factory=dict)
     is_over: bool = False
+    """Once this is true, clients start no new work, and finish their pending work."""
     is_current: bool = True
-    """Whether no node runs the previous release, which lets internal topics grow and may serve stale metadata."""
+    """False while a node runs the previous release, which lets internal topics grow and may serve stale metadata."""
     rest_ms: int = 0
     """The producers' extra pause, which lets lagging replicas catch up."""
     history: list[dict[str, Any]] = attrs.field(factory=list)
     codecs: Compression = attrs.field(factory=Compression)
     on_trigger_point: Callable[[str], None] = attrs.field(default=lambda _: None)
-    """Called at the trigger points of clients: "rebalance"."""
+    """Called with the name of a moment, such as "rebalance", at which a fault is likely to expose a bug."""
     await_convergence: Callable[[], None] = attrs.field(default=lambda: None)
     """Advances time, once the faults are over, until all nodes are healthy and all replicas are equal."""
     out_of_sync_ends: Callable[[str], list[int]] = attrs.field(default=lambda _: [])
@@ -71,7 +77,10 @@ class SharedState:
     _values: dict[str, int] = attrs.field(factory=dict)
 
     def note(self, process: int | str, kind: str, f: str, content: object = None, **fields: object) -> None:
-        """Write a line of the history, in the form of docs/internals/history.md."""
+        """Add an operation to the history, in the form of docs/internals/history.md.
+
+        `kind` is "invoke", "ok", "fail" or "info" (result unknown), and `f` names the operation, such as "send".
+        """
         if self.records_history and len(self.history) < LINES_MAX:
             line = {"process": process, "type": kind, "f": f, "value": content, "time": self.clock.time_ns}
             self.history.append({**line, **fields})
@@ -97,7 +106,10 @@ class SharedState:
         return answer
 
     def records_in(self, key: str, data: Any, offset: int = 0) -> list[Record]:
-        """Decode a partition's fetched records from an offset up to a corrupt batch, which a fault must explain."""
+        """Decode the fetched records of the partition `key`, from an offset on.
+
+        If a batch is corrupt, return no records, and have the ledger check that a fault explains the corruption.
+        """
         try:
             return records_from(memoryview(bytes(data or b"")), offset, self.codecs)[0]
         except CorruptRecord as error:
@@ -118,10 +130,12 @@ def ask_for(names: list[str]) -> list[Message]:
 def learn(shared: SharedState, answer: Message) -> None:
     """Update the known topics from a Metadata response."""
     assert isinstance(answer, MetadataResponse)
-    for found in answer.topics:
-        topic = shared.topics.get(found.name or "")
-        if found.error_code == 0 and found.name is not None:
-            if topic is None or topic.topic_id != found.topic_id:
-                shared.topics[found.name] = WorkloadTopic(found.name, found.topic_id, len(found.partitions))
+    for metadata in answer.topics:
+        topic = shared.topics.get(metadata.name or "")
+        if metadata.error_code == 0 and metadata.name is not None:
+            if topic is None or topic.topic_id != metadata.topic_id:
+                shared.topics[metadata.name] = WorkloadTopic(
+                    metadata.name, metadata.topic_id, len(metadata.partitions)
+                )
             else:
-                topic.partitions = max(topic.partitions, len(found.partitions))
+                topic.partitions = max(topic.partitions, len(metadata.partitions))

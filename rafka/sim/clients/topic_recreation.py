@@ -35,13 +35,13 @@ BYTES = 1 << 20
 
 
 class TopicRecreator:
-    """The client that recreates the topic.
+    """The scripted client that creates, uses and deletes the topic.
 
-    client: runs the script, which sets its address; sent: the values written to each topic id, by earlier
-    incarnations of the client too.
+    `sent` holds the values that were written to each topic id. It outlives a restart of the client.
     """
 
     client: ScriptedClient
+    """The driver of this script, set by the creator. The script changes its address to reach a chosen broker."""
 
     def __init__(self, shared: SharedState, chance: RandomStream, sent: dict[Uuid, list[str]]) -> None:
         self.shared = shared
@@ -52,12 +52,12 @@ class TopicRecreator:
     def script(self) -> WorkloadScript:
         """Create, write, read and delete the topic until the run is over."""
         while not self.shared.is_over:
-            found = yield from self._find()
-            if found is not None:
-                yield from self._use(*found)
+            location = yield from self._find()
+            if location is not None:
+                yield from self._use(*location)
                 if self.chance.happens(0.4):
-                    gone = DeleteTopicState(name=self._name)
-                    yield from ask(DeleteTopicsRequest(topics=[gone], timeout_ms=TIMEOUT_MS))
+                    deletion = DeleteTopicState(name=self._name)
+                    yield from ask(DeleteTopicsRequest(topics=[deletion], timeout_ms=TIMEOUT_MS))
             yield Wait(5 + self.chance.draw() * 100)
 
     def _find(self) -> WorkloadSubscript:
@@ -71,15 +71,17 @@ class TopicRecreator:
         (topic,) = answer.topics
         if topic.error_code or not topic.partitions:
             factor = self.shared.knobs.replicas
-            wanted = CreatableTopic(name=self._name, num_partitions=1, replication_factor=factor)
-            yield from ask(CreateTopicsRequest(topics=[wanted], timeout_ms=TIMEOUT_MS))
+            new_topic = CreatableTopic(name=self._name, num_partitions=1, replication_factor=factor)
+            yield from ask(CreateTopicsRequest(topics=[new_topic], timeout_ms=TIMEOUT_MS))
             return None
         (partition,) = topic.partitions
         leader, nodes = partition.leader_id, partition.replica_nodes
-        found = {one.node_id: (one.host, one.port) for one in answer.brokers if one.node_id in nodes}
-        if leader not in found:
+        addresses = {
+            broker.node_id: (broker.host, broker.port) for broker in answer.brokers if broker.node_id in nodes
+        }
+        if leader not in addresses:
             return None
-        return topic.topic_id, [found.pop(leader), *found.values()]
+        return topic.topic_id, [addresses.pop(leader), *addresses.values()]
 
     def _dial(self, address: Address) -> WorkloadSubscript:
         if self.client.address != address:
@@ -101,8 +103,8 @@ class TopicRecreator:
         ):
             self.shared.ledger.count("written to a topic made anew")
         yield from self._dial(self.chance.one_of(*addresses))
-        wanted = FetchPartition(partition=0, fetch_offset=0, partition_max_bytes=BYTES)
-        fetch = FetchTopic(topic_id=topic_id, partitions=[wanted])
+        partition = FetchPartition(partition=0, fetch_offset=0, partition_max_bytes=BYTES)
+        fetch = FetchTopic(topic_id=topic_id, partitions=[partition])
         answer = yield from ask(FetchRequest(max_wait_ms=0, max_bytes=BYTES, topics=[fetch]))
         if isinstance(answer, FetchResponse) and answer.responses:
             self._take(topic_id, answer.responses[0].partitions[0].records)

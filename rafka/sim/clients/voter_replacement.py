@@ -28,9 +28,11 @@ TIMEOUT_MS = 1000
 
 
 class VoterReplacer:
-    """One operator. joining: returns the ids of the replaced nodes that have yet to become voters.
+    """A scripted operator that sends RemoveRaftVoter and AddRaftVoter.
 
-    replicas: the directory and address that each node has now.
+    `joining` returns the ids of the nodes that have a new disk and have yet to become voters. `replicas` holds the
+    directory id and address that each node really has now. `mistakes` decides when the operator errs; with None it
+    never does.
     """
 
     def __init__(
@@ -63,9 +65,9 @@ class VoterReplacer:
 
     def _replace(self, node_id: int, state: PartitionData) -> WorkloadScript:
         """Take the next step for one node."""
-        voter = next((one for one in state.current_voters if one.replica_id == node_id), None)
-        observers = [one for one in state.observers if one.replica_id == node_id]
-        newest = max(observers, key=lambda one: one.last_fetch_timestamp, default=None)
+        voter = next((replica for replica in state.current_voters if replica.replica_id == node_id), None)
+        observers = [replica for replica in state.observers if replica.replica_id == node_id]
+        newest = max(observers, key=lambda replica: replica.last_fetch_timestamp, default=None)
         if voter is None and newest is not None:
             yield from self._add(ReplicaKey(node_id, newest.replica_directory_id))
         elif voter is not None and voter.replica_directory_id != self._replicas[node_id].key.directory_id:
@@ -74,16 +76,16 @@ class VoterReplacer:
                 yield from self._shared.ask(removal)
 
     def _add(self, key: ReplicaKey) -> WorkloadScript:
-        right = self._replicas[key.id]
-        named = Voter(key, (self._mistyped(right.endpoints[0], self._mistake()),))
+        actual = self._replicas[key.id]
+        requested = Voter(key, (self._mistyped(actual.endpoints[0], self._mistake()),))
         for _ in range(2 if self._mistake() else 1):
-            answer = yield from self._shared.ask(_addition(named))
+            answer = yield from self._shared.ask(_addition(requested))
             if answer is None:
                 return
-            if named != right and not answer.error_code:
-                what = "an address where it does not listen" if key == right.key else "a lost disk"
-                raise Violation("QV1", f"node {key.id} becomes a voter with {what}")
-            self._shared.ledger.count("wrong voters refused", named != right)
+            if requested != actual and not answer.error_code:
+                mistake = "an address where it does not listen" if key == actual.key else "a lost disk"
+                raise Violation("QV1", f"node {key.id} becomes a voter with {mistake}")
+            self._shared.ledger.count("wrong voters refused", requested != actual)
 
     def _mistake(self) -> float:
         return 0.0 if self._mistakes is None else self._mistakes.strikes()
@@ -94,7 +96,7 @@ class VoterReplacer:
             return right
         if strength < 0.5:
             return evolve(right, port=right.port - 1)
-        return next(one.endpoints[0] for one in self._replicas.values() if right not in one.endpoints)
+        return next(voter.endpoints[0] for voter in self._replicas.values() if right not in voter.endpoints)
 
 
 def _removal(voter: ReplicaKey) -> Message:

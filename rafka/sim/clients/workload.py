@@ -1,7 +1,8 @@
-"""The clients of a run: producers, consumers, group members and admin clients.
+"""Creates the ordinary clients of a run: producers, consumers, group members and admin clients.
 
-Each is either a script that speaks the protocol directly or a user of rafka.client. `library_share` sets the mix
-without changing their number. A killed client is recreated under the name of its next incarnation.
+Each is either a script that speaks the protocol directly or a user of rafka.client. The run's parameter
+`library_share` sets the mix without changing their number. Each start of a client is an incarnation: after
+`producer-0.1` is killed, the same factory starts `producer-0.2`.
 """
 
 from collections.abc import Callable
@@ -34,12 +35,13 @@ ClientFactory: TypeAlias = Callable[[], SimClient]
 
 
 class ClientWorkload:
-    """The clients of one run. factories: by name, a function that creates and starts the next incarnation."""
+    """The set of clients that a run's parameters (knobs) ask for."""
 
     def __init__(
         self, world: World, shared: SharedState, chance: RandomStream, keyed: CompactedTopic | None = None
     ) -> None:
         self.factories: dict[str, ClientFactory] = {}
+        """For each client's name, a function that creates and starts its next incarnation."""
         self._world = world
         self._shared = shared
         self._chance = chance
@@ -55,14 +57,24 @@ class ClientWorkload:
         if knobs.has_admin:
             self._admin()
         if knobs.moves and knobs.nodes > 1:
-            self._add_scripted("mover", lambda _, c: Reassigner(shared, c).script(), self._timeout_ms)
+            self._add_scripted(
+                "mover", lambda _, stream: Reassigner(shared, stream).script(), self._timeout_ms
+            )
         if knobs.trims and knobs.nodes > 1:
-            self._add_scripted("trimmer", lambda _, c: RecordDeleter(shared, c).script(), self._timeout_ms)
+            self._add_scripted(
+                "trimmer", lambda _, stream: RecordDeleter(shared, stream).script(), self._timeout_ms
+            )
         if knobs.renews and knobs.nodes > 1:
             self._renew()
         if keyed is not None:
-            self._use("keyed-producer", lambda own, c: KeyedProducer(own, keyed, shared, c, world).client)
-            self._use("keyed-reader", lambda own, c: KeyedReader(own, keyed, shared, c, world).client)
+            self._use(
+                "keyed-producer",
+                lambda incarnation, stream: KeyedProducer(incarnation, keyed, shared, stream, world).client,
+            )
+            self._use(
+                "keyed-reader",
+                lambda incarnation, stream: KeyedReader(incarnation, keyed, shared, stream, world).client,
+            )
 
     def _is_of_library(self, role: str) -> bool:
         return self._chance.fork(f"library {role}").happens(self._shared.knobs.library_share)
@@ -73,21 +85,32 @@ class ClientWorkload:
         if self._is_of_library(name):
             wants_acks = not chance.fork(f"silent {number}").happens(knobs.silent_share)
             self._use(
-                name, lambda own, c: LibraryProducer(own, shared, c, world, wants_acks=wants_acks).client
+                name,
+                lambda incarnation, stream: (
+                    LibraryProducer(incarnation, shared, stream, world, wants_acks=wants_acks).client
+                ),
             )
             return
         plain = chance.fork(f"plain {number}").happens(knobs.plain_share)
         self._add_scripted(
-            name, lambda own, c: ScriptedProducer(own, shared, c, is_plain=plain).script(), self._timeout_ms
+            name,
+            lambda incarnation, stream: ScriptedProducer(
+                incarnation, shared, stream, is_plain=plain
+            ).script(),
+            self._timeout_ms,
         )
 
     def _reader(self, name: str) -> None:
         shared, world = self._shared, self._world
         if self._is_of_library(name):
-            self._use(name, lambda own, c: LibraryReader(own, shared, c, world).client)
+            self._use(
+                name, lambda incarnation, stream: LibraryReader(incarnation, shared, stream, world).client
+            )
         else:
             self._add_scripted(
-                name, lambda own, c: ScriptedConsumer(own, shared, c).script(), self._timeout_ms
+                name,
+                lambda incarnation, stream: ScriptedConsumer(incarnation, shared, stream).script(),
+                self._timeout_ms,
             )
 
     def _group(self, group: int) -> None:
@@ -99,25 +122,41 @@ class ClientWorkload:
         for number in range(knobs.members):
             name = f"member-{group}-{number}"
             if is_of_library:
-                self._use(name, lambda own, c: LibraryMember(own, deliveries, shared, c, world).client)
+                self._use(
+                    name,
+                    lambda incarnation, stream: (
+                        LibraryMember(incarnation, deliveries, shared, stream, world).client
+                    ),
+                )
             else:
                 self._add_scripted(
-                    name, lambda own, c: ScriptedMember(own, group_id, shared, c).script(), timeout_ms
+                    name,
+                    lambda incarnation, stream: ScriptedMember(
+                        incarnation, group_id, shared, stream
+                    ).script(),
+                    timeout_ms,
                 )
 
     def _admin(self) -> None:
         shared, world = self._shared, self._world
-        self._add_scripted("admin", lambda _, c: ScriptedAdmin(shared, c).script(), self._timeout_ms)
+        self._add_scripted(
+            "admin", lambda _, stream: ScriptedAdmin(shared, stream).script(), self._timeout_ms
+        )
         if self._is_of_library("admin"):
-            self._use("library-admin", lambda own, c: LibraryAdmin(own, shared, c, world).client)
+            self._use(
+                "library-admin",
+                lambda incarnation, stream: LibraryAdmin(incarnation, shared, stream, world).client,
+            )
 
     def _renew(self) -> None:
         sent: dict[Uuid, list[str]] = {}
 
         def make() -> SimClient:
-            own, chance = self._next("renewer")
+            incarnation, chance = self._next("renewer")
             renewer = TopicRecreator(self._shared, chance, sent)
-            renewer.client = self._world.add_script(own, renewer.script(), timeout_ms=self._timeout_ms)
+            renewer.client = self._world.add_script(
+                incarnation, renewer.script(), timeout_ms=self._timeout_ms
+            )
             renewer.client.entity = "renewer"
             return renewer.client
 
@@ -126,20 +165,23 @@ class ClientWorkload:
     # ---- factories ---------------------------------------------------------------------------------------
 
     def _next(self, name: str) -> tuple[str, RandomStream]:
+        """Return the name and the random stream of a client's next incarnation."""
         count = self._counts[name] = self._counts.get(name, 0) + 1
-        own = f"{name}.{count}"
-        return own, self._chance.fork(own)
+        incarnation = f"{name}.{count}"
+        return incarnation, self._chance.fork(incarnation)
 
     def _add_scripted(self, name: str, script: ScriptFactory, timeout_ms: int) -> None:
         def make() -> SimClient:
-            own, chance = self._next(name)
-            client = self._world.add_script(own, script(own, chance), timeout_ms=timeout_ms)
+            incarnation, chance = self._next(name)
+            client = self._world.add_script(incarnation, script(incarnation, chance), timeout_ms=timeout_ms)
             client.entity = name
             return client
 
         self.factories[name] = make
 
     def _use(self, name: str, client_of: LibraryClientFactory) -> None:
+        """Add the factory of a client that uses rafka.client."""
+
         def make() -> SimClient:
             client = client_of(*self._next(name))
             client.entity = name

@@ -52,7 +52,7 @@ LARGEST_BYTES = 50_000
 """The scaled size of the largest partition."""
 RECORD_BYTES = 1000
 THROTTLED_S = 3
-"""The approximate duration of throttled moves, regardless of their duration in the real cluster."""
+"""How long throttled moves should take in the simulation, whatever they would take in the real cluster."""
 RATE_MIN = 50_000
 """Bytes per second. At a lower rate, moves would never catch up with the simulated producers."""
 LEAST_MS = 6_000
@@ -70,58 +70,65 @@ WITHOUT = (
     "node.dead",
     "node.blank",
 )
-"""The kinds that lose data on disk, or that target internal trigger points."""
+"""The fault kinds that are left out, because they lose data on disk or strike at internal trigger points."""
 FAULTS = {name: LIGHT for name, kind in KINDS.items() if kind.group in GROUPS and name not in WITHOUT}
 
 
 @value
 class ScenarioPartition:
-    """The initial state of a partition. name: the name of its simulated topic."""
+    """A partition of the simulated cluster, as it is before the plan starts."""
 
     name: str
+    """The name of the simulated topic, which has only this partition."""
     replicas: tuple[int, ...]
     leader: int
     size_bytes: int
     least_in_sync: int
+    """The topic's `min.insync.replicas`."""
 
 
 @value
 class BalanceScenario:
-    """The initial cluster and the plan to simulate. Simulated nodes count from 1.
-
-    nodes: the real id of each node; racks: by node, where set; down: the nodes that are down; partitions, to_move:
-    the real numbers of all and of moving partitions; scale: real bytes per simulated byte.
-    """
+    """A scaled-down cluster, and the plan to simulate in it. Simulated nodes are numbered from 1."""
 
     nodes: tuple[int, ...]
+    """The real broker id of each simulated node, in order."""
     racks: Mapping[int, str]
+    """The rack of each simulated node that has one."""
     down: tuple[int, ...]
+    """The simulated nodes that are down while the plan runs."""
     parts: tuple[ScenarioPartition, ...]
     under_way: tuple[Move, ...]
+    """The reassignments that the real cluster has already started."""
     moves: tuple[Move, ...]
+    """The moves of the plan."""
     begun: Mapping[Place, Move]
+    """The reassignments in `under_way` whose partition the plan does not move again."""
     rate: int
+    """The replication throttle in bytes per second, or 0 for no throttle."""
     scale: int
+    """The number of real bytes that one simulated byte stands for."""
     partitions: int
+    """The number of partitions in the real cluster."""
     to_move: int
+    """The number of partitions that move in the real cluster."""
 
     @property
     def parts_to_move(self) -> set[str]:
         """The partitions that move, including ongoing reassignments."""
-        return {one.topic for one in (*self.moves, *self.under_way)}
+        return {move.topic for move in (*self.moves, *self.under_way)}
 
 
 @value
 class BalanceOutcome:
-    """The result of a simulated plan. moved_ms: its duration, None if it did not finish.
-
-    lacking_ms: by partition, the time below min.insync.replicas during the plan.
-    """
+    """The result of simulating a plan."""
 
     scenario: BalanceScenario
     outcome: Outcome
     moved_ms: int | None
+    """How long the plan took in simulated time, or None if it did not finish."""
     lacking_ms: dict[str, int]
+    """How long each partition was below `min.insync.replicas` during the plan."""
 
 
 def scenario_of(
@@ -130,50 +137,50 @@ def scenario_of(
     """Scale a cluster and a plan down for simulation. Raises: RafkaError if too many brokers exist or are down."""
     nodes, down = _brokers(standing)
     numbers = {node: number for number, node in enumerate(nodes, 1)}
-    planned = {(one.topic, one.index): one for one in moves}
-    places = sorted(
+    planned = {(move.topic, move.index): move for move in moves}
+    selected = sorted(
         standing.partitions,
-        key=lambda one: (
-            (one.topic, one.index) not in planned.keys() | standing.moving.keys(),
-            one.topic,
-            one.index,
+        key=lambda partition: (
+            (partition.topic, partition.index) not in planned.keys() | standing.moving.keys(),
+            partition.topic,
+            partition.index,
         ),
     )[:PARTITIONS_MAX]
-    scale = max(1, -(-max((one.size_bytes for one in places), default=0) // LARGEST_BYTES))
+    scale = max(1, -(-max((partition.size_bytes for partition in selected), default=0) // LARGEST_BYTES))
 
     def moved(one: Move) -> Move:
         before, after = (tuple(numbers[node] for node in replicas) for replicas in (one.before, one.after))
         return Move(f"{one.topic}-{one.index}", 0, before, after, one.size_bytes // scale)
 
-    parts, chosen, under_way = [], [], []
-    for one in places:
-        place = one.topic, one.index
-        now = standing.moving[place].before if place in standing.moving else one.replicas
-        leader = standing.leaders.get(place, -1)
+    parts, scaled_moves, under_way = [], [], []
+    for partition in selected:
+        key = partition.topic, partition.index
+        current_replicas = standing.moving[key].before if key in standing.moving else partition.replicas
+        leader = standing.leaders.get(key, -1)
         parts.append(
             ScenarioPartition(
-                name=f"{one.topic}-{one.index}",
-                replicas=tuple(numbers[node] for node in now),
-                leader=numbers[leader if leader in now else now[0]],
-                size_bytes=one.size_bytes // scale,
-                least_in_sync=least_in_sync.get(one.topic, 1),
+                name=f"{partition.topic}-{partition.index}",
+                replicas=tuple(numbers[node] for node in current_replicas),
+                leader=numbers[leader if leader in current_replicas else current_replicas[0]],
+                size_bytes=partition.size_bytes // scale,
+                least_in_sync=least_in_sync.get(partition.topic, 1),
             )
         )
-        if place in standing.moving:
-            under_way.append(moved(standing.moving[place]))
-        if place in planned:
-            chosen.append(moved(planned[place]))
-    replanned = {one.topic for one in chosen}
-    slowest = busiest_bytes([*chosen, *under_way]) // THROTTLED_S
+        if key in standing.moving:
+            under_way.append(moved(standing.moving[key]))
+        if key in planned:
+            scaled_moves.append(moved(planned[key]))
+    replanned = {move.topic for move in scaled_moves}
+    scaled_rate = busiest_bytes([*scaled_moves, *under_way]) // THROTTLED_S
     return BalanceScenario(
         nodes=tuple(nodes),
         racks=_racks(standing, numbers),
         down=tuple(numbers[node] for node in down),
         parts=tuple(parts),
         under_way=tuple(under_way),
-        moves=tuple(chosen),
-        begun={(one.topic, 0): one for one in under_way if one.topic not in replanned},
-        rate=max(RATE_MIN, slowest) if rate else 0,
+        moves=tuple(scaled_moves),
+        begun={(move.topic, 0): move for move in under_way if move.topic not in replanned},
+        rate=max(RATE_MIN, scaled_rate) if rate else 0,
         scale=scale,
         partitions=len(standing.partitions),
         to_move=len(planned.keys() | standing.moving.keys()),
@@ -182,8 +189,8 @@ def scenario_of(
 
 def _brokers(standing: ClusterPlacement) -> tuple[list[int], list[int]]:
     """Return all brokers, and those that are down."""
-    up = {one.node_id for one in standing.brokers}
-    nodes = sorted(up | {node for one in standing.partitions for node in one.replicas})
+    up = {broker.node_id for broker in standing.brokers}
+    nodes = sorted(up | {node for partition in standing.partitions for node in partition.replicas})
     down = [node for node in nodes if node not in up]
     if len(nodes) > NODES_MAX:
         raise RafkaError(f"up to {NODES_MAX} brokers can be simulated, and there are {len(nodes)}")
@@ -196,9 +203,11 @@ def _brokers(standing: ClusterPlacement) -> tuple[list[int], list[int]]:
 
 def _racks(standing: ClusterPlacement, numbers: Mapping[int, int]) -> dict[int, str]:
     """Return the racks that are known, by the numbers that their brokers have in the simulator."""
-    known = (*standing.brokers, *standing.absent)
+    brokers = (*standing.brokers, *standing.absent)
     return {
-        numbers[one.node_id]: one.rack for one in known if one.node_id in numbers and one.rack is not None
+        numbers[broker.node_id]: broker.rack
+        for broker in brokers
+        if broker.node_id in numbers and broker.rack is not None
     }
 
 
@@ -214,12 +223,12 @@ def simulate_plan(scenario: BalanceScenario, seed: int) -> BalanceOutcome:
     }
     profile = Profile("rehearsal", FAULTS, LEAST_MS, flush_os=0.0, knobs=knobs, is_plain=True)
     outcome = run(seed, profile, kind=partial(BalanceRun, scenario), prepare=runs.append)
-    (one,) = runs
-    return BalanceOutcome(scenario, outcome, one.moved_ms, one.lacking_ms)
+    (balance_run,) = runs
+    return BalanceOutcome(scenario, outcome, balance_run.moved_ms, balance_run.lacking_ms)
 
 
 class BalanceRun(ReplicatedRun):
-    """The run of one balance scenario."""
+    """A cluster run that starts with a scenario's partitions, and executes its plan during the chaos phase."""
 
     def __init__(self, scenario: BalanceScenario, *options: Any) -> None:
         self.scenario = scenario
@@ -286,9 +295,9 @@ class BalanceRun(ReplicatedRun):
 
     def _acts(self) -> Iterator[PlanStep]:
         scenario = self.scenario
-        under_way = {(one.topic, 0): one.after for one in scenario.under_way}
-        first: list[PlanStep] = [partial(_reassign, under_way)] if under_way else []
-        return chain(first, PlanExecutor(scenario.moves, scenario.begun).acts(scenario.rate))
+        under_way = {(move.topic, 0): move.after for move in scenario.under_way}
+        resume_steps: list[PlanStep] = [partial(_reassign, under_way)] if under_way else []
+        return chain(resume_steps, PlanExecutor(scenario.moves, scenario.begun).acts(scenario.rate))
 
     def _chaos(self) -> None:
         for number in self.scenario.down:
@@ -308,8 +317,8 @@ class BalanceRun(ReplicatedRun):
             self.world.at(at_ns, lambda _: self._change(is_quiet=not is_quiet), None)
 
     def _is_over(self, until_ns: int) -> bool:
-        has_most = self.world.time_ns >= until_ns + (MOST_MS - LEAST_MS) * MS
-        return has_most or (super()._is_over(until_ns) and self.moved_ms is not None)
+        is_out_of_time = self.world.time_ns >= until_ns + (MOST_MS - LEAST_MS) * MS
+        return is_out_of_time or (super()._is_over(until_ns) and self.moved_ms is not None)
 
     def _applied(self, number: int, image: Image, *, is_news: bool) -> None:
         super()._applied(number, image, is_news=is_news)
@@ -319,12 +328,12 @@ class BalanceRun(ReplicatedRun):
     def _track_min_isr(self, image: Image) -> None:
         now_ns = self.world.time_ns
         for part in self.scenario.parts:
-            (one,) = image.topics[part.name].partitions
-            since = self._lacking_since.pop(part.name, None)
-            if since is not None:
-                self._lacked_ns[part.name] = self._lacked_ns.get(part.name, 0) + now_ns - since
-            least = min(part.least_in_sync, len(one.replicas))
-            if len(one.isr) < least and self.moved_ms is None:
+            (partition,) = image.topics[part.name].partitions
+            since_ns = self._lacking_since.pop(part.name, None)
+            if since_ns is not None:
+                self._lacked_ns[part.name] = self._lacked_ns.get(part.name, 0) + now_ns - since_ns
+            min_isr = min(part.least_in_sync, len(partition.replicas))
+            if len(partition.isr) < min_isr and self.moved_ms is None:
                 self._lacking_since[part.name] = now_ns
 
 
@@ -351,12 +360,13 @@ class Filler(LibraryProducer):
 
 
 class BalanceOperator:
-    """Moves partitions as `rafka balance` does. took_ms: the duration, once it is done."""
+    """A simulated operator that moves partitions as `rafka balance` does."""
 
     def __init__(
         self, name: str, acts: Iterator[PlanStep], shared: SharedState, chance: RandomStream, world: World
     ) -> None:
         self.took_ms: int | None = None
+        """How long all steps took in simulated time, or None until they are done."""
         self._acts = acts
         self._world = world
         self._machine = AdminMachine(settings_of(name, shared), chance.fork("entropy"))
@@ -365,10 +375,10 @@ class BalanceOperator:
     def user(self) -> User:
         """Perform the actions in order."""
         began_ns = self._world.time_ns
-        for act in self._acts:
-            done = self._machine.perform(act, self.client.now, "moving partitions")
-            yield done
-            if done.error is not None:
-                raise Violation("LB1", f"{self.client.name}: {done.error}")
+        for step in self._acts:
+            pending = self._machine.perform(step, self.client.now, "moving partitions")
+            yield pending
+            if pending.error is not None:
+                raise Violation("LB1", f"{self.client.name}: {pending.error}")
         self.took_ms = (self._world.time_ns - began_ns) // MS
         yield self._machine.close()

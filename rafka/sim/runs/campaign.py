@@ -1,8 +1,11 @@
-"""Runs many seeds in several processes and saves each result at once, so that an interrupt loses nothing.
+"""Runs a campaign: many seeds in several processes, each result saved at once so that an interrupt loses nothing.
+
+A profile says which workload and faults a run has. A campaign may cover several profiles and cluster sizes. Each
+combination is called a turn, and the seeds are assigned to the turns round-robin.
 
 A results file has JSON lines. Its header holds the profiles, the options, the build and a digest of the source. The
-file name has a digest of the header, so different jobs never share a file. Each further line is the verdict of
-one seed. Only the most recently used results files are kept.
+file name has a digest of the header, so different jobs never share a file. Each further line is the verdict of one
+seed. Only the most recently used results files are kept.
 """
 
 import json
@@ -32,17 +35,18 @@ RESULTS_FILES_MAX = 20
 AGAIN = 20
 """One seed in this many runs twice, to check determinism."""
 EVERY = "all"
-"""In place of a profile: the seeds take all workloads in turn."""
+"""The profile name that stands for all workloads, which the seeds take round-robin."""
 NODES_BY_TURN = (1, 1, 1, 3)
-"""The nodes that a workload has in its turns. A cluster's seed costs about as much as four others."""
+"""The cluster sizes that each workload gets. Most are 1, because a cluster's seed costs about four times as much."""
 
 
 @value
 class Verdict:
-    """The summary of a run. violation: "" if there is none; killed_at: the sites at which a process was killed."""
+    """The summary of one run, as a results file stores it. Most fields are copied from the run's `Outcome`."""
 
     seed: int
     violation: str
+    """A description of the broken invariant, or "" if the run passed."""
     trace_hash: str
     events: int
     virtual_ns: int
@@ -53,60 +57,68 @@ class Verdict:
     excused: dict[str, int]
     sites: dict[str, int]
     killed_at: list[str]
+    """The crash sites (kinds of disk operation or send) at which a process was killed."""
     allowances: dict[str, int]
-    """How often the checkers used each allowance."""
+    """How often the checkers used each allowance, which is a named exception to an invariant."""
     promises: dict[str, bool]
-    """For each promise that applies to the run, whether it was checked to the end."""
+    """For each guarantee that applies to the run, whether it was checked to the end."""
 
 
 @value
 class Job:
-    """The options of a campaign. profile: a name, a TOML file, or EVERY; nodes: None for the default."""
+    """The options of a campaign. An option that is None has its default."""
 
     profile: str
+    """The name of a profile, the path of a TOML file, or `EVERY`."""
     time_ms: int | None = None
     clients: int | None = None
     nodes: int | None = None
 
     def turns(self) -> list["Job"]:
-        """Return the jobs that the seeds take in turn. Each has one profile and a number of nodes."""
+        """Return one job for each combination of a profile and a number of nodes that the campaign covers."""
         if self.profile != EVERY:
             turns = [(self.profile, self.nodes or 1)]
         else:
             sizes = [self.nodes] if self.nodes else NODES_BY_TURN
-            rows = {name: workload_named(name) for name in TABLE}
-            names = [name for name, one in rows.items() if one.is_in_all and one.unavailable() is None]
-            turns = [(name, n) for n in sizes for name in (*names, *(OF_CLUSTERS if n > 1 else ()))]
+            workloads = {name: workload_named(name) for name in TABLE}
+            names = [
+                name
+                for name, workload in workloads.items()
+                if workload.is_in_all and workload.unavailable() is None
+            ]
+            turns = [
+                (name, nodes) for nodes in sizes for name in (*names, *(OF_CLUSTERS if nodes > 1 else ()))
+            ]
         return [Job(name, self.time_ms, self.clients, nodes) for name, nodes in turns]
 
     def of_seed(self, seed: int) -> "Job":
-        """Return the turn of a seed."""
+        """Return the job, out of `turns`, with which a seed runs."""
         turns = self.turns()
         return turns[seed % len(turns)]
 
     def found(self) -> Profile:
-        """Read the profile of a turn. Raises: ProfileError."""
+        """Load the profile of a job that `turns` returned. Raises: ProfileError."""
         profile = profile_of(self.profile)
         for workload in switched_on(Knobs().changed(profile.knobs)):
-            if why := workload.unavailable():
-                raise ProfileError(f"the profile {workload.profile.name} cannot run here: {why}")
+            if reason := workload.unavailable():
+                raise ProfileError(f"the profile {workload.profile.name} cannot run here: {reason}")
         return with_nodes(profile, self.nodes or 1)
 
     def options(self) -> list[str]:
         """Return the options of `rafka sim` that give this job."""
-        words = [] if self.profile == "default" else ["--profile", self.profile]
+        arguments = [] if self.profile == "default" else ["--profile", self.profile]
         if self.time_ms is not None:
-            words += ["--time", str(self.time_ms)]
+            arguments += ["--time", str(self.time_ms)]
         if self.clients is not None:
-            words += ["--clients", str(self.clients)]
-        return words if self.nodes in (None, 1) else [*words, "--nodes", str(self.nodes)]
+            arguments += ["--clients", str(self.clients)]
+        return arguments if self.nodes in (None, 1) else [*arguments, "--nodes", str(self.nodes)]
 
 
 def verdict_of(outcome: Outcome) -> Verdict:
     """Summarize an outcome."""
     names = [field.name for field in attrs.fields(Verdict)]  # type: ignore[arg-type]  # a value is an attrs class
-    struck = [one.key for one in outcome.decisions if one.key.startswith(f"{SITE}/")]
-    killed_at = list(dict.fromkeys(map(entity_of, struck)))
+    crash_keys = [decision.key for decision in outcome.decisions if decision.key.startswith(f"{SITE}/")]
+    killed_at = list(dict.fromkeys(map(entity_of, crash_keys)))
     copied = {name: getattr(outcome, name) for name in names if name not in ("killed_at", "promises")}
     return Verdict(**copied, killed_at=killed_at, promises=promises_checked(outcome))
 
@@ -118,17 +130,21 @@ def run_many(
     results_file: Path | None,
     seen: Callable[[Verdict, bool], None],
 ) -> list[Verdict]:
-    """Run the seeds that the results file lacks, and return all verdicts. `seen` gets each, and whether it is new."""
+    """Run the seeds that the results file lacks, and return the verdicts of all seeds.
+
+    `jobs` is the number of processes. `seen` is called with each verdict, and with True if the seed has just run or
+    False if the verdict comes from the file.
+    """
     verdicts = {} if results_file is None else _resume(results_file, job)
-    wanted = list(seeds)
-    for seed in wanted:
+    all_seeds = list(seeds)
+    for seed in all_seeds:
         if seed in verdicts:
             seen(verdicts[seed], False)
-    left = [seed for seed in wanted if seed not in verdicts]
-    if left:
+    missing_seeds = [seed for seed in all_seeds if seed not in verdicts]
+    if missing_seeds:
         sink = None if results_file is None else results_file.open("a", encoding="utf-8")
         try:
-            for verdict in _verdicts(job, left, jobs):
+            for verdict in _verdicts(job, missing_seeds, jobs):
                 verdicts[verdict.seed] = verdict
                 if sink is not None:
                     sink.write(json.dumps(attrs.asdict(verdict)) + "\n")  # type: ignore[arg-type]
@@ -137,15 +153,15 @@ def run_many(
         finally:
             if sink is not None:
                 sink.close()
-    return [verdicts[seed] for seed in wanted]
+    return [verdicts[seed] for seed in all_seeds]
 
 
 def _verdicts(job: Job, seeds: list[int], jobs: int) -> Iterator[Verdict]:
     turns = [(turn, turn.found()) for turn in job.turns()]
 
     def task(seed: int) -> tuple[Job, Profile, int, bool]:
-        rounds, at = divmod(seed, len(turns))
-        return *turns[at], seed, (rounds + at) % AGAIN == 0  # in time, every turn is sampled
+        rounds, turn_index = divmod(seed, len(turns))
+        return *turns[turn_index], seed, (rounds + turn_index) % AGAIN == 0  # in time, every turn is sampled
 
     return spread(_one, map(task, seeds), jobs, _ignore_interrupts)
 
@@ -153,16 +169,19 @@ def _verdicts(job: Job, seeds: list[int], jobs: int) -> Iterator[Verdict]:
 def _one(task: tuple[Job, Profile, int, bool]) -> Verdict:
     """Run a seed. Repeat a failed or sampled seed to check that the result is the same."""
     job, profile, seed, is_sampled = task
-    outcome, again = run(seed, profile, time_ms=job.time_ms, clients=job.clients), None
+    outcome, repeated = run(seed, profile, time_ms=job.time_ms, clients=job.clients), None
     if outcome.violation or is_sampled:
-        again = run(seed, profile, time_ms=job.time_ms, clients=job.clients)
+        repeated = run(seed, profile, time_ms=job.time_ms, clients=job.clients)
     verdict = verdict_of(outcome)
-    if again is None or (again.trace_hash, again.violation) == (outcome.trace_hash, outcome.violation):
+    if repeated is None or (repeated.trace_hash, repeated.violation) == (
+        outcome.trace_hash,
+        outcome.violation,
+    ):
         return verdict
-    ends = " and then ".join(
-        f"{one.violation or 'every promise kept'} ({one.trace_hash})" for one in (outcome, again)
+    descriptions = " and then ".join(
+        f"{result.violation or 'every promise kept'} ({result.trace_hash})" for result in (outcome, repeated)
     )
-    return attrs.evolve(verdict, violation=f"not deterministic: {ends}")  # type: ignore[misc]  # an attrs class
+    return attrs.evolve(verdict, violation=f"not deterministic: {descriptions}")  # type: ignore[misc]  # an attrs class
 
 
 def _ignore_interrupts() -> None:
@@ -189,19 +208,19 @@ def _header(job: Job) -> str:
 
 def _resume(results_file: Path, job: Job) -> dict[int, Verdict]:
     """Read the saved verdicts, and prepare the file for appending."""
-    found: dict[int, Verdict] = {}
+    verdicts: dict[int, Verdict] = {}
     text = results_file.read_text("utf-8") if results_file.exists() else ""
     for line in text.splitlines():
         fields = _parsed(line)  # the last line of an interrupted run may be cut off
         if fields is not None and "seed" in fields:  # campaigns that begin together each write a header
-            found[fields["seed"]] = Verdict(**fields)
+            verdicts[fields["seed"]] = Verdict(**fields)
     results_file.parent.mkdir(parents=True, exist_ok=True)
     with results_file.open("a", encoding="utf-8") as file:
         if not text:
             file.write(_header(job) + "\n")
         elif not text.endswith("\n"):
             file.write("\n")
-    return found
+    return verdicts
 
 
 def _parsed(line: str) -> Any:

@@ -1,8 +1,15 @@
 """One simulated run of a cluster of real brokers, with elections, replication and failover.
 
 Every host runs a combined broker and controller, as `rafka run` does. Clients use rafka.client, because they must
-follow leaders. The ledger records the clients' responses. The oracles (`oracles/`) check the replicas after every
-turn of a node, after every crash, and while a core of hosts must make progress alone.
+follow leaders. The phases are those of `multi_host.py`. Two kinds of checker watch the run:
+
+- The ledger records what clients sent and what was acknowledged, and checks their reads against that.
+- The oracles (`oracles/`) look inside the nodes. They check the replicas after every turn (one step of a node's
+  event loop), after every crash, and during the core phase, in which a healed majority of hosts, the core, must
+  make progress alone.
+
+An allowance is a named exception to an invariant, such as for a replica that a fault has corrupted. Codes such as
+LV5 or IS6 name the invariant that a `Violation` reports. Knobs are the run's parameters, drawn from its seed.
 """
 
 from collections.abc import Iterable, Iterator
@@ -64,7 +71,10 @@ CATCH_UP_MS = 15_000
 """Producers take the long rest if a follower is still behind after this time: they may be faster than it."""
 BATCHWISE_BYTES = 1000
 SLOW_NS = 5 * MS
-"""A follower gets extra time if its fetches are below BATCHWISE_BYTES, or its segments are and a disk is this slow."""
+"""Below BATCHWISE_BYTES a fetch or a segment counts as tiny, and from SLOW_NS on a disk counts as slow.
+
+Producers take the long rest if followers' fetches are tiny, or if segments are tiny and a disk is slow.
+"""
 LOSING_FILES = (*DAMAGING, *LYING, "node.blank", "outage.amnesia")
 """The faults that can take synced data from a host."""
 
@@ -75,7 +85,7 @@ class MonitoredBroker(CheckedBroker):
     run: "ReplicatedRun"
     probe: NodeProbe
     offset = -1
-    """The offset of the last metadata record checked."""
+    """The metadata offset up to which this broker's image has been checked."""
 
     def check(self) -> None:
         """Assert every invariant of the node, and of the cluster with it."""
@@ -84,7 +94,7 @@ class MonitoredBroker(CheckedBroker):
 
 
 class ReplicatedRun(MultiHostRun):
-    """A run of a cluster of real brokers."""
+    """A run of several brokers that replicate partitions and form a KRaft quorum."""
 
     def _adjust_knobs(self, knobs: Knobs) -> Knobs:
         lies = bool(self.profile.faults.get("disk.lies"))
@@ -101,19 +111,21 @@ class ReplicatedRun(MultiHostRun):
         self.metadata = MetadataOracle()
         self.metadata.on_register = self.monitor.replication.registered
         self._terms: dict[int, int] = {}
+        """The last epoch in which each node was seen to lead the quorum."""
         self._ends: dict[tuple[str, int], int] = {}
         """The offset up to which the log must become committed, by partition and leader epoch."""
         count = self.knobs.nodes
         settings = [self._settings(number, f"10.0.0.{number}") for number in range(1, count + 1)]
         self._replicas = {
-            one.node_id: Voter(_key(one.node_id), controller_endpoints(one)) for one in settings
+            node_config.node_id: Voter(_key(node_config.node_id), controller_endpoints(node_config))
+            for node_config in settings
         }
         self._first_voters = VoterSet(self._replicas.values())
-        return [self._boot(one) for one in settings]
+        return [self._boot(node_config) for node_config in settings]
 
     def _cluster_settings(self, number: int, address: str) -> dict[str, str]:
         replicas = self.knobs.replicas
-        own = node_settings(number, address) | {
+        overrides = node_settings(number, address) | {
             "default.replication.factor": str(replicas),
             "offsets.topic.replication.factor": str(replicas),
             "min.insync.replicas": str(self.knobs.min_isr),
@@ -122,12 +134,12 @@ class ReplicatedRun(MultiHostRun):
                 self.knobs.replacement_ms if replicas < self.knobs.nodes else -1
             ),
         }
-        return self._broker_settings(own, address)
+        return self._broker_settings(overrides, address)
 
     def _settings(self, number: int, address: str) -> Settings:
         pairs = self._cluster_settings(number, address) | self._node_settings(number)
-        beyond = {**self.knobs.beyond(), "replica.fetch.max.bytes": str(self.knobs.copy_bytes)}
-        return beyond_bounds(Settings.from_pairs(pairs), beyond)
+        out_of_bounds = {**self.knobs.beyond(), "replica.fetch.max.bytes": str(self.knobs.copy_bytes)}
+        return beyond_bounds(Settings.from_pairs(pairs), out_of_bounds)
 
     def _node_settings(self, number: int) -> dict[str, str]:
         """Return extra settings for one node."""
@@ -153,21 +165,26 @@ class ReplicatedRun(MultiHostRun):
         return boot
 
     def _quorum_config(self, settings: Settings) -> QuorumConfig:
-        """Return the quorum configuration: the initial voters on its first disk, and the others' addresses."""
+        """Return a node's quorum configuration, with the other nodes as its bootstrap servers.
+
+        The node is given the initial voter set only while it has its original disk.
+        """
         key = self._replicas[settings.node_id].key
-        known = quorum_config_of(settings, CLUSTER, key.id, Uuid(key.directory_id))
-        voters = self._first_voters if self._first_voters.has(key) else known.voters
-        others = [endpoint for one in self._replicas.values() if one.key != key for endpoint in one.endpoints]
-        bootstrap = tuple((one.host, one.port) for one in others)
-        return attrs.evolve(known, voters=voters, bootstrap=bootstrap)  # type: ignore[misc]  # an attrs class
+        config = quorum_config_of(settings, CLUSTER, key.id, Uuid(key.directory_id))
+        voters = self._first_voters if self._first_voters.has(key) else config.voters
+        others = [
+            endpoint for voter in self._replicas.values() if voter.key != key for endpoint in voter.endpoints
+        ]
+        bootstrap = tuple((endpoint.host, endpoint.port) for endpoint in others)
+        return attrs.evolve(config, voters=voters, bootstrap=bootstrap)  # type: ignore[misc]  # an attrs class
 
     def _build_world(self, boots: list[Boot], *, keep_trace: bool, only: Iterable[str] | None) -> World:
         """Allow corruption on one disk only: two disks could lose the same records."""
         world = super()._build_world(boots, keep_trace=keep_trace, only=only)
-        weak = 1 + self.chance.fork("weak disk").below(len(world.hosts))
-        self._weak = weak if any(world.book.is_on(kind) for kind in DAMAGING) else None
+        weak_host_number = 1 + self.chance.fork("weak disk").below(len(world.hosts))
+        self._weak = weak_host_number if any(world.book.is_on(kind) for kind in DAMAGING) else None
         for host in world.hosts:
-            host.disk_faults.may_damage = _is_log_file if host.number == weak else lambda _: False
+            host.disk_faults.may_damage = _is_log_file if host.number == weak_host_number else lambda _: False
             host.disk_faults.may_lie = _is_partition_file
         return world
 
@@ -214,14 +231,14 @@ class ReplicatedRun(MultiHostRun):
         if is_news:
             self.stale_metadata.on_image(image)
             # One turn may apply several registrations.
-            for broker in sorted(image.brokers.values(), key=lambda one: one.epoch):
+            for broker in sorted(image.brokers.values(), key=lambda registration: registration.epoch):
                 self.metadata.registered(broker.node_id, broker.epoch, broker.incarnation_id)
             for name, topic in self.shared.topics.items():  # a CreatePartitions response may have been lost
                 topic.partitions = len(image.topics[name].partitions)
         summary = (
             image.next_producer_id,
             sorted(image.features.items()),
-            [(one.node_id, one.epoch, one.fenced) for one in image.brokers.values()],
+            [(broker.node_id, broker.epoch, broker.fenced) for broker in image.brokers.values()],
             sorted((topic.name, topic.partitions) for topic in image.topics.values()),
         )
         self.metadata.applied(number, image.offset, crc32(repr(summary).encode()))
@@ -237,7 +254,7 @@ class ReplicatedRun(MultiHostRun):
         )
 
     def _crashed(self, host: Host, how: str) -> None:
-        lied = self._lost_by_lies(host) if how == "power" else []
+        lost_directories = self._lost_by_lies(host) if how == "power" else []
         self._ledger.has_lost_files |= how == "power" and self.knobs.flush_os
         keys = [
             topic.key(index) for topic in self.shared.topics.values() for index in range(topic.partitions)
@@ -245,9 +262,12 @@ class ReplicatedRun(MultiHostRun):
         if self._tracks_offsets():
             keys += [key_of(OFFSETS_TOPIC, index) for index in range(self.knobs.offsets_partitions)]
         # The surviving end of a corrupted log is unknown.
-        sound = [key for key in keys if not has_damaged(host, key)]
+        undamaged = [key for key in keys if not has_damaged(host, key)]
         self.monitor.stopped(
-            host.number, host.disk, sound, [key for key in keys if key in lied or key not in sound]
+            host.number,
+            host.disk,
+            undamaged,
+            [key for key in keys if key in lost_directories or key not in undamaged],
         )
 
     def _lost_by_lies(self, host: Host) -> list[str]:
@@ -262,20 +282,32 @@ class ReplicatedRun(MultiHostRun):
     # ---- disk replacement ----------------------------------------------------------------------------
 
     def _may_blank(self, host: Host) -> bool:
-        """Return whether each partition that a host can lead has another complete replica, up and on a healthy disk."""
+        """Return whether a host's disk may be wiped now.
+
+        Every replicated partition that the host could lead needs another member of its ISR or ELR that is serving
+        and whose disk cannot be corrupted. A run beyond the fault budget only requires that a majority keeps its
+        votes.
+        """
         if self.knobs.is_beyond:
             joining = {host, *self.nemesis.budget.joining}
             return len(joining) <= minority(len(self.world.hosts))
-        others = [one for one in self.world.hosts if one is not host and self._is_serving(one)]
-        image = max((node.image for one in others if (node := self._node(one))), key=_offset, default=None)
+        others = [other for other in self.world.hosts if other is not host and self._is_serving(other)]
+        image = max(
+            (node.image for other in others if (node := self._node(other))), key=_offset, default=None
+        )
         if image is None:
             return False
-        sound = {one.number for one in others if image.brokers[one.number].is_active} - {self._weak}
+        healthy_ids = {other.number for other in others if image.brokers[other.number].is_active} - {
+            self._weak
+        }
         replicated = [
-            one for topic in image.topics.values() for one in topic.partitions if len(one.replicas) > 1
+            partition
+            for topic in image.topics.values()
+            for partition in topic.partitions
+            if len(partition.replicas) > 1
         ]
-        eligible = [{*one.isr, *one.elr} for one in replicated]
-        return all(host.number not in one or one & sound for one in eligible)
+        eligible = [{*partition.isr, *partition.elr} for partition in replicated]
+        return all(host.number not in node_ids or node_ids & healthy_ids for node_ids in eligible)
 
     def _replaced(self, host: Host) -> None:
         """Record a disk replacement: the node becomes a new replica of the metadata log, without a vote."""
@@ -288,9 +320,11 @@ class ReplicatedRun(MultiHostRun):
         self.monitor.replication.replaced(host.number)
 
     def _may_forget(self, host: Host) -> bool:
+        """Return whether a host may restart with an empty or older disk under the same directory id."""
         return self._is_serving(host) and self._may_blank(host)
 
     def _forgot(self, host: Host, is_hidden: bool) -> None:
+        """Tell the checkers that a host lost data. `is_hidden` means that its disk looks as at its last start."""
         self._ledger.has_lost_files = True
         self.monitor.replication.replaced(host.number, is_new=False, is_hidden=is_hidden)
 
@@ -304,6 +338,7 @@ class ReplicatedRun(MultiHostRun):
             host.boot = self._boot(settings)
 
     def _joining(self) -> list[int]:
+        """Return the ids of the nodes whose disk was replaced and that are not yet voters again."""
         return [host.number for host in self.nemesis.budget.joining]
 
     def _update_joining(self, node: Node) -> None:
@@ -324,7 +359,9 @@ class ReplicatedRun(MultiHostRun):
         self.shared.bootstrap = ",".join(
             f"{host.name if by_name else host.address}:{PORT}" for host in self.world.hosts
         )
-        self._ledger.compacted = [] if self.keyed is None else [str(one) for one in self.keyed.places]
+        self._ledger.compacted = (
+            [] if self.keyed is None else [str(partition) for partition in self.keyed.places]
+        )
         self.shared.await_convergence = self._await_convergence
         self.shared.out_of_sync_ends = self.monitor.replication.out_of_sync_ends
         self.shared.has_former_leader = self.monitor.replication.has_former_leader
@@ -353,7 +390,7 @@ class ReplicatedRun(MultiHostRun):
         super()._chaos()
 
     def _on_isr_expansion(self, number: int, joining: frozenset[int]) -> None:
-        host, other = (self.world.hosts[one - 1] for one in (number, min(joining)))
+        host, other = (self.world.hosts[node_id - 1] for node_id in (number, min(joining)))
         self.nemesis.on_isr_expansion(host, other)
         node = self._node(host)
         if node is not None:
@@ -372,11 +409,11 @@ class ReplicatedRun(MultiHostRun):
         return node is not None and node.startup.stage is Stage.SERVING
 
     def _check_core_liveness(self) -> None:
-        usual = self.shared.rest_ms
+        usual_rest_ms = self.shared.rest_ms
         self.shared.rest_ms = LONG_REST_MS if self._copies_slowly() else REST_MS
         self._catch_up_ns = self.world.time_ns + CATCH_UP_MS * MS
         super()._check_core_liveness()
-        self.shared.rest_ms = usual
+        self.shared.rest_ms = usual_rest_ms
 
     def _copies_slowly(self) -> bool:
         """Return whether a follower might replicate more slowly than producers write."""
@@ -385,11 +422,12 @@ class ReplicatedRun(MultiHostRun):
         return self.knobs.copy_bytes < BATCHWISE_BYTES or (many_segments and has_slow_disk)
 
     def _unmet(self, core: list[Host]) -> list[str]:
+        """Return the liveness conditions that the hosts of the core do not meet yet."""
         joining = self.nemesis.budget.joining
-        wrong = [f"LV5: {host.name} does not serve" for host in core if not self._is_serving(host)]
-        wrong += [f"LV5: {host.name} does not vote" for host in core if host in joining]
-        if wrong:
-            return wrong
+        problems = [f"LV5: {host.name} does not serve" for host in core if not self._is_serving(host)]
+        problems += [f"LV5: {host.name} does not vote" for host in core if host in joining]
+        if problems:
+            return problems
         nodes = [node for host in core if (node := self._node(host)) is not None]
         newest = max(nodes, key=lambda node: node.image.offset)
         views = {
@@ -397,7 +435,7 @@ class ReplicatedRun(MultiHostRun):
             for number, probe in self.monitor.probes.items()
         }
         leaders = self._quorum_leaders()
-        fenced = frozenset(one.node_id for one in newest.image.brokers.values() if one.fenced)
+        fenced = frozenset(broker.node_id for broker in newest.image.brokers.values() if broker.fenced)
         numbers = frozenset(host.number for host in core)
         states = [
             state
@@ -405,11 +443,13 @@ class ReplicatedRun(MultiHostRun):
             if not self.ledger.allows(UNREADABLE_PARTITION, when=not self._can_be_served(state, numbers))
         ]
         can_lead = self.monitor.replication.can_lead
-        wrong = unmet(numbers, states, views, fenced, leaders, self._ends, can_lead, self.ledger.allowances)
-        is_behind = self._phase == "core" and any(one.startswith("LV3") for one in wrong)
+        problems = unmet(
+            numbers, states, views, fenced, leaders, self._ends, can_lead, self.ledger.allowances
+        )
+        is_behind = self._phase == "core" and any(problem.startswith("LV3") for problem in problems)
         if is_behind and self.world.time_ns > self._catch_up_ns:
             self.shared.rest_ms = LONG_REST_MS
-        return wrong or (self._wrong_clocks() if len(core) == len(self.world.hosts) else [])
+        return problems or (self._wrong_clocks() if len(core) == len(self.world.hosts) else [])
 
     def _quorum_leaders(self) -> list[int]:
         return [number for number, probe in self.monitor.probes.items() if probe.node.quorum.is_active]
@@ -418,14 +458,14 @@ class ReplicatedRun(MultiHostRun):
         """Report the nodes that use a wrong time although all nodes are up to compare clocks."""
         processes = {host.number: host.process for host in self.world.hosts if host.process is not None}
         clocks = {number: process.now.wall for number, process in processes.items()}
-        taken = {}
+        corrected_clocks = {}
         for number, probe in self.monitor.probes.items():
             assert probe.node.member is not None
-            taken[number] = clocks[number] + probe.node.member.clock.correction_ms
-        return wrong_clocks(clocks, taken)
+            corrected_clocks[number] = clocks[number] + probe.node.member.clock.correction_ms
+        return wrong_clocks(clocks, corrected_clocks)
 
     def _can_be_served(self, state: PartitionView, core: frozenset[int]) -> bool:
-        """Return whether corruption leaves a core a way to serve a partition (docs/guarantees.md)."""
+        """Return whether the core can still serve a partition despite its corrupt replicas (docs/guarantees.md)."""
         corrupt = self._ledger.corrupt_nodes(state.key)
         for number in state.replicas:
             self.monitor.replication.partition(state.key).replica(number).is_corrupt = number in corrupt
@@ -433,7 +473,8 @@ class ReplicatedRun(MultiHostRun):
         if state.leader >= 0 or not eligible:
             return not self._ledger.has_corrupt_leader(state)
         may_open = any(
-            one not in corrupt or not self.monitor.probes[one].is_offline(state.key) for one in eligible
+            node_id not in corrupt or not self.monitor.probes[node_id].is_offline(state.key)
+            for node_id in eligible
         )
         return may_open or self.monitor.replication.can_lead(state, core)
 
@@ -441,8 +482,8 @@ class ReplicatedRun(MultiHostRun):
         for topic in node.image.topics.values():
             if self.is_watched(topic.name):
                 rules = rules_of(node.image, topic.name)
-                for one in topic.partitions:
-                    yield state_of(key_of(topic.name, one.index), one, rules)
+                for partition in topic.partitions:
+                    yield state_of(key_of(topic.name, partition.index), partition, rules)
 
     def _verify(self) -> None:
         """Check every replica against the ledger. In some runs, restart all nodes and check again."""
@@ -478,12 +519,14 @@ class ReplicatedRun(MultiHostRun):
         hosts = self.world.hosts
         until = self.world.time_ns + SETTLE_MS * MS
         self._ends.clear()
-        while wrong := self._unmet(hosts):
+        while problems := self._unmet(hosts):
             if self.world.time_ns > until:
-                raise Violation("LV", f"with all nodes healthy and no clients: {wrong[0]}")
+                raise Violation("LV", f"with all nodes healthy and no clients: {problems[0]}")
             self.world.pass_time(STEP_MS)
             self._ends.clear()  # a long-delayed request may have arrived
-        newest = max((node for host in hosts if (node := self._node(host))), key=lambda one: one.image.offset)
+        newest = max(
+            (node for host in hosts if (node := self._node(host))), key=lambda node: node.image.offset
+        )
         for state in self._states(newest):
             self._compare(state)
 
@@ -500,12 +543,14 @@ class ReplicatedRun(MultiHostRun):
             node = self._node(host)
             assert node is not None
             files = (name.partition("/") for name, inode in host.disk.files.items() if inode)
-            kept = {folder for folder, _, name in files if name == IDENTITY}  # one without an id must stay
-            for directory in sorted(kept - {METADATA}):
+            directories = {
+                folder for folder, _, name in files if name == IDENTITY
+            }  # one without an id must stay
+            for directory in sorted(directories - {METADATA}):
                 topic, _, index = directory.rpartition("-")
-                found = node.image.topic(topic) if index.isdecimal() else None
-                places = () if found is None else found.partitions[int(index)].replicas
-                is_stray = index.isdecimal() and host.number not in places
+                topic_image = node.image.topic(topic) if index.isdecimal() else None
+                replicas = () if topic_image is None else topic_image.partitions[int(index)].replicas
+                is_stray = index.isdecimal() and host.number not in replicas
                 if is_stray and not self.ledger.allows(CORRUPT_STRAY, when=has_damaged(host, directory)):
                     yield f"{host.name} keeps the stray replica {directory}"
 
@@ -516,29 +561,35 @@ class ReplicatedRun(MultiHostRun):
         if allowance is not None:
             self.ledger.excuse(allowance)
             return
-        views = self.monitor.replication.partition(state.key).replicas.values()
-        start = max(one.view.log_start for one in views if one.view and one.node_id in state.replicas)
-        sound = [host for host in hosts if not has_damaged(host, state.key)]
-        if not sound:
+        replicas = self.monitor.replication.partition(state.key).replicas.values()
+        start = max(
+            replica.view.log_start
+            for replica in replicas
+            if replica.view and replica.node_id in state.replicas
+        )
+        undamaged = [host for host in hosts if not has_damaged(host, state.key)]
+        if not undamaged:
             self.ledger.excuse(CORRUPT_REPLICA)
             return
-        first, *others = sound
+        first, *others = undamaged
         content = self._content(first.disk, state.key, start)
         # The followers end wherever they were when that happened.
         is_stuck = self.ledger.allows(
             UNREADABLE_PARTITION, when=self._ledger.has_corrupt_leader(state)
         ) or self.ledger.may_be_unreadable(state.key)
         for host in others:
-            own = self._content(host.disk, state.key, start)
-            offsets = own.keys() & content.keys() if is_stuck else own.keys() | content.keys()
-            if any(own.get(offset) != content.get(offset) for offset in offsets):
+            other_content = self._content(host.disk, state.key, start)
+            offsets = (
+                other_content.keys() & content.keys() if is_stuck else other_content.keys() | content.keys()
+            )
+            if any(other_content.get(offset) != content.get(offset) for offset in offsets):
                 raise Violation("IS6", f"{state.key}: the logs of {host.name} and {first.name} differ")
-        if not self.ledger.allows(CORRUPT_REPLICA, when=len(sound) < len(hosts)):
+        if not self.ledger.allows(CORRUPT_REPLICA, when=len(undamaged) < len(hosts)):
             self.ledger.ended(state.key, start, start + len(content), content)
 
     def _content(self, disk: SimDisk, key: str, start: int) -> dict[int, str]:
         """Return a replica's records from an offset on. Earlier records may have been deleted."""
-        found = {}
+        values = {}
         for name in sorted(disk.names_in(key)):
             inode = disk.files.get(name)
             if inode is not None and name.endswith(".log"):
@@ -548,8 +599,8 @@ class ReplicatedRun(MultiHostRun):
                         data = workload.read_segment(data)
                 for record in records_from(memoryview(data), 0, self.shared.codecs)[0]:
                     if record.offset >= start:
-                        found[record.offset] = (record.value or b"").partition(b"\0")[0].decode()
-        return found
+                        values[record.offset] = (record.value or b"").partition(b"\0")[0].decode()
+        return values
 
 
 def _offset(image: Image) -> int:
@@ -565,7 +616,10 @@ def _is_partition_file(file: str) -> bool:
 
 
 def _is_log_file(file: str) -> bool:
-    """Whether a file is in a partition's directory. A node that cannot read its journal does not start."""
+    """Whether a file is in a partition's directory and not part of the journal.
+
+    The journal is left out because a node that cannot read it does not start.
+    """
     return _is_partition_file(file) and not is_journal_file(file)
 
 

@@ -39,7 +39,9 @@ EVENTS_MAX = 10_000
 """The event limit for starting from an image and reading all records, which takes a few hundred."""
 
 DiskImage = dict[str, bytes | None]
+"""The content of each file on a disk, by name. A directory has None."""
 Acked = dict[str, dict[int, str]]
+"""The values of the acknowledged records, by partition and offset."""
 
 
 class ObservedDisk(SimDisk):
@@ -139,8 +141,8 @@ class ExhaustiveRun(Run):
         for key, image, acked in self._images:
             try:
                 self._start_from(image, acked)
-            except Violation as broken:
-                raise Violation(broken.name, f"{broken.words}, after {key}") from None
+            except Violation as violation:
+                raise Violation(violation.name, f"{violation.words}, after {key}") from None
             except Stuck as stuck:
                 raise Violation("LV", f"the broker does not serve: {stuck}, after {key}") from None
             self.ledger.count("crash images")
@@ -177,14 +179,19 @@ class _Anything(set[str]):
 def images_of(disk: SimDisk) -> Iterator[DiskImage]:
     """Yield every image that a power loss could leave now, as the module's docstring defines them."""
     durable, present = disk.durable_names, disk.files
+    # Three starting points: everything survives, only synced names and data survive, or all names survive with only
+    # their synced data.
     for names, whole in ((dict(present), True), (dict(durable), False), (dict(present), False)):
         base = {name: _content(inode, whole=whole) for name, inode in names.items()}
         yield base
         for name, inode in names.items():
             if inode is not None and inode.unsynced:
                 yield from ({**base, name: content} for content in _partial(inode))
+        # `disk` only serves as the marker for a missing name, because None stands for a directory.
         changed = [
-            n for n in sorted({*present, *durable}) if present.get(n, disk) is not durable.get(n, disk)
+            name
+            for name in sorted({*present, *durable})
+            if present.get(name, disk) is not durable.get(name, disk)
         ]
         for name in changed:
             other = durable if names.get(name, disk) is present.get(name, disk) else present
@@ -225,6 +232,7 @@ def _partial(inode: Inode) -> Iterator[bytes]:
 
 
 def _change(content: bytearray, position: int, data: bytes | None) -> None:
+    """Apply a write to a file's content, or a truncation at `position` if `data` is None."""
     if data is None:
         del content[position:]
         return

@@ -32,25 +32,26 @@ def probabilities(
 ) -> list[Point]:
     """Compute the curve of a failed run, from its start to its end.
 
-    case: the original case, not the shrunk one; told: called with the finished and the total number of runs. The
-    remaining points are skipped once the runs exceed EVENTS_MAX.
+    `case` is the original case, not the shrunk one. The run is repeated `samples` times at each of `points` evenly
+    spaced times. `told` is called after each run with the number of finished runs and the total. The remaining
+    points are skipped once all runs together exceed EVENTS_MAX events.
     """
-    free = attrs.evolve(case, only=None)  # type: ignore[misc]  # a value is an attrs class
-    wanted = signature(outcome.violation)
+    unrestricted = attrs.evolve(case, only=None)  # type: ignore[misc]  # a value is an attrs class
+    failure_signature = signature(outcome.violation)
     events_left = EVENTS_MAX
-    found: list[Point] = []
+    curve: list[Point] = []
     for number in range(points):
         at_ns = outcome.virtual_ns * number // max(points - 1, 1)
         failed = 0
         for sample in range(samples):
-            again = free.run(wrap=wrap, prepare=anew_from(at_ns, sample))
-            failed += signature(again.violation) == wanted
-            events_left -= again.events
+            rerun = unrestricted.run(wrap=wrap, prepare=anew_from(at_ns, sample))
+            failed += signature(rerun.violation) == failure_signature
+            events_left -= rerun.events
             told(number * samples + sample + 1, points * samples)
-        found.append((at_ns, failed / samples))
+        curve.append((at_ns, failed / samples))
         if events_left < 0:
             break
-    return found
+    return curve
 
 
 def anew_from(at_ns: int, sample: int) -> Prepare:

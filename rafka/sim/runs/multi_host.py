@@ -70,25 +70,29 @@ class MultiHostRun(Run):
         self._phase = "core"
         world, core = self.world, self._core()
         self.nemesis.heal(core)
-        until, popped = world.time_ns + CORE_MS * 1_000_000, world.popped
+        until, events_before = world.time_ns + CORE_MS * 1_000_000, world.popped
         unmet = ["not checked yet"]
-        while unmet and world.time_ns < until and world.popped - popped < CORE_EVENTS:
+        while unmet and world.time_ns < until and world.popped - events_before < CORE_EVENTS:
             self._supervise()
             world.pass_time(STEP_MS)
             unmet = self._unmet(core)
         self.ledger.count("cores that went on")
         if unmet:
-            name, _, words = unmet[0].partition(": ")
+            name, _, description = unmet[0].partition(": ")
             names = ", ".join(host.name for host in core)
-            kind = "LV8" if world.popped - popped >= CORE_EVENTS else name
-            raise Violation("LV", f"{kind}: the core of {names} makes no progress: {words}")
+            invariant = "LV8" if world.popped - events_before >= CORE_EVENTS else name
+            raise Violation("LV", f"{invariant}: the core of {names} makes no progress: {description}")
 
     def _core(self) -> list[Host]:
         """Draw the core: at least a majority, preferring hosts that are not dead and that vote."""
         chance, budget = self.chance.fork("core"), self.nemesis.budget
         hosts = sorted(
             self.world.hosts,
+            # The draw is below 1, so it only shuffles within each class: healthy hosts first, then dead ones, then
+            # those without a vote.
             key=lambda host: chance.draw() + (host in budget.dead) + 2 * (host in budget.joining),
         )
-        least = len(hosts) - minority(len(hosts))
-        return sorted(hosts[: least + chance.below(len(hosts) - least + 1)], key=lambda host: host.number)
+        majority = len(hosts) - minority(len(hosts))
+        return sorted(
+            hosts[: majority + chance.below(len(hosts) - majority + 1)], key=lambda host: host.number
+        )

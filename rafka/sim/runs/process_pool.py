@@ -23,26 +23,28 @@ def spread(
 ) -> Iterator[ResultT]:
     """Run tasks in worker processes, and yield the results in completion order.
 
-    jobs: the number of workers, 1 to run in this process; prepare: called first in each worker. Raises: RafkaError
-    if a worker is killed.
+    `jobs` is the number of workers; with 1, the tasks run in this process. `prepare` is called first in each
+    worker.
+
+    Raises: RafkaError if a worker is killed.
     """
     if jobs == 1:
         yield from map(work, tasks)
         return
-    others = set(multiprocessing.active_children())
+    earlier_children = set(multiprocessing.active_children())
     pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), prepare)
-    left = iter(tasks)
+    remaining_tasks = iter(tasks)
     try:
-        running = {pool.submit(work, task) for task in islice(left, AHEAD * jobs)}
+        running = {pool.submit(work, task) for task in islice(remaining_tasks, AHEAD * jobs)}
         while running:
             done, running = wait(running, return_when=FIRST_COMPLETED)
-            running |= {pool.submit(work, task) for task in islice(left, len(done))}
-            yield from (one.result() for one in done)
+            running |= {pool.submit(work, task) for task in islice(remaining_tasks, len(done))}
+            yield from (future.result() for future in done)
     except BrokenProcessPool as error:
         raise RafkaError(
             "one of the processes was killed, perhaps for lack of memory: try fewer --jobs"
         ) from error
     finally:
-        for process in set(multiprocessing.active_children()) - others:
+        for process in set(multiprocessing.active_children()) - earlier_children:
             process.terminate()  # the remaining results are not needed
         pool.shutdown(cancel_futures=True)

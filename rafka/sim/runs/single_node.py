@@ -1,9 +1,17 @@
-"""One simulated run of a single broker, and the base of the other kinds of run.
+"""One simulated run of a single broker, and the base class of the other kinds of run.
 
-1  boot: the broker starts and topics are created, without faults
-2  chaos: clients work under faults; responses are checked on arrival, and invariants after every turn
-3  settle: faults end, and clients must finish their work within a limit
-4  verify: all partitions are read in full, before and after a clean restart
+A run has four phases:
+
+    1  boot: the broker starts and topics are created, without faults
+    2  chaos: clients work under faults; responses are checked on arrival, and invariants after every
+       step of the broker
+    3  settle: faults end, and clients must finish their work within a limit
+    4  verify: all partitions are read in full, before and after a clean restart
+
+The world simulates time, hosts, disks and the network. The nemesis injects faults into it. The ledger records what
+clients sent and what was acknowledged, and raises a `Violation` when a read contradicts that. Knobs are the run's
+parameters, such as broker settings and the number of clients; they are drawn from the seed unless the profile fixes
+them. A workload adds the clients, settings and checks of one feature.
 """
 
 import time
@@ -46,11 +54,13 @@ RESTART_NS = 50 * MS
 INDEX_DAMAGE_FACTOR = 50.0
 """Indexes are seldom read or written, so a run that damages nothing else does so at a higher rate."""
 SITE = "proc.boundary"
+"""The fault kind that kills a process just before a disk operation or a send."""
 FATAL_FAULTS = ("disk.full", "disk.eio-write", "disk.eio-sync", "disk.eio-read", "disk.lies", *DAMAGING)
+"""The disk faults after which a broker may fail to start, or may keep logs offline until a restart."""
 
 
 class Run:
-    """The world, clients, nemesis and ledger of one run, and its phases."""
+    """One simulated run, built from a seed and a profile. `outcome` executes its phases."""
 
     PREFIX = ""
     """A tag in the names of the run's topics and groups."""
@@ -75,6 +85,7 @@ class Run:
         knobs = knobs_of(profile, setup.fork("knobs"))
         self.knobs = self._adjust_knobs(_scaled(knobs, clients))
         self.levels = levels_of(profile, setup.fork("levels"), self.knobs.nodes)
+        """The level at which each fault kind is enabled."""
         self.workloads = switched_on(self.knobs)
         boots = self._boots()
         for workload in self.workloads:
@@ -95,6 +106,7 @@ class Run:
             self.world, self.ledger, self.knobs, chance.fork("scene"), history, self.PREFIX
         )
         self.keyed = keyed_of(self.shared, self.world, chance.fork("keyed"))
+        """The compacted topic and its checker, or None if the run has none."""
         self.workload_clients = self._workload_clients()
         self.nemesis = Nemesis(
             self.world,
@@ -109,9 +121,11 @@ class Run:
 
     def _workload_clients(self) -> list[WorkloadClients]:
         return [
-            one.clients(self.world, self.shared, self.chance.fork(one.stream or one.profile.name))
-            for one in self.workloads
-            if one.clients is not None
+            workload.clients(
+                self.world, self.shared, self.chance.fork(workload.stream or workload.profile.name)
+            )
+            for workload in self.workloads
+            if workload.clients is not None
         ]
 
     def _count(self, invariant: str) -> None:
@@ -126,7 +140,11 @@ class Run:
         return [broker(pairs, self.knobs.beyond(), self.knobs.requests_max)]
 
     def _broker_settings(self, own: Mapping[str, str], address: str) -> dict[str, str]:
-        """Return a broker's settings: those of the knobs and the workloads, its own, and the workloads' listeners."""
+        """Return a broker's settings.
+
+        Those of the knobs come first, and are overridden by those of the workloads and then by `overrides`. Finally
+        the workloads add their listeners.
+        """
         pairs = self.knobs.settings()
         for workload in reversed(self.workloads):
             pairs.update(workload.settings)
@@ -192,8 +210,8 @@ class Run:
     # ---- phases --------------------------------------------------------------------------------------
 
     def _begin(self) -> None:
-        others = [] if self.keyed is None else [self.keyed.creatable()]
-        self.world.add_script("set-up", set_up(self.shared, self._topics(), others))
+        extra_topics = [] if self.keyed is None else [self.keyed.creatable()]
+        self.world.add_script("set-up", set_up(self.shared, self._topics(), extra_topics))
         for clients in self.workload_clients:
             clients.set_up()
         self.world.run(limit_ms=SETTLE_MS)
@@ -210,8 +228,8 @@ class Run:
         self._phase = "chaos"
         world, nemesis = self.world, self.nemesis
         self._factories = self._client_factories()
-        for name, make in self._factories.items():
-            nemesis.clients[name] = make()
+        for name, start_client in self._factories.items():
+            nemesis.clients[name] = start_client()
         world.book.quiet = False
         nemesis.begin()
         until = world.time_ns + self.time_ms * MS
@@ -237,24 +255,28 @@ class Run:
 
     def _verify(self) -> None:
         self._phase = "verify"
-        first = self._read_all("verifier-1")
+        first_read = self._read_all("verifier-1")
         self._phase = "stop"
         code = self.world.stop()
         if code != 0:
             raise Violation("LV", f"a controlled shutdown exits with {code}")
         self._phase = "reopen"
         self.world.start()
-        second = self._read_all("verifier-2")
+        second_read = self._read_all("verifier-2")
         if self.keyed is not None:
             chance = self.chance.fork("verifier-3")
             reader = KeyedReader("verifier-3", self.keyed, self.shared, chance, self.world, rounds=1)
             self.world.join(reader.client)
             self.world.run(limit_ms=SETTLE_MS, events_max=SETTLE_EVENTS)
             self.keyed.settle()
-        for place, found in first.items():
-            key = f"{place[0]}-{place[1]}"
-            again = second.get(place, {})
-            gone = [o for o in found if o not in again and o >= self._starts.get(place, 0)]
+        for partition, records_before in first_read.items():
+            key = f"{partition[0]}-{partition[1]}"
+            records_after = second_read.get(partition, {})
+            gone = [
+                offset
+                for offset in records_before
+                if offset not in records_after and offset >= self._starts.get(partition, 0)
+            ]
             if gone and not self.ledger.may_be_damaged(key):
                 raise Violation("LO1", f"{key}: offset {gone[0]} is gone after a clean stop and start")
         self._phase = "done"
@@ -314,6 +336,7 @@ class Run:
         return any(self.world.book.fired[kind] for kind in FATAL_FAULTS)
 
     def _judge_stuck(self, stuck: Stuck) -> str:
+        """Return the violation for a run that hit its limit of time or events, or "" if disk damage explains that."""
         if without_indexes(self.ledger.damaged):
             self.ledger.excuse(STUCK_AFTER_DAMAGE)
             return ""
@@ -339,10 +362,10 @@ class Run:
         self.world.add_script(name, self._reading(reader), timeout_ms=READ_TIMEOUT_MS)
         self.world.run(limit_ms=SETTLE_MS, events_max=events_max)
         self._starts = dict(reader.starts)
-        for place in reader.positions:
-            found = reader.read_back.get(place, {})
-            key = f"{place[0]}-{place[1]}"
-            self.ledger.ended(key, reader.starts.get(place, 0), reader.ends.get(place, 0), found)
+        for partition in reader.positions:
+            records = reader.read_back.get(partition, {})
+            key = f"{partition[0]}-{partition[1]}"
+            self.ledger.ended(key, reader.starts.get(partition, 0), reader.ends.get(partition, 0), records)
         return reader.read_back
 
     def _reading(self, reader: ScriptedConsumer) -> WorkloadScript:
@@ -365,7 +388,10 @@ class Run:
 def outcome_of(
     world: World, profile: Profile, knobs: Knobs, violation: str, began_s: float, checked: dict[str, int]
 ) -> Outcome:
-    """Return the outcome of a finished world, without a history. began_s: the process time at its start."""
+    """Return the outcome of a finished world, without a history.
+
+    `began_s` is the process's CPU time at the start of the run, and `checked` holds the checkers' counters.
+    """
     return Outcome(
         seed=world.seed,
         profile=profile.name,
@@ -394,6 +420,7 @@ def violation_of(error: Exception, phase: str) -> str:
 
 
 def _scaled(knobs: Knobs, clients: int | None) -> Knobs:
+    """Return the knobs with `clients` producers and as many readers, or unchanged if `clients` is None."""
     if clients is None:
         return knobs
     return attrs.evolve(knobs, producers=clients, readers=clients)  # type: ignore[misc]  # a value is an attrs class
@@ -403,7 +430,7 @@ def _where(error: BaseException) -> str:
     """Return the location in Rafka at which an exception was raised."""
     import traceback
 
-    frames = [f for f in traceback.extract_tb(error.__traceback__) if "rafka" in f.filename]
+    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if "rafka" in frame.filename]
     if not frames:
         return ""
     last = frames[-1]
