@@ -244,8 +244,8 @@ class Nemesis:
             enabled = self._of_clients[name] = [source for source in sources if source is not None]
         return enabled
 
-    def _swizzled(self, what: tuple[SimClient, float]) -> None:
-        self._cut(what[0], int(what[1] * CUT_NS / 2))
+    def _swizzled(self, client_and_length: tuple[SimClient, float]) -> None:
+        self._cut(client_and_length[0], int(client_and_length[1] * CUT_NS / 2))
 
     def _cut(self, client: SimClient, duration_ns: int) -> None:
         until = self.world.time_ns + duration_ns

@@ -159,5 +159,5 @@ class NetworkPartitions:
             start_ns = world.time_ns + 1 + int(begins * strength * SWIZZLE_NS)
             world.at(start_ns, self._swizzled, (name, strength * (0.2 + lasts) / 2))
 
-    def _swizzled(self, what: tuple[str, float]) -> None:
-        self.isolate(*what)
+    def _swizzled(self, name_and_strength: tuple[str, float]) -> None:
+        self.isolate(*name_and_strength)

@@ -155,10 +155,10 @@ class CompactedTopic:
             if self._newest(partition)[key] <= offset and not unseen_tombstones:
                 raise violation
 
-    def _newest(self, place: TopicPartition) -> dict[str, int]:
+    def _newest(self, partition: TopicPartition) -> dict[str, int]:
         """Return the last known offset of each key."""
         newest: dict[str, int] = {}
-        for offset, record in self.book(place).at.items():
+        for offset, record in self.book(partition).at.items():
             key = self.meaning[record][1]
             newest[key] = max(newest.get(key, -1), offset)
         return newest
@@ -264,19 +264,19 @@ class KeyedReader:
             yield Wait(20 + 4 * self.chance.draw() * self.shared.knobs.think_ms)
         yield self.machine.close(self.client.now)
 
-    def _read(self, place: TopicPartition) -> User:
+    def _read(self, partition: TopicPartition) -> User:
         """Read one partition from its start to its end."""
         machine, client = self.machine, self.client
-        acked_before, begun_ns = dict(self.keyed.book(place).acked), self.shared.clock.time_ns
+        acked_before, begun_ns = dict(self.keyed.book(partition).acked), self.shared.clock.time_ns
         end = max(acked_before.values(), default=-1) + 1
         scanned: dict[int, str] = {}
-        machine.assign([place])
-        machine.seek_to([place], EARLIEST)
+        machine.assign([partition])
+        machine.seek_to([partition], EARLIEST)
         polls = 0
         while True:
             polls += 1
             is_late = self.shared.clock.time_ns - begun_ns > SCAN_MS_MAX * MS
-            if (polls > POLLS_MAX or is_late) and self.shared.ledger.may_lose(str(place)):
+            if (polls > POLLS_MAX or is_late) and self.shared.ledger.may_lose(str(partition)):
                 return
             try:
                 records = machine.poll(client.now)
@@ -285,31 +285,33 @@ class KeyedReader:
                     raise Violation("LB2", f"{self.name}: {error}") from error
                 records = []
             for record in records:
-                self._take(place, record, scanned)
-            position = machine.position(place, client.now)
+                self._take(partition, record, scanned)
+            position = machine.position(partition, client.now)
             yield TimedWait(position, 1000)
             is_known = position.is_done and position.error is None
             # A record that supersedes a removed one lies below the high watermark of the same response.
-            if is_known and position.result() >= max(end, machine.high_watermark(place)) >= 0:
+            if is_known and position.result() >= max(end, machine.high_watermark(partition)) >= 0:
                 break
             if not records:
                 readable = machine.readable(client.now)
                 yield TimedWait(readable, FETCH_WAIT_MS)
                 machine.stop_waiting(readable)
-        self.keyed.read(place, acked_before, scanned, (self.shared.clock.time_ns - begun_ns) / MS)
+        self.keyed.read(partition, acked_before, scanned, (self.shared.clock.time_ns - begun_ns) / MS)
 
-    def _take(self, place: TopicPartition, record: ConsumerRecord, found: dict[int, str]) -> None:
+    def _take(self, partition: TopicPartition, record: ConsumerRecord, scanned: dict[int, str]) -> None:
         name = dict(record.headers).get("record") or b""
         sent_as = self.keyed.meaning.get(name.decode())
-        if sent_as != (place, (record.key or b"").decode(), record.value is None):
+        if sent_as != (partition, (record.key or b"").decode(), record.value is None):
             description = f"{name!r} with {record.key!r} read at {record.offset}, and it is {sent_as}"
-            raise Violation("LO3", f"{place}: {description}")
-        if found and record.offset <= next(reversed(found)):
-            if not self.shared.ledger.may_lose(str(place)):
-                raise Violation("LO7", f"{place}: {record.offset} is read after {next(reversed(found))}")
-            found.clear()  # the log lost its tail, and the consumer has reset its position
-        found[record.offset] = name.decode()
-        self.keyed.is_at(place, record.offset, name.decode())
+            raise Violation("LO3", f"{partition}: {description}")
+        if scanned and record.offset <= next(reversed(scanned)):
+            if not self.shared.ledger.may_lose(str(partition)):
+                raise Violation(
+                    "LO7", f"{partition}: {record.offset} is read after {next(reversed(scanned))}"
+                )
+            scanned.clear()  # the log lost its tail, and the consumer has reset its position
+        scanned[record.offset] = name.decode()
+        self.keyed.is_at(partition, record.offset, name.decode())
 
 
 def keyed_of(shared: SharedState, world: World, chance: RandomStream) -> CompactedTopic | None:

@@ -115,19 +115,19 @@ class ScriptedConsumer:
             for partition in self.positions
         )
 
-    def _known_end(self, place: ReadPartition) -> int:
+    def _known_end(self, partition: ReadPartition) -> int:
         """Return the offset below which records certainly exist. A lower reported end is stale."""
         ledger = self.shared.ledger
-        key = f"{place[0]}-{place[1]}"
+        key = f"{partition[0]}-{partition[1]}"
         if ledger.may_lose(key):
             return 0
         return ledger.book(key).acked_end
 
-    def _is_excused(self, place: ReadPartition) -> bool:
+    def _is_excused(self, partition: ReadPartition) -> bool:
         """Return whether a partition keeps failing, and a fault may have made it unreadable."""
         ledger = self.shared.ledger
-        key = f"{place[0]}-{place[1]}"
-        return self.stuck.get(place, 0) > 5 and ledger.may_be_unreadable(key)
+        key = f"{partition[0]}-{partition[1]}"
+        return self.stuck.get(partition, 0) > 5 and ledger.may_be_unreadable(key)
 
     # ---- polling -------------------------------------------------------------------------------------
 
@@ -175,11 +175,11 @@ class ScriptedConsumer:
         for partition in out_of_range:
             yield from self.reset(partition)
 
-    def _request(self, places: list[ReadPartition]) -> FetchRequest:
+    def _request(self, partitions: list[ReadPartition]) -> FetchRequest:
         knobs = self.shared.knobs
         topics: dict[str, FetchTopic] = {}
         is_incremental = knobs.has_sessions and self._session != NO_SESSION
-        for name, index in places:
+        for name, index in partitions:
             if is_incremental and self._told.get((name, index)) == self.positions[name, index]:
                 continue
             topic = topics.get(name)
@@ -212,8 +212,8 @@ class ScriptedConsumer:
 
     def _take(
         self,
-        place: ReadPartition,
-        asked: int,
+        partition: ReadPartition,
+        fetch_offset: int,
         data: PartitionData,
         polled: dict[str, list[list[Any]]],
         out_of_range: list[ReadPartition],
@@ -222,26 +222,26 @@ class ScriptedConsumer:
 
         Its records are added to `polled`, or the partition to `out_of_range`.
         """
-        key = f"{place[0]}-{place[1]}"
+        key = f"{partition[0]}-{partition[1]}"
         ledger = self.shared.ledger
         if data.error_code:
             ledger.count(f"fetch refused: {ErrorCode(data.error_code).name}")
-            self.stuck[place] = self.stuck.get(place, 0) + 1
+            self.stuck[partition] = self.stuck.get(partition, 0) + 1
             if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-                out_of_range.append(place)
+                out_of_range.append(partition)
             return
         try:
             content = data.records or b""
             assert isinstance(content, bytes | bytearray | memoryview)
-            records, next_offset = records_from(memoryview(bytes(content)), asked, self.shared.codecs)
+            records, next_offset = records_from(memoryview(bytes(content)), fetch_offset, self.shared.codecs)
         except CorruptRecord as error:
-            self._found_corrupt(place, error)
+            self._found_corrupt(partition, error)
             return
-        self.stuck.pop(place, None)
-        self.ends[place] = data.high_watermark
-        self.starts[place] = data.log_start_offset
+        self.stuck.pop(partition, None)
+        self.ends[partition] = data.high_watermark
+        self.starts[partition] = data.log_start_offset
         if not records:
-            self.positions[place] = next_offset
+            self.positions[partition] = next_offset
             return
         pairs = [(record.offset, (record.value or b"").partition(b"\0")[0].decode()) for record in records]
         if pairs[-1][0] >= data.high_watermark:
@@ -249,15 +249,15 @@ class ScriptedConsumer:
                 "LO7", f"{key}: offset {pairs[-1][0]} is served with high watermark {data.high_watermark}"
             )
         polled[key] = [list(pair) for pair in pairs]
-        self.positions[place] = next_offset
+        self.positions[partition] = next_offset
         if self.read_back is not None:
-            self.read_back.setdefault(place, {}).update(pairs)
-        ledger.read(key, asked, pairs, data.log_start_offset)
+            self.read_back.setdefault(partition, {}).update(pairs)
+        ledger.read(key, fetch_offset, pairs, data.log_start_offset)
 
-    def _found_corrupt(self, place: ReadPartition, error: CorruptRecord) -> None:
+    def _found_corrupt(self, partition: ReadPartition, error: CorruptRecord) -> None:
         """Handle a CRC failure. Detected corruption is permitted, but only after a corrupting fault."""
-        key = f"{place[0]}-{place[1]}"
-        self.stuck[place] = self.stuck.get(place, 0) + 1
+        key = f"{partition[0]}-{partition[1]}"
+        self.stuck[partition] = self.stuck.get(partition, 0) + 1
         self.shared.ledger.count("corrupt batches noticed")
         self.shared.ledger.corrupt(key, error.reason)
 

@@ -205,20 +205,20 @@ class ScriptedMember:
 
     # ---- reading -------------------------------------------------------------------------------------
 
-    def _begin(self, given: list[ReadPartition]) -> Generator[WorkloadStep, list[Message], bool]:
+    def _begin(self, assignment: list[ReadPartition]) -> Generator[WorkloadStep, list[Message], bool]:
         """Seek to the group's committed offsets. Return False if they cannot be fetched."""
-        offsets = yield from self._committed(given)
+        offsets = yield from self._committed(assignment)
         if offsets is None:
             return False
         self.reader.positions = {}
-        self.reader.assign(given)
+        self.reader.assign(assignment)
         for partition, offset in offsets.items():
             self.reader.seek(partition, max(offset, 0))
         return True
 
-    def _fetch_of(self, places: list[ReadPartition]) -> OffsetFetchRequest:
+    def _fetch_of(self, partitions: list[ReadPartition]) -> OffsetFetchRequest:
         topics: dict[str, list[int]] = {}
-        for topic, index in places:
+        for topic, index in partitions:
             topics.setdefault(topic, []).append(index)
         request_topics = [
             OffsetFetchRequestTopics(
@@ -231,12 +231,12 @@ class ScriptedMember:
         )
 
     def _committed(
-        self, given: list[ReadPartition]
+        self, assignment: list[ReadPartition]
     ) -> Generator[WorkloadStep, list[Message], dict[ReadPartition, int] | None]:
         """Fetch the group's committed offsets and have the ledger check them. Return None if the fetch fails."""
         since = self.shared.ledger.instant()
         self.shared.note(self.reader.process, "invoke", "committed", {"group": self.group})
-        answer = yield from self._call(self._fetch_of(given))
+        answer = yield from self._call(self._fetch_of(assignment))
         if not isinstance(answer, OffsetFetchResponse) or answer.groups[0].error_code:
             self.shared.note(self.reader.process, "info", "committed")
             return None

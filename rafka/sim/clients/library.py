@@ -295,8 +295,8 @@ class LibraryReader:
         rest_ms = self.chance.draw() * self.shared.knobs.think_ms
         return Wait(min(rest_ms, 2) if self.shared.is_over else rest_ms)
 
-    def _assign(self, places: list[tuple[str, int]]) -> None:
-        assigned = [TopicPartition(*partition) for partition in places]
+    def _assign(self, partitions: list[tuple[str, int]]) -> None:
+        assigned = [TopicPartition(*partition) for partition in partitions]
         self.machine.assign(assigned)
         self.positions = dict.fromkeys(assigned, 0)
         self._note_assigned()
@@ -355,7 +355,7 @@ class LibraryReader:
         self._hold(key, expected_offset, pairs)
         self.positions[place] = records[-1].offset + 1
 
-    def _hold(self, key: str, asked: int, pairs: list[tuple[int, str]]) -> None:
+    def _hold(self, key: str, expected_offset: int, pairs: list[tuple[int, str]]) -> None:
         """Have the ledger check the (offset, value) pairs that were read at a position."""
         first_offset = pairs[0][0]
         ledger = self.shared.ledger
@@ -365,15 +365,20 @@ class LibraryReader:
                     raise Violation("LO3", f"{key}: {value!r} read at {offset} was never sent")
             return
         # A forward jump implies a new log start offset, which the ledger checks.
-        ledger.read(key, min(asked, first_offset), pairs, first_offset if first_offset > asked else -1)
+        ledger.read(
+            key,
+            min(expected_offset, first_offset),
+            pairs,
+            first_offset if first_offset > expected_offset else -1,
+        )
 
-    def _note_polled(self, by_place: dict[TopicPartition, list[ConsumerRecord]]) -> None:
+    def _note_polled(self, by_partition: dict[TopicPartition, list[ConsumerRecord]]) -> None:
         if self.shared.records_history:
             polled = {
                 str(partition): [
                     [record.offset, (record.value or b"").partition(b"\0")[0].decode()] for record in records
                 ]
-                for partition, records in by_place.items()
+                for partition, records in by_partition.items()
             }
             self.shared.note(self.process, "invoke", "poll", [["poll"]])
             self.shared.note(self.process, "ok", "poll", [["poll", polled]])

@@ -162,9 +162,9 @@ class LibraryClient:
         self._world.at(self.sleeps_until, action, subject)
         return True
 
-    def _received_late(self, what: tuple[SimConnection, bytes]) -> None:
-        wire, data = what
-        if not self._is_asleep(self._received_late, what) and wire.is_open:
+    def _received_late(self, arrival: tuple[SimConnection, bytes]) -> None:
+        wire, data = arrival
+        if not self._is_asleep(self._received_late, arrival) and wire.is_open:
             self._receive(wire, data)  # a reset would have discarded the unread data
 
     def _link_of(self, wire: SimConnection) -> int:
@@ -181,9 +181,9 @@ class LibraryClient:
         if not self._is_asleep(self._schedule_turn, None):
             self._turn()
 
-    def _alarm(self, at: int) -> None:
+    def _alarm(self, alarm_ns: int) -> None:
         """Run the turn that was scheduled for this time, unless the schedule has changed since."""
-        if self._is_armed_for == at:
+        if self._is_armed_for == alarm_ns:
             self._is_armed_for = 0
             self._schedule_turn(None)
 

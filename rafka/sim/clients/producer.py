@@ -225,8 +225,8 @@ class ScriptedProducer:
             shared.note(unacked.process, "ok", "send", sends)
         shared.ledger.acknowledged(unacked.key, unacked.values, base_offset, producer)
 
-    def _ended(self, unacked: UnackedBatch, kind: str) -> None:
-        self.shared.note(unacked.process, kind, "send")
+    def _ended(self, unacked: UnackedBatch, result: str) -> None:
+        self.shared.note(unacked.process, result, "send")
 
     def _give_up_some(self) -> None:
         """Abandon the batches that cannot be retried, or have been retried too often."""

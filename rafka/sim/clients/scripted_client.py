@@ -216,12 +216,12 @@ class ScriptedClient:
         else:
             self._step(self._next)
 
-    def _received_late(self, what: tuple[SimConnection, bytes]) -> None:
-        self.received(*what)
+    def _received_late(self, arrival: tuple[SimConnection, bytes]) -> None:
+        self.received(*arrival)
 
-    def _give_up(self, asked: list[Message]) -> None:
+    def _give_up(self, requests: list[Message]) -> None:
         """Raise ScriptDisconnected in the script, if it still awaits these responses."""
-        if self._awaited and self._asked is asked and not self.is_done:
+        if self._awaited and self._asked is requests and not self.is_done:
             self._awaited = 0
             self._answers = []
             self._step(self._script.throw, ScriptDisconnected())

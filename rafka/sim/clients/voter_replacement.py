@@ -90,13 +90,15 @@ class VoterReplacer:
     def _mistake(self) -> float:
         return 0.0 if self._mistakes is None else self._mistakes.strikes()
 
-    def _mistyped(self, right: VoterEndpoint, strength: float) -> VoterEndpoint:
+    def _mistyped(self, endpoint: VoterEndpoint, strength: float) -> VoterEndpoint:
         """Return the address as typed: correct, with the port of the clients, or that of another node."""
         if not strength:
-            return right
+            return endpoint
         if strength < 0.5:
-            return evolve(right, port=right.port - 1)
-        return next(voter.endpoints[0] for voter in self._replicas.values() if right not in voter.endpoints)
+            return evolve(endpoint, port=endpoint.port - 1)
+        return next(
+            voter.endpoints[0] for voter in self._replicas.values() if endpoint not in voter.endpoints
+        )
 
 
 def _removal(voter: ReplicaKey) -> Message:

@@ -148,9 +148,9 @@ def scenario_of(
     )[:PARTITIONS_MAX]
     scale = max(1, -(-max((partition.size_bytes for partition in selected), default=0) // LARGEST_BYTES))
 
-    def moved(one: Move) -> Move:
-        before, after = (tuple(numbers[node] for node in replicas) for replicas in (one.before, one.after))
-        return Move(f"{one.topic}-{one.index}", 0, before, after, one.size_bytes // scale)
+    def moved(move: Move) -> Move:
+        before, after = (tuple(numbers[node] for node in replicas) for replicas in (move.before, move.after))
+        return Move(f"{move.topic}-{move.index}", 0, before, after, move.size_bytes // scale)
 
     parts, scaled_moves, under_way = [], [], []
     for partition in selected:

@@ -139,7 +139,7 @@ class Run:
         pairs = self._broker_settings({}, "127.0.0.1")
         return [broker(pairs, self.knobs.beyond(), self.knobs.requests_max)]
 
-    def _broker_settings(self, own: Mapping[str, str], address: str) -> dict[str, str]:
+    def _broker_settings(self, overrides: Mapping[str, str], address: str) -> dict[str, str]:
         """Return a broker's settings.
 
         Those of the knobs come first, and are overridden by those of the workloads and then by `overrides`. Finally
@@ -148,7 +148,7 @@ class Run:
         pairs = self.knobs.settings()
         for workload in reversed(self.workloads):
             pairs.update(workload.settings)
-        pairs.update(own)
+        pairs.update(overrides)
         for workload in self.workloads:
             if workload.listeners is not None:
                 pairs = workload.listeners(pairs, address)
