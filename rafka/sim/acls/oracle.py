@@ -1,11 +1,12 @@
-"""The invariants of authorization, checked in every turn of every broker.
+"""Checks the invariants of authorization in every turn (step of the event loop) of every simulated broker.
 
     AC1  a broker returns or appends records only by a right that its own metadata grants
     AC2  a broker denies no right that its own metadata grants
-    AC3  two broker sessions after the active controller has a change of the ACLs, each unfenced broker has applied it
+    AC3  two broker session timeouts after the active controller has a change of the ACLs, each unfenced
+         broker has applied it
 
-Metadata changes within a turn, so the state at either end of the turn may justify a decision. The oracle reads the
-ACL records themselves, and shares no code with the authorizer.
+Metadata changes within a turn, so the state at either end of the turn may justify a decision. This checker reads
+the ACL records themselves, and shares no code with the authorizer.
 """
 
 from collections import deque
@@ -27,11 +28,11 @@ from rafka.sim.world.broker import CheckedBroker
 from rafka.sim.world.process import MS, Boot
 
 PREFIX: Final = "guarded-"
-"""Only the user with a topic's name writes to it."""
+"""The prefix of the guarded topics. Each is written only by the user who has the topic's name."""
 
 
 class AclOracle:
-    """Watches the brokers of a run. count: records that an invariant was checked."""
+    """Watches the brokers of a run. `count` is called with an invariant's code each time that it is checked."""
 
     def __init__(self, count: Callable[[str], None]) -> None:
         self.count = count
@@ -51,10 +52,13 @@ class AclOracle:
 
 
 class _BrokerWatch:
+    """Checks one broker, from one start to its end."""
+
     def __init__(self, oracle: AclOracle, node: Node) -> None:
         self._oracle = oracle
         self._node = node
         self._before: list[AccessControlEntryRecord] = []
+        """The ACLs before the latest turn. `_after` has those after it."""
         self._after = self._before
         self._ends: dict[str, tuple[int, int]] = {}
         """The leader epoch and the log end of the topics that this broker led after its last turn."""
@@ -65,7 +69,9 @@ class _BrokerWatch:
         image, applied = self._node.image, self._oracle.applied
         applied[image.node_id] = max(applied.get(image.node_id, -1), image.offset)
         self._before = self._after
-        self._after = [one for one in image.carried.values() if isinstance(one, AccessControlEntryRecord)]
+        self._after = [
+            record for record in image.carried.values() if isinstance(record, AccessControlEntryRecord)
+        ]
         for reply in replies:
             client = self._node.router.clients.get(reply.conn)
             if client is not None and client.principal != ANONYMOUS:
@@ -75,9 +81,17 @@ class _BrokerWatch:
 
     def _check_reply(self, principal: str, body: Any) -> None:
         if isinstance(body, FetchResponse):
-            rows: list[Any] = [(t.topic, t.topic_id, one) for t in body.responses for one in t.partitions]
+            rows: list[Any] = [
+                (topic_response.topic, topic_response.topic_id, partition_response)
+                for topic_response in body.responses
+                for partition_response in topic_response.partitions
+            ]
         elif isinstance(body, ProduceResponse):
-            rows = [(t.name, t.topic_id, one) for t in body.responses for one in t.partition_responses]
+            rows = [
+                (topic_response.name, topic_response.topic_id, partition_response)
+                for topic_response in body.responses
+                for partition_response in topic_response.partition_responses
+            ]
         else:
             return
         operation = AclOperation.READ if isinstance(body, FetchResponse) else AclOperation.WRITE
@@ -88,6 +102,7 @@ class _BrokerWatch:
                 self._check(principal, operation, topic, is_served=is_served)
 
     def _check_appends(self) -> None:
+        """Check that each guarded log that has grown under this leader may be written by its user."""
         ends, self._ends = self._ends, {}
         for name in self._node.image.topics:
             partition = self._node.partitions.find(name, 0) if name.startswith(PREFIX) else None
@@ -138,15 +153,16 @@ class _BrokerWatch:
 def _grants(
     acls: list[AccessControlEntryRecord], principal: str, operation: AclOperation, topic: str
 ) -> bool:
+    """Return whether some matching ACL allows the operation, and none denies it."""
     permissions = {
-        one.permission_type
-        for one in acls
-        if one.principal in (principal, "User:*")
-        and one.operation in (operation, AclOperation.ALL)
+        acl.permission_type
+        for acl in acls
+        if acl.principal in (principal, "User:*")
+        and acl.operation in (operation, AclOperation.ALL)
         and (
-            topic.startswith(one.resource_name)
-            if one.pattern_type == PatternType.PREFIXED
-            else one.resource_name in (topic, "*")
+            topic.startswith(acl.resource_name)
+            if acl.pattern_type == PatternType.PREFIXED
+            else acl.resource_name in (topic, "*")
         )
     }
     return permissions == {AclPermission.ALLOW}

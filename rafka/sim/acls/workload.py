@@ -1,4 +1,8 @@
-"""Users who produce and fetch on long-lived connections, and an administrator who keeps changing their rights."""
+"""The simulator's workload for ACLs: users produce and fetch while an administrator keeps changing their rights.
+
+The users keep their connections open, so that changes hit existing connections and fetch sessions. `oracle.py` does
+the checking.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -88,8 +92,8 @@ class AclClients(WorkloadClients):
         while not self._shared.is_over:
             topic = yield from route.to_leader(user, 0)
             while topic is not None and not self._shared.is_over:
-                rows = [TopicProduceData(name=user, topic_id=topic.topic_id, partition_data=data)]
-                request = ProduceRequest(acks=chance.one_of(1, -1), timeout_ms=500, topic_data=rows)
+                topics = [TopicProduceData(name=user, topic_id=topic.topic_id, partition_data=data)]
+                request = ProduceRequest(acks=chance.one_of(1, -1), timeout_ms=500, topic_data=topics)
                 response = yield from route.ask(request, chance.one_of(3, 9, 13))
                 yield Wait(chance.one_of(1, RETRY_MS, 150))
                 if response is None or response.responses[0].partition_responses[0].error_code not in _STAY:
@@ -103,22 +107,26 @@ class AclClients(WorkloadClients):
         offset = 0
         while not self._shared.is_over:
             topic = yield from route.to_leader(name, 0)
-            version, session, epoch, sent = chance.one_of(11, 17), 0, 0, -1
+            version, session, epoch, sent_offset = chance.one_of(11, 17), 0, 0, -1
             while topic is not None and not self._shared.is_over:
-                wanted = [FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1000)]
-                rows = (
+                partitions = [FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1000)]
+                topics = (
                     []
-                    if session and sent == offset
-                    else [FetchTopic(topic=name, topic_id=topic.topic_id, partitions=wanted)]
+                    if session and sent_offset == offset
+                    else [FetchTopic(topic=name, topic_id=topic.topic_id, partitions=partitions)]
                 )
                 request = FetchRequest(
-                    max_wait_ms=400, min_bytes=1, session_id=session, session_epoch=epoch, topics=rows
+                    max_wait_ms=400, min_bytes=1, session_id=session, session_epoch=epoch, topics=topics
                 )
                 response = yield from route.ask(request, version)
                 if response is None or response.error_code:
                     break
-                session, epoch, sent = response.session_id, epoch + 1, offset
-                for result in (one for row in response.responses for one in row.partitions):
+                session, epoch, sent_offset = response.session_id, epoch + 1, offset
+                for result in (
+                    partition
+                    for topic_response in response.responses
+                    for partition in topic_response.partitions
+                ):
                     offset = max(offset, result.high_watermark)
                     if result.error_code:
                         yield Wait(RETRY_MS)

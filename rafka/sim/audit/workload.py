@@ -1,7 +1,9 @@
-"""Administrators whose requests must reach the audit log, and auditors who read it while nodes crash.
+"""The simulator's workload for the audit log: administrators send requests, and auditors read the log.
 
-AL1  The log verifies, and still has every record that an auditor has read.
-AL2  A crash loses only the last requests of a connection, and after the faults none is lost.
+Nodes crash meanwhile. The invariants are:
+
+    AL1  The log's hash chain verifies, and the log still has every record that an auditor has read.
+    AL2  A crash loses only the last requests of a connection, and after the faults none is lost.
 """
 
 import re
@@ -34,7 +36,7 @@ from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.world import World
 
 _MARK = re.compile(rb'audited-(\d+)\\"')
-"""A request's number, up to the escaped quote: the ids of the clients begin alike."""
+"""Finds a request's number in a record. The closing quote keeps it from matching client ids, which begin alike."""
 HAS_AUDIT_LOG: Final = Knob(
     "has_audit_log", "Whether the audit log is on, with administrators and an auditor.", default=False
 )
@@ -50,7 +52,9 @@ class AuditClients(WorkloadClients):
         self._connections: list[list[int]] = []
         """The successful requests of each connection."""
         self._logged: set[int] = set()
+        """The numbers of the requests that were found in the audit log."""
         self._heads: dict[int, str] = {}
+        """The hash of each audit record that was read, by offset."""
 
     def factories(self) -> dict[str, Callable[[], SimClient]]:
         """Return the function that starts the next incarnation of each client."""
@@ -89,17 +93,21 @@ class AuditClients(WorkloadClients):
             yield from self._read(route, verifier)
 
     def _check(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
-        verifier, last = AuditVerifier(dict(self._heads)), set[int]()
-        while len(last) < 2 * self._shared.knobs.nodes:
-            last.update((yield from self._use_one_connection(route, 1)))
+        verifier, final_requests = AuditVerifier(dict(self._heads)), set[int]()
+        while len(final_requests) < 2 * self._shared.knobs.nodes:
+            final_requests.update((yield from self._use_one_connection(route, 1)))
             yield Wait(RETRY_MS)
-        while not last <= self._logged or verifier.last is None or verifier.last.offset < max(self._heads):
+        while (
+            not final_requests <= self._logged
+            or verifier.last is None
+            or verifier.last.offset < max(self._heads)
+        ):
             yield from self._read(route, verifier)
         for numbers in self._connections:
-            found = [number in self._logged for number in numbers]
-            if found != sorted(found, reverse=True):
+            is_logged = [number in self._logged for number in numbers]
+            if is_logged != sorted(is_logged, reverse=True):
                 raise Violation(
-                    "AL2", f"request {numbers[found.index(False)]} is missing, unlike a later one"
+                    "AL2", f"request {numbers[is_logged.index(False)]} is missing, unlike a later one"
                 )
             self._shared.ledger.count("AL2", len(numbers))
 
@@ -109,9 +117,9 @@ class AuditClients(WorkloadClients):
         if (topic := (yield from route.to_leader(AUDIT_TOPIC, 0))) is None:
             return
         offset = verifier.last.offset + 1 if verifier.last else 0
-        wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
+        partition = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
         response = yield from route.ask(
-            FetchRequest(topics=[FetchTopic(topic_id=topic.topic_id, partitions=[wanted])])
+            FetchRequest(topics=[FetchTopic(topic_id=topic.topic_id, partitions=[partition])])
         )
         data = response and response.responses[0].partitions[0].records
         for record in self._shared.records_in(f"{AUDIT_TOPIC}-0", data, offset):
@@ -119,8 +127,8 @@ class AuditClients(WorkloadClients):
             self._shared.ledger.count("AL1")
             self._heads.setdefault(record.offset, hash_of(record))
             self._logged.update(map(int, _MARK.findall(record.value or b"")))
-        for at, text in verifier.problems:
-            raise Violation("AL1", f"offset {at}: {text}")
+        for problem_offset, text in verifier.problems:
+            raise Violation("AL1", f"offset {problem_offset}: {text}")
 
 
 WORKLOAD: Final = Workload(

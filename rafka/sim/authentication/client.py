@@ -1,11 +1,13 @@
-"""A client that tries logins at one broker, and checks each outcome. A lost connection proves nothing.
+"""A simulated client that tries logins at one broker, and checks each outcome.
 
-AU1  a wrong credential is never accepted, and a connection without a login is never served
-AU2  a valid password is never refused, not even by a broker that is starting
-AU3  a session ends with its token and with connections.max.reauth.ms, and no later request is served
-AU4  a broker that has applied the removal of a user never accepts it again
-AU5  without faults, a request that outlasts its session is answered
-AU6  a broker that has applied the revocation or removal of a user serves none of its sessions and tokens
+    AU1  a wrong credential is never accepted, and a connection without a login is never served
+    AU2  a valid password is never refused, not even by a broker that is starting
+    AU3  a session ends with its token and with connections.max.reauth.ms, and no later request is served
+    AU4  a broker that has applied the removal of a user never accepts it again
+    AU5  without faults, a request that outlasts its session is answered
+    AU6  a broker that has applied the revocation or removal of a user serves none of its sessions and tokens
+
+A fault can break a connection at any time, so a lost connection is never taken for a refusal.
 """
 
 from base64 import b64encode
@@ -52,14 +54,16 @@ def _by_token(token: CreateDelegationTokenResponse) -> SaslCredentials:
 
 @attrs.define(eq=False)
 class LoginClient:
-    """The scripts of one client. topic_id: of an empty topic; has_steady_clock: whether no fault moves wall clocks."""
+    """The login scenarios. Each is a script: a generator that yields requests and receives the responses."""
 
     host: Host
     topic_id: Uuid
+    """An empty topic, on which a fetch waits for its full `max_wait_ms`."""
     issuer: SimIssuer
     ledger: Ledger
     chance: RandomStream
     has_steady_clock: bool
+    """Whether the run has no fault that moves wall clocks."""
 
     @property
     def _wall_ms(self) -> int:
@@ -179,7 +183,10 @@ class LoginClient:
         return (yield from self._outlast(response.session_lifetime_ms, min(left_ms, SESSION_MS)))
 
     def _outlast(self, lifetime_ms: int, limit_ms: int) -> WorkloadSubscript:
-        """Fetch until the session has ended, then ask again. Return its lifetime and the fetch's success."""
+        """Let a fetch wait beyond the end of the session, and check that the next request is not served.
+
+        Return the session's lifetime, and whether the fetch was answered.
+        """
         self._check("AU3", 0 < lifetime_ms <= limit_ms, f"grants {lifetime_ms} ms where {limit_ms} are left")
         topic = FetchTopic(topic_id=self.topic_id, partitions=[FetchPartition(partition_max_bytes=1)])
         began_ns = self.host.world.time_ns
@@ -205,6 +212,7 @@ class LoginClient:
         return (yield from ask(MetadataRequest(topics=[]))) is not None
 
     def _check(self, invariant: str, holds: object, otherwise: str) -> None:
+        """Count a check, and raise a Violation with the text `otherwise` unless the condition holds."""
         self.ledger.count(invariant)
         if not holds:
             raise Violation(invariant, f"{self.host.name} {otherwise}")

@@ -7,7 +7,10 @@ from rafka.sim.authentication.settings import ISSUER, LISTENER
 
 
 class SimIssuer:
-    """An issuer with one key. All use the same key id, so one is a forger for the others. jwks: its document."""
+    """An issuer with one signing key, which it publishes in the JWKS document `jwks`.
+
+    All issuers use the same key id, so a second issuer can forge tokens of the first.
+    """
 
     def __init__(self, entropy: Entropy) -> None:
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey

@@ -1,4 +1,7 @@
-"""The logins of a run: clients that try all kinds of credentials, and an issuer whose keys arrive late."""
+"""The simulator's workload for SASL: clients try all kinds of credentials, and OAuth keys arrive late.
+
+`client.py` has the scenarios and their invariants.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -55,6 +58,7 @@ class AuthenticationClients(WorkloadClients):
         self._clients.start("last-login", self._outlast_tokens, timeout_ms=0)
 
     def _supply_keys(self, _: None) -> None:
+        """Give the issuer's keys to each broker that wants them, and do so again after a random delay."""
         for host in self._world.hosts:
             node = node_on(host)
             sasl = services_of(node.context)["authentication"] if node else None
@@ -64,9 +68,9 @@ class AuthenticationClients(WorkloadClients):
 
     def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
         topic = CreatableTopic(name=TOPIC, num_partitions=1, replication_factor=-1)
-        while (found := (yield from route.to_leader(TOPIC, 0))) is None:
+        while (metadata := (yield from route.to_leader(TOPIC, 0))) is None:
             yield from route.ask(CreateTopicsRequest(topics=[topic]))
-        self._topic_id = found.topic_id
+        self._topic_id = metadata.topic_id
 
     def _client_at(self, host: Host, route: BrokerRoute, chance: RandomStream) -> LoginClient:
         route.client.address = host.address, PORT
@@ -78,14 +82,14 @@ class AuthenticationClients(WorkloadClients):
     def _try_all(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
             yield Wait(chance.below(200))
-            one = self._client_at(chance.one_of(*self._world.hosts), route, chance)
+            client = self._client_at(chance.one_of(*self._world.hosts), route, chance)
             yield from chance.one_of(
-                one.wrong_credential,
-                one.valid_password,
-                one.bearer_token,
-                one.delegation_token,
-                one.removed_user,
-                one.revoked_user,
+                client.wrong_credential,
+                client.valid_password,
+                client.bearer_token,
+                client.delegation_token,
+                client.removed_user,
+                client.revoked_user,
             )()
             yield DropConnection()
 

@@ -1,4 +1,8 @@
-"""Scripted producers whose n-th record has offset n, so that a restore point can be judged without a history."""
+"""Scripted producers for the simulation of backups. The n-th record of each topic has offset n.
+
+A record's key and value follow from its number (`counted`), so a restored log can be checked without remembering
+what was sent.
+"""
 
 from typing import Final
 
@@ -29,7 +33,11 @@ from rafka.sim.random_streams import RandomStream
 
 READ, KEYED, TIERED, TRIMMED, UNCLEAN = "read", "keyed", "tiered", "trimmed", "unclean"
 GROUP: Final = "reader"
-"""It commits each record of READ. The n-th of those follows the n-th of the schemas' topic."""
+"""A consumer group that commits each record of READ.
+
+The n-th record of READ is written after the n-th record of the schemas' topic, so a consistent restore point has at
+least as many schemas as records of READ.
+"""
 TOPICS: Final[dict[str, dict[str, str]]] = {
     SCHEMAS_TOPIC: {},
     READ: {},
@@ -43,7 +51,7 @@ TOPICS: Final[dict[str, dict[str, str]]] = {
     TRIMMED: {},
     UNCLEAN: {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"},
 }
-"""UNCLEAN may lose records, so its offsets are not its numbers."""
+"""The configuration of each topic. UNCLEAN may lose records, so its offsets need not match its numbers."""
 
 
 def counted(number: int) -> tuple[bytes, bytes | None]:
@@ -55,13 +63,18 @@ def counted(number: int) -> tuple[bytes, bytes | None]:
 
 @attrs.define(eq=False)
 class Counters:
-    """acknowledged: the records of each topic. deleted_below: the highest start that TRIMMED was asked for."""
+    """The scripts of the counting clients, and what they have been told so far."""
 
     acknowledged: dict[str, int] = attrs.field(factory=lambda: dict.fromkeys(TOPICS, 0))
+    """The number of acknowledged records in each topic."""
     has_offset: bool = False
+    """Whether a commit of GROUP has been acknowledged."""
     deleted_below: int = 0
+    """The highest offset that a DeleteRecords request for TRIMMED has named."""
     whole_reads: int = 0
+    """How many readers have read the restored TIERED to its end."""
     rest_ms: int = 0
+    """An extra pause between rounds of writes."""
     is_over: bool = False
 
     def count(
@@ -88,9 +101,9 @@ class Counters:
         """Read TIERED from its start to an offset. Raises Violation."""
         offset = 0
         while offset < end:
-            wanted = FetchPartition(fetch_offset=offset, partition_max_bytes=1 << 20)
+            partition = FetchPartition(fetch_offset=offset, partition_max_bytes=1 << 20)
             request = FetchRequest(
-                topics=[FetchTopic(topic=TIERED, partitions=[wanted])], max_wait_ms=300, min_bytes=1
+                topics=[FetchTopic(topic=TIERED, partitions=[partition])], max_wait_ms=300, min_bytes=1
             )
             response = (yield from route.to_leader(TIERED, 0)) and (yield from route.ask(request, 12))
             data = response.responses[0].partitions[0] if response and response.responses else None
@@ -99,7 +112,11 @@ class Counters:
             if data is None or not data.records:
                 yield Wait(RETRY_MS)
                 continue
-            for record in (one for view, _ in split(memoryview(data.records)) for one in records_of(view)):
+            for record in (
+                batch_record
+                for view, _ in split(memoryview(data.records))
+                for batch_record in records_of(view)
+            ):
                 if (record.offset, record.key, record.value) != (offset, *counted(offset)):
                     raise Violation("BK8", f"the restored {TIERED} has {record} in place of offset {offset}")
                 offset += 1
@@ -138,5 +155,7 @@ class Counters:
     def _trim(self, route: BrokerRoute, offset: int) -> WorkloadScript:
         if offset > 0 and (yield from route.to_leader(TRIMMED, 0)) and not self.is_over:
             self.deleted_below = max(self.deleted_below, offset)
-            wanted = DeleteRecordsTopic(name=TRIMMED, partitions=[DeleteRecordsPartition(offset=offset)])
-            yield from route.ask(DeleteRecordsRequest(topics=[wanted], timeout_ms=100))
+            request_topic = DeleteRecordsTopic(
+                name=TRIMMED, partitions=[DeleteRecordsPartition(offset=offset)]
+            )
+            yield from route.ask(DeleteRecordsRequest(topics=[request_topic], timeout_ms=100))

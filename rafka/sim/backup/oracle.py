@@ -1,7 +1,11 @@
-"""Restores every restore point at the moment at which it appears in the store, and judges what comes out.
+"""Restores every restore point of a simulated backup as soon as it appears in the store, and checks the result.
 
-The promises are in `workload.py`. A point is cut after its parent was stored, or after its chain's marker was. So it
-must have all that had been acknowledged by then.
+`workload.py` lists the invariants. A chain is a full copy followed by incremental restore points, and has a marker
+object in the store. A point is cut, which fixes its end offsets, after its parent point was stored, or, if it has
+none, after its chain's marker was. So it must contain all that had been acknowledged by then.
+
+The origin is the cluster that was backed up. A restored cluster borrows a segment when it serves that tiered
+segment from the origin's backup; a pin object in the backup says so.
 """
 
 from typing import TypeVar
@@ -35,7 +39,7 @@ T = TypeVar("T")
 
 @attrs.frozen
 class _Acknowledged:
-    """What the clients had been told at one moment."""
+    """What had been acknowledged to the clients at one moment (see `BackupOracle.moment`)."""
 
     moment: int
     counts: dict[str, int]
@@ -47,40 +51,42 @@ def committed_records(files: DiskCopy, directory: str) -> list[Record]:
     """Return what a read_committed consumer gets of a log's files. No transaction may be open."""
     names = sorted(name for name in files if name.startswith(f"{directory}/") and name.endswith(".log"))
     data = b"".join(files[name] or b"" for name in names)
-    found: list[Record] = []
+    committed: list[Record] = []
     undecided: dict[int, list[Record]] = {}
     for view, header in split(memoryview(data)) if data else ():
         records = records_of(view)
         if header.is_control:
             ended = undecided.pop(header.producer_id, [])
-            found += ended if records and records[0].key != bytes(4) else []
+            # The key of an abort marker is four zero bytes.
+            committed += ended if records and records[0].key != bytes(4) else []
         else:
-            (undecided.setdefault(header.producer_id, []) if header.is_transactional else found).extend(
+            (undecided.setdefault(header.producer_id, []) if header.is_transactional else committed).extend(
                 records
             )
     if undecided:
         raise Violation("BK1", f"a transaction stays open in {directory}")
-    return sorted(found, key=lambda one: one.offset)
+    return sorted(committed, key=lambda record: record.offset)
 
 
 @attrs.define(eq=False)
 class BackupOracle:
-    """It watches the store of a run. Methods raise Violation."""
+    """Watches the puts and deletions in a run's object store. Its methods raise Violation."""
 
     store: SimStore
     transactions: TransactionOracle
     counters: Counters
     source: str = ""
-    """That of the first object: the origin's."""
+    """The source id of the origin's backup, taken from the first object that is stored."""
     origin: dict[str, bytes] = attrs.field(factory=dict)
-    """The objects when the origin was lost."""
+    """The store's objects at the time when the origin was lost."""
     borrowed: list[str] = attrs.field(factory=list)
-    """For each segment of TIERED that the restored cluster borrows, what the name of its copy contains."""
+    """For each segment of TIERED that the restored cluster borrows, a part of the name that its own copy will have."""
     expired_ms: int = 0
-    """No clock has put the beginning of the retention time later than this."""
+    """The latest start of the retention period that any host's clock has implied."""
     _told: dict[str, _Acknowledged] = attrs.field(factory=dict)
-    """When each marker and point was stored."""
+    """What had been acknowledged when each marker and point was stored, by object name."""
     _cut_after: dict[PointId, int] = attrs.field(factory=dict)
+    """For each point, the moment after which it is known to have been cut."""
 
     def __attrs_post_init__(self) -> None:
         self.store.on_put, self.store.on_delete = self._put, self._delete
@@ -92,15 +98,15 @@ class BackupOracle:
 
     def points_since(self, moment: int) -> list[PointId]:
         """Return the listed points that were cut after a moment."""
-        return [one for one in self.catalogue().points if self._cut_after.get(one, -1) >= moment]
+        return [point for point in self.catalogue().points if self._cut_after.get(point, -1) >= moment]
 
     def points_dated_since(self, moment: int) -> list[PointId]:
         """Return the listed points that are dated no earlier than one that was cut after a moment.
 
         Of a chain's first point the store shows only that it was cut after the marker, which may be long before.
         """
-        time_ms = min(one.time_ms for one, cut_after in self._cut_after.items() if cut_after >= moment)
-        return [one for one in self.catalogue().points if one.time_ms >= time_ms]
+        time_ms = min(point.time_ms for point, cut_after in self._cut_after.items() if cut_after >= moment)
+        return [point for point in self.catalogue().points if point.time_ms >= time_ms]
 
     def perform(self, script: Script[T], disk: SimDisk | None = None) -> T:
         """Run a script at once and without faults. Raises BackupError."""
@@ -147,9 +153,13 @@ class BackupOracle:
 
     def unneeded_segments(self, oldest: ChainId) -> list[str]:
         """Return the segments that were copied before a chain, and that no marker from that chain on lists."""
-        chains = [one for one in self.catalogue().chains if one >= oldest]
-        markers = (self.store.objects[one.folder(CHAINS)] for one in chains)
-        listed = {marker[at : at + 8].hex() for marker in markers for at in range(0, len(marker), 8)}
+        chains = [chain for chain in self.catalogue().chains if chain >= oldest]
+        markers = (self.store.objects[chain.folder(CHAINS)] for chain in chains)
+        listed = {
+            marker[position : position + 8].hex()
+            for marker in markers
+            for position in range(0, len(marker), 8)
+        }
         numbers = {name: name.split("/")[3][:8] for name in self.names_in(SEGMENTS)}
         return [
             name
@@ -169,9 +179,11 @@ class BackupOracle:
         self.source = self.source or chain.source
         if chain.source != self.source or (point is None and name != chain.folder(CHAINS)):
             return
-        done = [one for one in self.transactions.transactions if one.is_committed]
+        committed = [
+            transaction for transaction in self.transactions.transactions if transaction.is_committed
+        ]
         self._told[name] = _Acknowledged(
-            self.moment, dict(self.counters.acknowledged), self.counters.has_offset, done
+            self.moment, dict(self.counters.acknowledged), self.counters.has_offset, committed
         )
         if point is not None and chain.folder(CHAINS) in self.store.objects:
             self.store.plant(name, data)
@@ -180,29 +192,34 @@ class BackupOracle:
 
     def _delete(self, name: str) -> None:
         if name in self.names_in(PINS):
-            own = "\n".join(
-                one for one in self.store.names if one.startswith(SEGMENTS) and one not in self.origin
+            new_segments = "\n".join(
+                object_name
+                for object_name in self.store.names
+                if object_name.startswith(SEGMENTS) and object_name not in self.origin
             )
-            if lacking := [one for one in self.borrowed if one not in own]:
+            if lacking := [object_name for object_name in self.borrowed if object_name not in new_segments]:
                 raise Violation("BK8", f"{name} is deleted before the copy of {lacking[0]}")
         chain = chain_of(name)
         if chain is None or chain.folder(CHAINS) not in self.store.objects:
             return
         if name != chain.folder(CHAINS):
             raise Violation("BK5", f"{name} is deleted while its chain is listed")
-        if {one.chain for one in self.catalogue(chain.source).points} == {chain}:
+        if {point.chain for point in self.catalogue(chain.source).points} == {chain}:
             raise Violation("BK5", f"{name} is deleted, and no other chain has a restore point")
-        has_heir = any(one.chain > chain and one.time_ms <= self.expired_ms for one in self._cut_after)
-        if chain.source == self.source and not has_heir:
+        has_successor = any(
+            point.chain > chain and point.time_ms <= self.expired_ms for point in self._cut_after
+        )
+        if chain.source == self.source and not has_successor:
             raise Violation(
                 "BK5", f"{name} is deleted, and no later chain reaches back for the retention time"
             )
 
     def _judge(self, point: PointId, told: _Acknowledged) -> None:
+        """Restore a point, and check that it is consistent and has all that was acknowledged before it was cut."""
         self._cut_after[point] = told.moment
         restoration, files = self.restore(point, 1, [1])
         topics = restoration.image.topics_by_id
-        cuts = {topics[one.topic_id].name: one for one in restoration.state.cuts}
+        cuts = {topics[cut.topic_id].name: cut for cut in restoration.state.cuts}
         for topic in (SCHEMAS_TOPIC, READ, TIERED, TRIMMED, KEYED):
             start, end = cuts[topic].start_offset, cuts[topic].end_offset
             if end < told.counts[topic] or start > (self.counters.deleted_below if topic == TRIMMED else 0):
@@ -211,61 +228,69 @@ class BackupOracle:
                 )
             self._judge_counted(topic, committed_records(files, f"{topic}-0"), range(start, end))
         offsets = _group_offsets(files)
-        passed, ends = offsets.get(GROUP, -1), (cuts[READ].end_offset, cuts[SCHEMAS_TOPIC].end_offset)
-        if not passed <= ends[0] <= ends[1] or (told.has_offset and passed < 0):
+        group_offset, ends = offsets.get(GROUP, -1), (cuts[READ].end_offset, cuts[SCHEMAS_TOPIC].end_offset)
+        if not group_offset <= ends[0] <= ends[1] or (told.has_offset and group_offset < 0):
             raise Violation(
-                "BK4", f"{point.name} has offset {passed}, {ends[0]} records and {ends[1]} schemas"
+                "BK4", f"{point.name} has offset {group_offset}, {ends[0]} records and {ends[1]} schemas"
             )
         self.transactions.ledger.count("BK4")
         self._judge_transactions(point, files, offsets, told)
-        journal = [one for one in restoration.state.cuts if topics[one.topic_id].name == JOURNAL]
+        journal = [cut for cut in restoration.state.cuts if topics[cut.topic_id].name == JOURNAL]
         for (_, partition), extents in self.perform(read_extents(point, journal)).items():
-            committed = {one.offset for one in committed_records(files, f"{JOURNAL}-{partition}")}
+            committed = {record.offset for record in committed_records(files, f"{JOURNAL}-{partition}")}
             for index in range(len(extents)):
                 self._judge_aborts(extents.at(index), committed)
 
     def _judge_aborts(self, extent: Extent, committed: set[int]) -> None:
-        """A cluster that borrows a segment knows only the aborts in its index."""
+        """Check that an extent's index lists exactly the aborted transactions.
+
+        A cluster that borrows a segment has no other way to know the aborts in it.
+        """
         index = self.perform(read_index(extent))
         aborted = AbortIndex(index.aborted)
         for number in range(len(index.chunks)):
             for _, header in self.perform(read_chunk(extent, index, number, extent.topic_id)):
                 offset = header.base_offset
                 is_hidden = any(
-                    one[0] == header.producer_id for one in aborted.overlapping(offset, offset + 1)
+                    abort[0] == header.producer_id for abort in aborted.overlapping(offset, offset + 1)
                 )
                 if not header.is_control and is_hidden == (offset in committed):
                     raise Violation("BK1", f"{extent.object_id.name} mistakes the transaction at {offset}")
 
     def _judge_counted(self, topic: str, records: list[Record], offsets: range) -> None:
-        found = {one.offset: (one.key, one.value) for one in records}
-        wanted = {offset: counted(offset) for offset in offsets}
-        if topic != KEYED and found != wanted:
+        restored = {record.offset: (record.key, record.value) for record in records}
+        expected = {offset: counted(offset) for offset in offsets}
+        if topic != KEYED and restored != expected:
             raise Violation("BK2", f"{topic} lacks or has changed records among {offsets}")
-        values = [{key: text for key, text in dict(one.values()).items() if text} for one in (found, wanted)]
+        values = [
+            {key: text for key, text in dict(by_offset.values()).items() if text}
+            for by_offset in (restored, expected)
+        ]
         if values[0] != values[1]:
-            wrong = min(values[0].items() ^ values[1].items())
-            raise Violation("BK3", f"{topic} is wrong in {wrong} at offset {offsets.stop}")
-        self.transactions.ledger.count("BK3" if topic == KEYED else "BK2", len(found))
+            difference = min(values[0].items() ^ values[1].items())
+            raise Violation("BK3", f"{topic} is wrong in {difference} at offset {offsets.stop}")
+        self.transactions.ledger.count("BK3" if topic == KEYED else "BK2", len(restored))
 
     def _judge_transactions(
         self, point: PointId, files: DiskCopy, offsets: dict[str, int], told: _Acknowledged
     ) -> None:
-        known = self.transactions
-        records = (one for index in (0, 1) for one in committed_records(files, f"{JOURNAL}-{index}"))
-        shown = {(one.value or b"").decode() for one in records}
-        whole = {known.records[content].transaction for content in shown}
-        whole |= {known.transactions[number] for group, number in offsets.items() if group != GROUP}
-        if lost := [one.number for one in told.transactions if one not in whole]:
+        oracle = self.transactions
+        records = (stored for index in (0, 1) for stored in committed_records(files, f"{JOURNAL}-{index}"))
+        visible = {(stored.value or b"").decode() for stored in records}
+        included = {oracle.records[content].transaction for content in visible}
+        included |= {oracle.transactions[number] for group, number in offsets.items() if group != GROUP}
+        if lost := [sent.number for sent in told.transactions if sent not in included]:
             raise Violation("BK2", f"{point.name} lacks transaction {lost[0]}")
-        for content, record in known.records.items():
-            one = record.transaction
-            if one not in whole:
+        for content, record in oracle.records.items():
+            transaction = record.transaction
+            if transaction not in included:
                 continue
-            lacks_offset = one.has_offset and offsets.get(one.transactional_id, -1) < one.number
-            if not one.may_commit or content not in shown or lacks_offset:
-                raise Violation("BK1", f"{point.name} has a part of transaction {one.number}")
-        known.ledger.count("BK1", len(whole))
+            lacks_offset = (
+                transaction.has_offset and offsets.get(transaction.transactional_id, -1) < transaction.number
+            )
+            if not transaction.may_commit or content not in visible or lacks_offset:
+                raise Violation("BK1", f"{point.name} has a part of transaction {transaction.number}")
+        oracle.ledger.count("BK1", len(included))
 
 
 def _group_offsets(files: DiskCopy) -> dict[str, int]:

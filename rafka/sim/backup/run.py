@@ -1,10 +1,15 @@
-"""One simulated run in which a cluster is backed up under faults, lost, and restored while its clients keep running.
+"""One simulated run in which a cluster is backed up under faults, lost, and restored while its clients keep
+running.
 
-1  chaos; the oracle restores and judges every restore point. Then a point must follow, and expired chains must go
-2  chaos; then all nodes are killed, and every listed point must be whole
-3  new disks are filled from one of those points, and the restored cluster begins a backup of its own
-4  chaos; then the checks of `restore/run.py`, and the origin's objects must be as they were
-5  the restored cluster must still have its tiered records when the origin's segments are gone
+    1  faults; `oracle.py` restores and checks every restore point. Then a new point must appear, and
+       expired chains (a full copy with its incremental points) must be deleted
+    2  faults; then all nodes are killed, and every listed point must be restorable
+    3  new disks are filled from one of those points, and the restored cluster begins a backup of its own
+    4  faults; then the checks of `restore/run.py`, and the objects of the lost cluster (the origin) must
+       be unchanged
+    5  the restored cluster must still have its tiered records when the origin's segments are gone
+
+A moment is the number of chain markers and points stored so far; it serves as the backup's clock.
 """
 
 from collections.abc import Callable
@@ -57,6 +62,7 @@ _WRITTEN_TOGETHER: Final = (
     [counters.TIERED, counters.TRIMMED],
     [counters.UNCLEAN],
 )
+"""The topics of each counting client, in the order in which it writes them."""
 
 
 class BackupRun(RestoreRun):
@@ -112,8 +118,8 @@ class BackupRun(RestoreRun):
         self._live(Era.BEFORE_BACKUP)
         self._oracle.era = Era.LOST
         self.shared.rest_ms = self._counters.rest_ms = 300
-        first = self._await_point()
-        self._await_expiry(first)
+        first_moment = self._await_point()
+        self._await_expiry(first_moment)
         self.shared.rest_ms = self._counters.rest_ms = 0
         self._live(Era.LOST)
         self._counters.is_over = True
@@ -122,8 +128,8 @@ class BackupRun(RestoreRun):
         self._stop_all(is_clean=False)
         self._await("the store to be idle", lambda: not self.world.store.in_flight)
         origin = self._backups.origin = dict(self.world.store.objects)
-        read = partial(self._counters.read_restored, self._restore(first))
-        self._clients.start("first-reader", read, 700)
+        read_tiered = partial(self._counters.read_restored, self._restore(first_moment))
+        self._clients.start("first-reader", read_tiered, 700)
         self._clients.start("backup-operator", self._enable)
         self._live(Era.AFTER_RESTORE)
         self.shared.rest_ms = 300
@@ -134,10 +140,11 @@ class BackupRun(RestoreRun):
             raise Violation("BK7", f"the restored cluster has changed {changed[0]}")
         self.ledger.count("BK7", len(origin))
         self._backups.lose_segments()
-        self._clients.start("last-reader", read, 700)
+        self._clients.start("last-reader", read_tiered, 700)
         self._await("its own copy of a tiered topic", lambda: self._counters.whole_reads > 1, "BK8")
 
     def _await(self, what: str, is_done: Callable[[], object], promise: str = "BK6") -> None:
+        """Advance time until a condition holds. Raise a Violation of `promise` if that takes too long."""
         until = self.world.time_ns + single_node.SETTLE_MS * MS  # the zoo shortens it
         while not is_done():
             if self.world.time_ns > until:
@@ -153,10 +160,10 @@ class BackupRun(RestoreRun):
 
     def _await_expiry(self, moment: int) -> None:
         """Wait until the chains before those of the newest points are gone."""
-        oldest = min(one.chain for one in self._backups.points_since(moment))
-        doomed = [name for name in self.world.store.names if (chain_of(name) or oldest) < oldest]
-        doomed += self._backups.unneeded_segments(oldest)
-        self._await("the deletion of expired chains", lambda: not self.world.store.objects.keys() & doomed)
+        oldest = min(point.chain for point in self._backups.points_since(moment))
+        expired = [name for name in self.world.store.names if (chain_of(name) or oldest) < oldest]
+        expired += self._backups.unneeded_segments(oldest)
+        self._await("the deletion of expired chains", lambda: not self.world.store.objects.keys() & expired)
 
     def _compare_unclean(self) -> None:
         """A topic that may lose records is backed up as it is in the end."""
@@ -170,24 +177,27 @@ class BackupRun(RestoreRun):
 
         def is_equal() -> bool:
             points = self._backups.points_since(moment)
-            found = points and committed_records(self._backups.restore(points[-1], 1, [1])[1], directory)
-            return bool(points) and any(found == records_on(host.disk.copy()) for host in self.world.hosts)
+            restored = points and committed_records(self._backups.restore(points[-1], 1, [1])[1], directory)
+            return bool(points) and any(restored == records_on(host.disk.copy()) for host in self.world.hosts)
 
         moment = self._await_point()
         self._await(f"a restore point that equals {directory}", is_equal)
 
     def _has_second_backup(self) -> bool:
         backups = self._backups
-        others = [one for one in backups.perform(read_sources()) if one != backups.source]
-        return any(backups.catalogue(one).points for one in others)
+        others = [source for source in backups.perform(read_sources()) if source != backups.source]
+        return any(backups.catalogue(source).points for source in others)
 
     def _borrows_nothing(self) -> bool:
+        """Return whether the restored cluster no longer depends on any segment of the origin's backup."""
         if not self._has_tiered_topics:
             return True
         nodes = (node for host in self.world.hosts if (node := node_on(host)) is not None)
         services = (services_of(node.context)["tiering"] for node in nodes)
-        shard = next((one.collector.shard for one in services if one and one.collector.shard), None)
-        borrows = shard is None or any(one.extents.borrowed for one in shard.lists.values())
+        shard = next(
+            (service.collector.shard for service in services if service and service.collector.shard), None
+        )
+        borrows = shard is None or any(extent_list.extents.borrowed for extent_list in shard.lists.values())
         return not borrows and not self._backups.names_in(PINS)
 
     def _restore(self, moment: int) -> int:
@@ -217,7 +227,7 @@ class BackupRun(RestoreRun):
         self.ledger.count("backups restored")
         state = self._backups.perform(read_state(point))
         topic_id = image_of(state.metadata).topics[counters.TIERED].topic_id
-        cut = next(one for one in state.cuts if one.topic_id == topic_id)
+        cut = next(candidate for candidate in state.cuts if candidate.topic_id == topic_id)
         for extents in self._backups.perform(read_extents(point, [cut] if borrower else [])).values():
             ends = (extents.at(index).end_offset for index in range(len(extents)))
             self._backups.borrowed = [f"{topic_id.hex()}/0/{end:020d}" for end in ends]
@@ -227,10 +237,14 @@ class BackupRun(RestoreRun):
 
     def _create_topics(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         uploaded = {IS_TIERED: "true", "segment.ms": "200"} if chance.happens(0.5) else {}
-        for name, given in counters.TOPICS.items():
-            own = given | uploaded if name == counters.UNCLEAN else given
-            own = own | {IS_TIERED: "false"} if name == counters.TIERED and self._tiers_late else own
-            configs = [CreatableTopicConfig(name=key, value=text) for key, text in own.items()]
+        for name, base_config in counters.TOPICS.items():
+            topic_config = base_config | uploaded if name == counters.UNCLEAN else base_config
+            topic_config = (
+                topic_config | {IS_TIERED: "false"}
+                if name == counters.TIERED and self._tiers_late
+                else topic_config
+            )
+            configs = [CreatableTopicConfig(name=key, value=text) for key, text in topic_config.items()]
             topic = CreatableTopic(name=name, num_partitions=1, replication_factor=-1, configs=configs)
             while not (yield from route.to_leader(name, 0)):
                 yield from route.ask(CreateTopicsRequest(topics=[topic], timeout_ms=1000))

@@ -1,4 +1,4 @@
-"""The backup of a running cluster, and its restore: see `run.py`."""
+"""Registers the simulator's workload in which a running cluster is backed up and restored (`run.py`)."""
 
 from typing import Any, Final
 

@@ -1,4 +1,8 @@
-"""A scripted classic member of a group that changes its protocol. It rebalances eagerly or cooperatively (KIP-429)."""
+"""A simulated group member that speaks the classic protocol, in a group that may change its protocol.
+
+It rebalances eagerly or cooperatively (KIP-429). Its methods are scripts: generators that yield requests and
+receive the responses.
+"""
 
 import attrs
 
@@ -19,7 +23,7 @@ from rafka.sim.consumer_groups.oracle import CONSUMER_SESSION_MS
 
 @attrs.define(eq=False)
 class JoinScript:
-    """Keeps a member in its group."""
+    """Keeps a member in its group with JoinGroup, SyncGroup and Heartbeat."""
 
     member: PartitionOwner
     is_cooperative: bool
@@ -68,7 +72,9 @@ class JoinScript:
             member.own(())
         subscription = ConsumerProtocolSubscription(
             topics=list(ORDERS[:2]),
-            owned_partitions=[TopicPartition(topic=name, partitions=[i]) for name, i in sorted(member.owned)],
+            owned_partitions=[
+                TopicPartition(topic=name, partitions=[index]) for name, index in sorted(member.owned)
+            ],
             generation_id=member.epoch,
         )
         join = JoinGroupRequest(
@@ -94,7 +100,11 @@ class JoinScript:
             assignments=_assignments(joined),
         )
         if synced := (yield from self._call(sync)):
-            assigned = {(name, i) for name, some in read_assignment(synced.assignment).items() for i in some}
+            assigned = {
+                (name, index)
+                for name, indexes in read_assignment(synced.assignment).items()
+                for index in indexes
+            }
             self._must_join = not member.owned <= assigned
             if self._must_join:
                 self.is_revoking = True
@@ -106,13 +116,22 @@ class JoinScript:
 def _assignments(joined: JoinGroupResponse) -> list[SyncGroupRequestAssignment]:
     """Assign ranges as the leader, but withhold the partitions that another member still owns."""
     subscriptions = {
-        one.member_id: decode(ConsumerProtocolSubscription, 2, one.metadata[2:]) for one in joined.members
+        member.member_id: decode(ConsumerProtocolSubscription, 2, member.metadata[2:])
+        for member in joined.members
     }
-    topics = {member_id: one.topics for member_id, one in subscriptions.items()}
-    rows = []
+    topics = {member_id: subscription.topics for member_id, subscription in subscriptions.items()}
+    assignments = []
     for member_id, share in assign_by_range(topics, dict.fromkeys(ORDERS[:2], FIRST_PARTITIONS)).items():
-        others = (one for other_id, one in subscriptions.items() if other_id != member_id)
-        taken = {(row.topic, i) for one in others for row in one.owned_partitions for i in row.partitions}
-        free = {name: [i for i in some if (name, i) not in taken] for name, some in share.items()}
-        rows.append(SyncGroupRequestAssignment(member_id=member_id, assignment=assignment_of(free)))
-    return rows
+        others = (subscription for other_id, subscription in subscriptions.items() if other_id != member_id)
+        taken = {
+            (owned.topic, index)
+            for subscription in others
+            for owned in subscription.owned_partitions
+            for index in owned.partitions
+        }
+        free = {
+            name: [index for index in indexes if (name, index) not in taken]
+            for name, indexes in share.items()
+        }
+        assignments.append(SyncGroupRequestAssignment(member_id=member_id, assignment=assignment_of(free)))
+    return assignments

@@ -1,4 +1,8 @@
-"""A scripted member of the consumer protocol. It revokes at its own pace, and changes its subscription."""
+"""A simulated group member that speaks the consumer protocol (KIP-848).
+
+It revokes partitions at its own pace, and changes its subscription. Its methods are scripts: generators that yield
+requests and receive the responses.
+"""
 
 import attrs
 
@@ -15,23 +19,26 @@ from rafka.sim.consumer_groups.oracle import CONSUMER_SESSION_MS
 
 @attrs.define(eq=False)
 class HeartbeatScript:
-    """Keeps a member in its group. topics: None subscribes to all by a pattern."""
+    """Keeps a member in its group with ConsumerGroupHeartbeat."""
 
     member: PartitionOwner
     topics: list[str] | None = None
+    """The subscribed topics, or None to subscribe to all of them by a pattern."""
     assignor: str | None = None
     is_stuck: bool = False
     """Whether it keeps its partitions until it is removed."""
     _assigned: list[TopicIdPartition] = attrs.field(factory=list)
     _names: dict[Uuid, str] = attrs.field(factory=dict)
     _has_news: bool = True
-    """Whether the next heartbeat has all fields."""
+    """Whether the next heartbeat must have all fields, because the coordinator may not know the member's state."""
 
     def step(self) -> WorkloadScript:
         """Send one heartbeat, and act on the response."""
         member, chance, shared = self.member, self.member.chance, self.member.oracle.shared
         if not shared.is_over and chance.happens(0.03 if member.epoch else 0.6):
-            self.topics = chance.one_of(None, list(ORDERS), [one for one in ORDERS if chance.happens(0.5)])
+            self.topics = chance.one_of(
+                None, list(ORDERS), [topic for topic in ORDERS if chance.happens(0.5)]
+            )
             self._has_news = True
         request, sent_ns, reported = self._request(member.epoch), shared.clock.time_ns, member.owned
         self._has_news = True
@@ -46,7 +53,7 @@ class HeartbeatScript:
             self._assigned = flattened(response.assignment.topic_partitions)
         if any(topic_id not in self._names for topic_id, _ in self._assigned):
             metadata = yield from member.route.ask(MetadataRequest(topics=None))
-            self._names |= {one.topic_id: one.name for one in (metadata.topics if metadata else ())}
+            self._names |= {topic.topic_id: topic.name for topic in (metadata.topics if metadata else ())}
             return
         assigned = {(self._names[topic_id], index) for topic_id, index in self._assigned}
         if reported <= assigned or (not self.is_stuck and chance.happens(0.4)):
@@ -69,7 +76,9 @@ class HeartbeatScript:
         if self._has_news or not epoch:
             ids = {name: topic_id for topic_id, name in self._names.items()}
             owned = by_topic((ids[name], index) for name, index in member.owned)
-            request.topic_partitions = [TopicPartitions(topic_id=one, partitions=some) for one, some in owned]
+            request.topic_partitions = [
+                TopicPartitions(topic_id=topic_id, partitions=indexes) for topic_id, indexes in owned
+            ]
             request.subscribed_topic_names = self.topics or []
             request.subscribed_topic_regex = ORDERS_PATTERN if self.topics is None else ""
             request.rebalance_timeout_ms, request.server_assignor = CONSUMER_SESSION_MS, self.assignor

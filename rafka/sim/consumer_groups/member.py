@@ -1,4 +1,8 @@
-"""What a scripted member does in either protocol: it owns partitions, and fetches and commits their offsets."""
+"""What a simulated group member does in either protocol: it owns partitions, and fetches and commits offsets.
+
+A member reports its ownership to `oracle.py` as a lease: a period in which no other member may own the partitions.
+The ledger, which records what all clients were told, checks its committed offsets.
+"""
 
 from collections.abc import Iterable
 from typing import Final
@@ -27,6 +31,7 @@ ORDERS_PATTERN: Final = r"orders-\w+"
 FIRST_PARTITIONS: Final = 3
 """The size of the first two topics at the start. The others are created later."""
 FORGOTTEN: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.FENCED_INSTANCE_ID)
+"""The errors which say that the coordinator does not know the member."""
 _MOVED: Final = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
 
@@ -70,13 +75,16 @@ class PartitionOwner:
         self._committed_in.clear()
 
     def consume(self, heartbeat_ns: int) -> WorkloadScript:
-        """Fetch and commit an offset, after a heartbeat that has left all its partitions to the member."""
+        """Fetch and commit an offset, and renew the lease if both succeed.
+
+        This follows a heartbeat, sent at `heartbeat_ns`, whose response revoked no partition.
+        """
         if not self.owned:
             return
         ledger = self.oracle.shared.ledger
         (topic, index), since = self.chance.one_of(*sorted(self.owned)), ledger.instant()
-        wanted = OffsetFetchRequestTopic(name=topic, partition_indexes=[index])
-        fetched = yield from self.route.ask(OffsetFetchRequest(group_id=GROUP_ID, topics=[wanted]), 7)
+        request_topic = OffsetFetchRequestTopic(name=topic, partition_indexes=[index])
+        fetched = yield from self.route.ask(OffsetFetchRequest(group_id=GROUP_ID, topics=[request_topic]), 7)
         if (
             not fetched
             or any(error_codes(fetched))
@@ -102,13 +110,13 @@ class PartitionOwner:
         """Commit an offset that is unique in the run; return whether that was acknowledged."""
         ledger, (topic, index) = self.oracle.shared.ledger, partition
         key, offset = f"{topic}-{index}", ledger.instant()
-        row = OffsetCommitRequestPartition(partition_index=index, committed_offset=offset)
+        request_partition = OffsetCommitRequestPartition(partition_index=index, committed_offset=offset)
         request = OffsetCommitRequest(
             group_id=GROUP_ID,
             member_id=self.member_id,
             group_instance_id=self.instance_id,
             generation_id_or_member_epoch=epoch,
-            topics=[OffsetCommitRequestTopic(name=topic, partitions=[row])],
+            topics=[OffsetCommitRequestTopic(name=topic, partitions=[request_partition])],
         )
         attempts = ledger.commits(GROUP_ID, {key: offset}, epoch)
         response = yield from self.route.ask(request, 9)

@@ -1,12 +1,15 @@
-"""The invariants of a consumer group, judged by what its members are told. The ledger judges its offsets.
+"""Checks the invariants of a simulated consumer group, using only the responses that its members get.
 
     CG1  no partition has two owners, whichever protocols they speak
-    CG2  a member is not forgotten before its time is up
+    CG2  a member is not forgotten before its session has timed out
     CG3  a member cannot commit with an old epoch for a partition that another member has owned since
 
 A member that was removed consumes until it learns so, and a deposed coordinator still answers heartbeats. Ownership
-is therefore judged during a lease, which starts at a heartbeat and is confirmed by a commit on the same connection.
-An unanswered request may arrive at any time, and release the partitions that it does not report.
+is therefore checked only during a lease: half a session timeout that starts at a heartbeat, and is confirmed by a
+commit on the same connection. An unanswered request may arrive at any time, and release the partitions that it does
+not report.
+
+Committed offsets are checked elsewhere, by the run's ledger.
 """
 
 from typing import Final

@@ -1,7 +1,7 @@
-"""The consumer group of a run: members of both protocols come and go while its topics grow.
+"""The simulator's workload for consumer groups: members of both protocols come and go while topics grow.
 
-After the faults the members carry on, and must share out all partitions: at once, after a topic has grown, and after
-a new topic has matched a pattern.
+After the faults the members carry on, and must share out all partitions: at once, after a topic has grown, and
+after a new topic has matched a pattern. `oracle.py` has the invariants that hold throughout.
 """
 
 from collections.abc import Callable
@@ -29,7 +29,11 @@ _GROWTH: Final = (ORDERS[2], 1), (ORDERS[0], FIRST_PARTITIONS + 1), (ORDERS[3], 
 """Topics with their new sizes. Only the first step is tried while faults strike."""
 _TIMEOUT_MS: Final = 2 * CONSUMER_SESSION_MS
 _PATIENCE_NS: Final = 45_000 * MS
-"""Longer than replica.socket.timeout.ms: a fetch that a partition swallowed keeps the coordinator's ISR too small."""
+"""How long the group may take to settle.
+
+This is longer than replica.socket.timeout.ms, because a follower's fetch that was lost in a network partition keeps
+the coordinator's ISR too small until it times out.
+"""
 GROUP_CONSUMERS: Final = Knob(
     "group_consumers",
     "The members of a group that mixes the consumer and the classic protocol, with topics of its own.",
@@ -113,7 +117,9 @@ class ConsumerGroupClients(WorkloadClients):
     ) -> WorkloadScript:
         """Join by the consumer protocol while a classic member revokes, and soon leave, which downgrades the group."""
         for life in count():
-            while not any(isinstance(one, JoinScript) and one.is_revoking for one in self._scripts.values()):
+            while not any(
+                isinstance(other, JoinScript) and other.is_revoking for other in self._scripts.values()
+            ):
                 if self._shared.is_over:
                     return
                 yield Wait(10)
@@ -156,17 +162,18 @@ class ConsumerGroupClients(WorkloadClients):
             yield Wait(50 + chance.below(200))
 
     def _audit(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        """Grow the topics step by step, and wait each time until the members own each partition exactly once."""
         sizes, clock = dict.fromkeys(ORDERS[:2], FIRST_PARTITIONS), self._shared.clock
         members = [script.member for script in self._scripts.values()]
         for topic, size in _GROWTH:
             while not (yield from _grow(route, topic, size)):
                 pass
             sizes[topic], until = size, clock.time_ns + _PATIENCE_NS
-            wanted = sorted((name, index) for name, total in sizes.items() for index in range(total))
+            all_partitions = sorted((name, index) for name, total in sizes.items() for index in range(total))
             while True:
                 owned = sorted(partition for member in members for partition in member.owned)
                 epochs = [member.epoch for member in members]
-                if owned == wanted and len(set(epochs)) == 1:
+                if owned == all_partitions and len(set(epochs)) == 1:
                     break
                 if clock.time_ns > until:
                     raise Violation("LV", f"the consumer group does not settle: epochs {epochs} own {owned}")

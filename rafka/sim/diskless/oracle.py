@@ -1,13 +1,16 @@
-"""Judges what the clients of diskless topics are told, and what is left in the store.
+"""Checks the responses that simulated clients of diskless topics get, and what is left in the object store.
 
-DL1  A batch is in the object store when it is acknowledged, with acks=1 too.
-DL2  A record that was acknowledged or read stays at its offset, until it is deleted.
-DL3  A producer's retry is stored once, whichever broker takes it.
-DL4  A reader of committed records gets none of an aborted transaction, and all of a committed one.
-DL5  Records whose deletion was confirmed do not come back.
-DL6  A search by time passes no record that is late enough.
-DL7  In the end no bundle is left, and the store has exactly the objects that the leaders' lists name.
-DL8  In the end every partition takes writes and can be read, also on another broker.
+A broker first uploads new batches of all its diskless partitions together, in an object called a bundle. Later each
+partition's records are uploaded again as extents, objects with one range of offsets, and the bundle is deleted.
+
+    DL1  A batch is in the object store when it is acknowledged, with acks=1 too.
+    DL2  A record that was acknowledged or read stays at its offset, until it is deleted.
+    DL3  A producer's retry is stored once, whichever broker takes it.
+    DL4  A reader of committed records gets none of an aborted transaction, and all of a committed one.
+    DL5  Records whose deletion was confirmed do not come back.
+    DL6  A search by timestamp skips no record that is late enough.
+    DL7  In the end no bundle is left, and the store has exactly the extents that the leaders list.
+    DL8  In the end every partition takes writes and can be read, also on another broker.
 """
 
 from collections.abc import Iterator
@@ -25,18 +28,21 @@ from rafka.sim.world.world import World
 
 FIRST, SECOND, TRIMMED, BRIEF = "dl-first", "dl-second", "dl-trimmed", "dl-brief"
 KEPT: Final = (FIRST, SECOND)
+"""The topics that never delete records. TRIMMED loses old records, and BRIEF is deleted and recreated."""
 
 
 class DisklessOracle:
-    """records: those that were acknowledged or read, by topic and offset."""
+    """The checks of one run. Its methods raise Violation."""
 
     def __init__(self, world: World, ledger: Ledger, codecs: Codecs) -> None:
         self.records: dict[str, dict[int, Record]] = {FIRST: {}, SECOND: {}, TRIMMED: {}}
+        """The records that were acknowledged or read, by topic and offset."""
         self.deleted_below = 0
         """The largest start that a DeleteRecords of TRIMMED has confirmed."""
         self.committed: set[bytes | None] = set()
         """The values of the transactions whose commit was confirmed."""
         self._offsets: dict[bytes | None, int] = {}
+        """The offset of each record value. Values are unique in a run."""
         self._shown: set[bytes | None] = set()
         """The values that a reader of committed records has got."""
         self._world = world
@@ -44,29 +50,38 @@ class DisklessOracle:
         self._codecs = codecs
 
     def acknowledged(self, topic: str, batch: bytes, base_offset: int) -> None:
-        """Take a batch that was acknowledged."""
+        """Check and remember a batch that was acknowledged."""
         if topic in KEPT:
-            if not any(batch[CRC_STARTS:] in one for one in reversed(self._world.store.objects.values())):
+            if not any(
+                batch[CRC_STARTS:] in content for content in reversed(self._world.store.objects.values())
+            ):
                 raise Violation("DL1", f"{topic}: offset {base_offset} is acknowledged, and in no object")
             self._ledger.count("DL1")
-        for one in records_of(memoryview(batch), self._codecs) if topic in self.records else ():
+        for record in records_of(memoryview(batch), self._codecs) if topic in self.records else ():
             self._place(
-                topic, Record(one.key, one.value, one.headers, one.timestamp, base_offset + one.offset)
+                topic,
+                Record(
+                    record.key, record.value, record.headers, record.timestamp, base_offset + record.offset
+                ),
             )
 
     def _place(self, topic: str, record: Record) -> None:
-        known = self.records[topic].setdefault(record.offset, record)
-        if known != record:
-            raise Violation("DL2", f"{topic}: offset {record.offset} has {record}, and had {known}")
-        first = self._offsets.setdefault(record.value, record.offset)
-        if first != record.offset:
-            raise Violation("DL3", f"{topic}: the record at offset {first} is also at {record.offset}")
+        earlier = self.records[topic].setdefault(record.offset, record)
+        if earlier != record:
+            raise Violation("DL2", f"{topic}: offset {record.offset} has {record}, and had {earlier}")
+        earlier_offset = self._offsets.setdefault(record.value, record.offset)
+        if earlier_offset != record.offset:
+            raise Violation(
+                "DL3", f"{topic}: the record at offset {earlier_offset} is also at {record.offset}"
+            )
         self._ledger.count("DL3")
 
     def fetched(self, topic: str, offset: int, data: PartitionData, *, is_committed: bool) -> int:
         """Check the response to a fetch, and return the offset of the next."""
-        aborts = sorted((one.first_offset, one.producer_id) for one in data.aborted_transactions or ())
-        found, end, aborting = set(), offset, set()
+        aborts = sorted(
+            (aborted.first_offset, aborted.producer_id) for aborted in data.aborted_transactions or ()
+        )
+        fetched_offsets, end, aborting = set(), offset, set()
         for batch, header in whole_batches(topic, memoryview(cast("bytes", data.records or b"")), "DL2"):
             end = max(end, header.last_offset + 1)
             while aborts and aborts[0][0] <= header.last_offset:
@@ -75,13 +90,15 @@ class DisklessOracle:
                 aborting.discard(header.producer_id)
             for record in () if header.is_control or topic == BRIEF else records_of(batch, self._codecs):
                 self._place(topic, record)
-                found.add(record.offset)
+                fetched_offsets.add(record.offset)
                 if is_committed and header.producer_id not in aborting:
                     self._show(topic, record)
-        for at in (one for one in range(offset, end) if one in self.records.get(topic, ())):
+        for known_offset in (
+            candidate for candidate in range(offset, end) if candidate in self.records.get(topic, ())
+        ):
             self._ledger.count("DL2")
-            if at not in found:
-                raise Violation("DL2", f"{topic}: a fetch at {offset} lacks the record at {at}")
+            if known_offset not in fetched_offsets:
+                raise Violation("DL2", f"{topic}: a fetch at {offset} lacks the record at {known_offset}")
         return end
 
     def _show(self, topic: str, record: Record) -> None:
@@ -91,8 +108,8 @@ class DisklessOracle:
 
     def searched(self, topic: str, timestamp: int, offset: int) -> None:
         """Check the offset that a search by time has found."""
-        passed = (one for one in self.records[topic].values() if one.offset < offset)
-        if missed := next((one for one in passed if (one.timestamp or 0) >= timestamp), None):
+        skipped = (record for record in self.records[topic].values() if record.offset < offset)
+        if missed := next((record for record in skipped if (record.timestamp or 0) >= timestamp), None):
             raise Violation("DL6", f"{topic}: time {timestamp} gives offset {offset}, not {missed.offset}")
         self._ledger.count("DL6")
 
@@ -116,7 +133,7 @@ class DisklessOracle:
         self._ledger.count("DL4", len(self.committed))
 
     def unsettled(self) -> Iterator[Violation]:
-        """Yield what the brokers have yet to do."""
+        """Yield a violation for each piece of cleanup that the brokers have yet to do."""
         named: set[str] = set()
         for host in self._world.hosts:
             node = node_on(host)

@@ -1,4 +1,8 @@
-"""Writers and readers of diskless topics, and an operator who trims, moves and deletes them."""
+"""The simulator's workload for diskless topics: writers, readers, and an operator who trims, moves and deletes.
+
+Each client is a script: a generator that yields requests and receives the responses. `oracle.py` has the
+invariants, and defines bundles and extents.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -50,12 +54,12 @@ _TOPICS: Final = {
     BRIEF: _DISKLESS,
 }
 _FUTURE_MS: Final = 1 << 42
-"""No record grows old, so only closed segments and the interval cause extents."""
+"""The base of all timestamps. No record grows old, so only closed segments and the interval cause extents."""
 _TICK_MS: Final = 70
-"""How far a batch moves its topic's clock."""
+"""The step in a topic's timestamps from one batch to the next."""
 _PATIENCE_NS: Final = 50_000 * MS
 _APPEND_MS: Final = 800
-"""Long enough to wait for a takeover."""
+"""The timeout of a produce request, which is long enough for another broker to take the partition over."""
 _SAMPLES: Final = 5
 _EMPTY_FETCHES_MAX: Final = 5
 
@@ -70,7 +74,7 @@ class DisklessClients(WorkloadClients):
         self._oracle = DisklessOracle(world, shared.ledger, shared.codecs)
         self._clients = RoutedClients(world, chance)
         self._batches = dict.fromkeys(_TOPICS, 0)
-        """How many were built for each topic, which is its clock."""
+        """The number of batches built for each topic, from which their timestamps are computed."""
         self._repeats: list[tuple[str, bytes]] = []
         """The only batch of each of some idempotent producers, with its topic."""
 
@@ -105,7 +109,7 @@ class DisklessClients(WorkloadClients):
     # ---- producers -----------------------------------------------------------------------------------
 
     def _produce(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
-        """Write without a producer id, and never twice. It stays with a leader for as long as that accepts."""
+        """Write without a producer id, and never retry. Stay with a leader for as long as it accepts writes."""
         while not self._shared.is_over:
             topic = chance.one_of(*_TOPICS)
             for _ in range(chance.one_of(1, 3, 12) if (yield from route.to_leader(topic, 0)) else 0):
@@ -123,19 +127,19 @@ class DisklessClients(WorkloadClients):
             if self._repeats and chance.happens(0.6):
                 yield from self._append(route, *chance.one_of(self._repeats[-1], *self._repeats))
                 continue
-            begun = yield from route.ask(InitProducerIdRequest(transactional_id=None), 4)
-            if begun and not begun.error_code:
+            granted = yield from route.ask(InitProducerIdRequest(transactional_id=None), 4)
+            if granted and not granted.error_code:
                 topic = chance.one_of(*KEPT, TRIMMED)
-                fields = {"producer_id": begun.producer_id, "producer_epoch": 0, "base_sequence": 0}
+                fields = {"producer_id": granted.producer_id, "producer_epoch": 0, "base_sequence": 0}
                 self._repeats.append((topic, self._batch(name, topic, chance, b"", fields)))
                 yield from self._append(route, *self._repeats[-1])
 
     def _transact(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
             request = InitProducerIdRequest(transactional_id=FIRST, transaction_timeout_ms=2500)
-            begun = (yield from route.to_coordinator(FIRST, 1)) and (yield from route.ask(request, 5))
-            if begun and not begun.error_code:
-                producer = {"producer_id": begun.producer_id, "producer_epoch": begun.producer_epoch}
+            granted = (yield from route.to_coordinator(FIRST, 1)) and (yield from route.ask(request, 5))
+            if granted and not granted.error_code:
+                producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
                 yield from self._run_transaction(name, route, chance, producer)
             yield Wait(50 + chance.below(200) + self._shared.rest_ms)
 
@@ -188,23 +192,25 @@ class DisklessClients(WorkloadClients):
             topic = chance.one_of(*KEPT, TRIMMED)
             if not (yield from route.to_leader(topic, 0)):
                 continue
-            known, isolation = self._oracle.records[topic], chance.below(2)
-            offset = max(known, default=0) if chance.happens(0.6) else chance.one_of(0, *known)
+            known_records, isolation = self._oracle.records[topic], chance.below(2)
+            offset = (
+                max(known_records, default=0) if chance.happens(0.6) else chance.one_of(0, *known_records)
+            )
             for _ in range(4):
                 if (offset := (yield from self._fetch(route, topic, offset, chance, isolation))) is None:
                     break
             if topic in KEPT:
                 time_ms = _FUTURE_MS + chance.below(1 + _TICK_MS * self._batches[topic])
-                if (found := (yield from listed(route, topic, time_ms))) is not None:
-                    self._oracle.searched(topic, time_ms, found)
+                if (found_offset := (yield from listed(route, topic, time_ms))) is not None:
+                    self._oracle.searched(topic, time_ms, found_offset)
                 self._oracle.started(topic, (yield from listed(route, topic, EARLIEST)) or 0)
 
     def _fetch(
         self, route: BrokerRoute, topic: str, offset: int, chance: RandomStream, isolation: int
     ) -> WorkloadSubscript:
         """Return the offset after the records of one fetch; None after a failure."""
-        wanted = FetchPartition(fetch_offset=offset, partition_max_bytes=chance.one_of(1, 300, 1 << 20))
-        topics = [FetchTopic(topic=topic, partitions=[wanted])]
+        partition = FetchPartition(fetch_offset=offset, partition_max_bytes=chance.one_of(1, 300, 1 << 20))
+        topics = [FetchTopic(topic=topic, partitions=[partition])]
         is_kept = topic in KEPT and offset in self._oracle.records[topic]  # before the fetch is sent
         response = yield from route.ask(
             FetchRequest(topics=topics, max_wait_ms=300, min_bytes=1, isolation_level=isolation), 12
@@ -237,14 +243,14 @@ class DisklessClients(WorkloadClients):
                     yield from route.ask(request)
 
     def _move(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
-        """Move a partition while a bundle with its piece is under way."""
+        """Move a partition while a bundle with one of its batches is being uploaded."""
         while not self._shared.is_over:
             yield Wait(50 + chance.below(250) + self._shared.rest_ms)
             topic = chance.one_of(*KEPT)
-            if not self._shared.rest_ms and (found := (yield from route.to_leader(topic, 0))):
+            if not self._shared.rest_ms and (metadata := (yield from route.to_leader(topic, 0))):
                 yield from send(route, topic, self._batch(name, topic, chance), None, timeout_ms=1)
                 yield Wait(chance.below(40))
-                successor = found.partitions[0].leader_id % self._shared.knobs.nodes + 1
+                successor = metadata.partitions[0].leader_id % self._shared.knobs.nodes + 1
                 yield from route.ask(moves(topic, [successor])[0])
 
     # ---- the end -------------------------------------------------------------------------------------
@@ -254,26 +260,27 @@ class DisklessClients(WorkloadClients):
         for topic in (*KEPT, TRIMMED):
             while (yield from self._append(route, topic, self._batch(name, topic, chance))) is None:
                 yield from self._bear(Violation("DL8", f"{topic} takes no write"), until)
-            found = yield from route.to_leader(topic, 0)
-            leader = found.partitions[0].leader_id if found else 0
+            metadata = yield from route.to_leader(topic, 0)
+            leader = metadata.partitions[0].leader_id if metadata else 0
             yield from route.ask(moves(topic, [leader % self._shared.knobs.nodes + 1])[0])
-            while wrong := (yield from self._unread(route, topic, chance)):
-                yield from self._bear(wrong, until)
+            while violation := (yield from self._unread(route, topic, chance)):
+                yield from self._bear(violation, until)
         self._oracle.all_read()
         for topic, batch in self._repeats[:: 1 + len(self._repeats) // _SAMPLES]:
             yield from self._append(route, topic, batch)
-        while wrong := next(self._oracle.unsettled(), None):
-            yield from self._bear(wrong, until)
+        while violation := next(self._oracle.unsettled(), None):
+            yield from self._bear(violation, until)
         self._shared.ledger.count("DL7", len(self._world.store.names))
         self._shared.ledger.count("DL8")
 
     def _bear(self, wrong: Violation, until: int) -> WorkloadSubscript:
+        """Pause before another attempt, or raise the violation if the deadline has passed."""
         if self._world.time_ns > until:
             raise wrong
         yield Wait(300)
 
     def _unread(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:
-        """Read a whole topic, once no transaction is open in it; return what has prevented that."""
+        """Read a whole topic, in which no transaction may be open. Return a Violation if that fails, else None."""
         offset = start = (yield from route.to_leader(topic, 0)) and (
             yield from listed(route, topic, EARLIEST)
         )
@@ -282,13 +289,15 @@ class DisklessClients(WorkloadClients):
             return Violation("DL8", f"{topic} does not list its offsets, or has an open transaction")
         self._oracle.started(topic, start)
         self._oracle.ended(topic, start, end)
-        empty = 0
+        empty_fetches = 0
         while offset < end:
-            after = yield from self._fetch(route, topic, offset, chance, 1)
-            empty = empty + 1 if after == offset else 0  # the store may take longer than a fetch waits
-            if after is None or empty > _EMPTY_FETCHES_MAX:
+            next_offset = yield from self._fetch(route, topic, offset, chance, 1)
+            empty_fetches = (
+                empty_fetches + 1 if next_offset == offset else 0
+            )  # the store may take longer than a fetch waits
+            if next_offset is None or empty_fetches > _EMPTY_FETCHES_MAX:
                 return Violation("DL8", f"{topic} cannot be read at offset {offset} of {start} to {end}")
-            offset = after
+            offset = next_offset
         return None
 
 

@@ -25,14 +25,16 @@ from rafka.sim.world.process import Boot
 ENCRYPTION_KEYS: Final = {name: name.encode() * KEY_BYTES for name in "abc"}
 _FINGERPRINT_AND_SALT: Final = slice(63, 87)
 _IN_RECORDS: Final = b"producer-"
+"""Text that occurs in the values of the simulated producers, and so reveals records in plain."""
 
 
 class EncryptionOracle:
-    """count: called with the name of each invariant that was checked."""
+    """Checks the writes of all brokers. `count` is called with an invariant's code each time that it is checked."""
 
     def __init__(self, count: Callable[[str], None]) -> None:
         self._count = count
         self._messages: dict[bytes, bytes] = {}
+        """The encrypted bytes of each batch, by its key fingerprint and salt."""
 
     def watching(self, boot: Boot) -> Boot:
         """Return a boot function whose brokers report their writes."""

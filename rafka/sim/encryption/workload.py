@@ -1,4 +1,7 @@
-"""An operator who keeps rotating the keys of the other clients' topics."""
+"""The simulator's workload for encryption: an operator keeps rotating the keys of the other clients' topics.
+
+`oracle.py` checks what the brokers write meanwhile.
+"""
 
 from collections.abc import Callable
 from functools import partial

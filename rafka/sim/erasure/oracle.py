@@ -1,11 +1,14 @@
-"""Judges erasures by what readers get, and by the bytes on the disks and in the store.
+"""Checks simulated erasures, by what readers get and by the bytes on the disks and in the object store.
 
-ER1  Once every copy is reported done, no file or object has an erased value, then or later. A put that was
-     in flight at the erasure may land afterwards; its object must go in the end.
-ER2  No leader of the erasure's epoch or a later one gives a reader an erased record.
-ER3  Every other acknowledged record stays at its offset, also a later one of the same key.
-ER4  In the end every copy is done.
-ER5  The other records still have their receipts.
+An erasure removes all records of a key from a topic. Each place that holds the topic's records, such as a replica,
+is a copy, and is reported as pending until it is done. A receipt is a signed proof that a record is at an offset.
+
+    ER1  Once every copy is reported done, no file or object has an erased value, then or later. A put that
+         was in flight at the erasure may land afterwards; its object must go in the end.
+    ER2  No leader of the erasure's epoch or a later one gives a reader an erased record.
+    ER3  Every other acknowledged record stays at its offset, also a later one of the same key.
+    ER4  In the end every copy is done.
+    ER5  The other records still have their receipts.
 """
 
 import re
@@ -27,25 +30,29 @@ _VALUE: Final = re.compile(rb"<er [0-9]+>")
 
 @mutable
 class AskedErasure:
-    """values: those that were acknowledged before it was asked for. count, epoch: once they are known."""
+    """An erasure that a client has requested."""
 
     topic: str
     key: bytes
     values: set[bytes]
+    """The values of the key that were acknowledged before the request. All of them must disappear."""
     count: int = 0
+    """The `count` of the EraseRecords response, or 0 until the request is confirmed."""
     epoch: int | None = None
+    """The leader epoch from which the erasure applies, or None until it is known."""
     is_done: bool = False
 
 
 @mutable
 class ErasureOracle:
-    """kept: by topic and offset, the acknowledged records that no erasure may cover."""
+    """The checks of one run. Every record has a unique value, which can be searched for in files."""
 
     world: World
     ledger: Ledger
     codecs: Codecs
     asked: list[AskedErasure] = field(factory=list)
     kept: dict[str, dict[int, Record]] = field(factory=lambda: {KEPT: {}, TIERED: {}})
+    """The acknowledged records that no erasure may cover, by topic and offset."""
     _acknowledged: dict[tuple[str, bytes], set[bytes]] = field(factory=dict)
     _doubtful: set[bytes] = field(factory=set)
     """The values that an erasure may cover."""
@@ -58,16 +65,19 @@ class ErasureOracle:
         self.world.store.on_put = self._landed
 
     def _landed(self, name: str, content: bytes) -> None:
-        if any(one.values.intersection(_VALUE.findall(content)) for one in self.asked):
+        if any(erasure.values.intersection(_VALUE.findall(content)) for erasure in self.asked):
             self.ledger.allows(LATE_OBJECT)
             self._late.add(name)
 
     def late_object(self) -> Violation | None:
-        """Return what is wrong while such an object has an erased value."""
-        gone, store = {value for one in self.asked if one.is_done for value in one.values}, self.world.store
+        """Return a violation if an object that landed after an erasure still has an erased value, else None."""
+        erased, store = (
+            {value for erasure in self.asked if erasure.is_done for value in erasure.values},
+            self.world.store,
+        )
         for name in sorted(self._late.intersection(store.objects)):
-            if found := sorted(gone.intersection(_VALUE.findall(store.objects[name]))):
-                return Violation("ER1", f"{name} has the erased {found[0]!r}")
+            if remaining := sorted(erased.intersection(_VALUE.findall(store.objects[name]))):
+                return Violation("ER1", f"{name} has the erased {remaining[0]!r}")
         return None
 
     def record(self, topic: str, key: bytes | None, timestamp: int) -> Record:
@@ -76,58 +86,70 @@ class ErasureOracle:
         value = b"<er %d>" % self._serial
         if key is not None:
             self._sent.setdefault((topic, key), []).append(value)
-        if any((one.topic, one.key) == (topic, key) and not one.is_done for one in self.asked):
+        if any(
+            (erasure.topic, erasure.key) == (topic, key) and not erasure.is_done for erasure in self.asked
+        ):
             self._doubtful.add(value)
         return Record(key, value, (), timestamp)
 
     def acknowledged(self, topic: str, records: list[Record], base_offset: int) -> None:
-        """Take a batch that was acknowledged."""
-        for offset, one in enumerate(records, base_offset):
-            if one.key is not None and one.value is not None:
-                self._acknowledged.setdefault((topic, one.key), set()).add(one.value)
-            if topic in self.kept and one.value not in self._doubtful:
-                self.kept[topic][offset] = Record(one.key, one.value, (), one.timestamp, offset)
+        """Remember a batch that was acknowledged."""
+        for offset, record in enumerate(records, base_offset):
+            if record.key is not None and record.value is not None:
+                self._acknowledged.setdefault((topic, record.key), set()).add(record.value)
+            if topic in self.kept and record.value not in self._doubtful:
+                self.kept[topic][offset] = Record(record.key, record.value, (), record.timestamp, offset)
 
     def asking(self, topic: str, key: bytes) -> AskedErasure:
-        """Take an erasure that is about to be asked for."""
+        """Note an erasure that is about to be requested, and return its entry."""
         self._doubtful.update(self._sent.get((topic, key), ()))
         if topic in self.kept:
-            self.kept[topic] = {at: one for at, one in self.kept[topic].items() if one.key != key}
+            self.kept[topic] = {
+                offset: record for offset, record in self.kept[topic].items() if record.key != key
+            }
         self.asked.append(AskedErasure(topic, key, set(self._acknowledged.get((topic, key), ()))))
         return self.asked[-1]
 
     def fetched(self, topic: str, offset: int, leader_epoch: int, data: PartitionData) -> int:
         """Check the response of a leader in a known epoch, and return the offset of the next fetch."""
-        found, end = dict[int, Record](), offset
+        fetched, end = dict[int, Record](), offset
         for batch, header in whole_batches(memoryview(cast("bytes", data.records or b""))):
             end = max(end, header.last_offset + 1)
-            found |= {
-                one.offset: one for one in (() if header.is_control else records_of(batch, self.codecs))
+            fetched |= {
+                record.offset: record
+                for record in (() if header.is_control else records_of(batch, self.codecs))
             }
-        values = {one.value for one in found.values()}
-        for one in self.asked:
-            if one.topic == topic and one.epoch is not None and one.epoch <= leader_epoch:
+        values = {record.value for record in fetched.values()}
+        for erasure in self.asked:
+            if erasure.topic == topic and erasure.epoch is not None and erasure.epoch <= leader_epoch:
                 self.ledger.count("ER2")
-                if shown := sorted(one.values & values):
+                if shown := sorted(erasure.values & values):
                     raise Violation("ER2", f"{topic}: epoch {leader_epoch} gives the erased {shown[0]!r}")
-        known = self.kept.get(topic, {})
-        for at in (one for one in range(offset, end) if one in known):
+        kept = self.kept.get(topic, {})
+        for kept_offset in (candidate for candidate in range(offset, end) if candidate in kept):
             self.ledger.count("ER3")
-            if found.get(at) != known[at]:
-                raise Violation("ER3", f"{topic}: offset {at} has {found.get(at)}, not {known[at]}")
+            if fetched.get(kept_offset) != kept[kept_offset]:
+                raise Violation(
+                    "ER3",
+                    f"{topic}: offset {kept_offset} has {fetched.get(kept_offset)}, not {kept[kept_offset]}",
+                )
         return end
 
     def search(self) -> None:
-        """Look for the values of the erasures that are done."""
-        gone = {value for one in self.asked if one.is_done for value in one.values}
-        for place, content in self._contents() if gone else ():
+        """Search all files and objects for the values of the finished erasures. Raises Violation."""
+        erased = {value for erasure in self.asked if erasure.is_done for value in erasure.values}
+        for location, content in self._contents() if erased else ():
             self.ledger.count("ER1")
-            if found := sorted(gone.intersection(_VALUE.findall(content))):
-                raise Violation("ER1", f"{place} has the erased {found[0]!r}")
+            if remaining := sorted(erased.intersection(_VALUE.findall(content))):
+                raise Violation("ER1", f"{location} has the erased {remaining[0]!r}")
 
     def _contents(self) -> Iterator[tuple[str, bytes]]:
         for host in self.world.hosts:
             for name, inode in host.disk.files.items():
                 if inode is not None and not name.startswith("__"):
                     yield f"{name} on {host.name}", bytes(inode.data + inode.synced)
-        yield from (one for one in self.world.store.objects.items() if one[0] not in self._late)
+        yield from (
+            name_and_content
+            for name_and_content in self.world.store.objects.items()
+            if name_and_content[0] not in self._late
+        )

@@ -1,4 +1,8 @@
-"""Writers and readers of keyed topics, a client that erases keys, and an operator who moves and trims the topics."""
+"""The simulator's workload for erasure: clients write, read and erase keys, and an operator moves and trims topics.
+
+Each client is a script: a generator that yields requests and receives the responses. `oracle.py` has the
+invariants, and defines erasures and copies.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -118,10 +122,10 @@ class ErasureClients(WorkloadClients):
     def _transact(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
             request = InitProducerIdRequest(transactional_id=KEPT, transaction_timeout_ms=1200)
-            begun = (yield from route.to_coordinator(KEPT, 1)) and (yield from route.ask(request, 5))
+            granted = (yield from route.to_coordinator(KEPT, 1)) and (yield from route.ask(request, 5))
             topic = chance.one_of(KEPT, COMPACTED)
-            if begun and not begun.error_code and (yield from route.to_leader(topic, 0)):
-                producer = {"producer_id": begun.producer_id, "producer_epoch": begun.producer_epoch}
+            if granted and not granted.error_code and (yield from route.to_leader(topic, 0)):
+                producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
                 yield from self._append(route, topic, chance, transactional=True, base_sequence=0, **producer)
                 yield Wait(chance.one_of(0, 100, 500))
                 if (yield from route.to_coordinator(KEPT, 1)):
@@ -147,25 +151,25 @@ class ErasureClients(WorkloadClients):
     def _read(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
             yield Wait(chance.below(150) + self._shared.rest_ms)
-            recent = [one.topic for one in self._oracle.asked[-2:]]
+            recent = [erasure.topic for erasure in self._oracle.asked[-2:]]
             yield from self._unread(route, chance.one_of(*_TOPICS, *recent, *recent), chance, fetches=5)
 
     def _unread(
         self, route: BrokerRoute, topic: str, chance: RandomStream, fetches: int
     ) -> WorkloadSubscript:
-        """Read a topic from its start; return what has kept that from reaching the end."""
-        found = yield from route.to_leader(topic, 0)
-        offset = found and (yield from listed_offset(route, topic, EARLIEST))
+        """Read a topic from its start in at most `fetches` fetches. Return a Violation if the end is not reached."""
+        metadata = yield from route.to_leader(topic, 0)
+        offset = metadata and (yield from listed_offset(route, topic, EARLIEST))
         end = None if offset is None else (yield from listed_offset(route, topic, LATEST))
         while end is not None and offset < end and fetches:
-            epoch, fetches = found.partitions[0].leader_epoch, fetches - 1
-            wanted = FetchPartition(
+            epoch, fetches = metadata.partitions[0].leader_epoch, fetches - 1
+            partition = FetchPartition(
                 fetch_offset=offset,
                 current_leader_epoch=epoch,
                 partition_max_bytes=chance.one_of(300, 1 << 20),
             )
             request = FetchRequest(
-                topics=[FetchTopic(topic=topic, partitions=[wanted])], max_wait_ms=300, min_bytes=1
+                topics=[FetchTopic(topic=topic, partitions=[partition])], max_wait_ms=300, min_bytes=1
             )
             response = yield from route.ask(request, 12)
             if not response or (data := response.responses[0].partitions[0]).error_code:
@@ -180,13 +184,13 @@ class ErasureClients(WorkloadClients):
     def _erase(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
             topic, key = chance.one_of(*_TOPICS), chance.one_of(*_KEYS)
-            if found := (yield from route.to_leader(topic, 0)):
-                asked, hashes = self._oracle.asking(topic, key), [Uuid(key_hash(key, found.topic_id))]
-                request = EraseRecordsRequest(topic=topic, topic_id=found.topic_id, key_hashes=hashes)
+            if metadata := (yield from route.to_leader(topic, 0)):
+                erasure, hashes = self._oracle.asking(topic, key), [Uuid(key_hash(key, metadata.topic_id))]
+                request = EraseRecordsRequest(topic=topic, topic_id=metadata.topic_id, key_hashes=hashes)
                 response = yield from route.ask(request)
                 if response and not response.error_code:
-                    asked.count = response.count
-                    yield from self._learn_epoch(route, asked)
+                    erasure.count = response.count
+                    yield from self._learn_epoch(route, erasure)
             yield Wait(100 + chance.below(900) + self._shared.rest_ms)
 
     def _learn_epoch(self, route: BrokerRoute, asked: AskedErasure) -> WorkloadSubscript:
@@ -197,11 +201,13 @@ class ErasureClients(WorkloadClients):
     def _watch(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
             yield Wait(chance.below(100) + self._shared.rest_ms)
-            if waiting := [one for one in self._oracle.asked if one.count and not one.is_done]:
+            if waiting := [
+                erasure for erasure in self._oracle.asked if erasure.count and not erasure.is_done
+            ]:
                 yield from self._unfinished(route, chance.one_of(*waiting), chance)
 
     def _unfinished(self, route: BrokerRoute, asked: AskedErasure, chance: RandomStream) -> WorkloadSubscript:
-        """Ask every broker, as the command does; return a copy that is pending."""
+        """Ask every broker about an erasure. Return a Violation while a copy is pending, else mark it as done."""
         cluster, answers = (yield from route.ask(MetadataRequest(topics=[]))), {}
         for broker in sorted(cluster.brokers if cluster else (), key=lambda _: chance.draw()):
             route.client.address = broker.host, broker.port
@@ -225,8 +231,10 @@ class ErasureClients(WorkloadClients):
             yield Wait(200 + chance.below(900))
             if chance.happens(0.2) and (yield from route.to_leader(UNCLEAN, 0)):
                 offset = chance.one_of(LATEST, chance.below(40))
-                wanted = DeleteRecordsTopic(name=UNCLEAN, partitions=[DeleteRecordsPartition(offset=offset)])
-                yield from route.ask(DeleteRecordsRequest(topics=[wanted], timeout_ms=500))
+                request_topic = DeleteRecordsTopic(
+                    name=UNCLEAN, partitions=[DeleteRecordsPartition(offset=offset)]
+                )
+                yield from route.ask(DeleteRecordsRequest(topics=[request_topic], timeout_ms=500))
             elif knobs.nodes > 1 and not self._shared.rest_ms:
                 nodes = sorted(range(1, knobs.nodes + 1), key=lambda _: chance.draw())[: knobs.replicas]
                 for request in moves(chance.one_of(*_TOPICS), nodes):
@@ -237,24 +245,26 @@ class ErasureClients(WorkloadClients):
     def _check_all(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         until = self._world.time_ns + _PATIENCE_NS
         self._oracle.search()
-        for asked in {
-            one.topic: one for one in sorted(self._oracle.asked, key=lambda one: one.count)
+        # Only the latest erasure of each topic is awaited.
+        for erasure in {
+            candidate.topic: candidate
+            for candidate in sorted(self._oracle.asked, key=lambda candidate: candidate.count)
         }.values():
-            while asked.count and (wrong := (yield from self._unfinished(route, asked, chance))):
-                self._remove_named(str(wrong))
-                yield from self._bear(wrong, until)
-        for asked in self._oracle.asked:
-            asked.is_done = asked.count > 0
-        while wrong := self._oracle.late_object():
-            yield from self._bear(wrong, until)
+            while erasure.count and (violation := (yield from self._unfinished(route, erasure, chance))):
+                self._remove_named(str(violation))
+                yield from self._bear(violation, until)
+        for erasure in self._oracle.asked:
+            erasure.is_done = erasure.count > 0
+        while violation := self._oracle.late_object():
+            yield from self._bear(violation, until)
         self._oracle.search()
         for topic in _TOPICS:
-            while wrong := (yield from self._unread(route, topic, chance, fetches=1000)):
-                yield from self._bear(wrong, until)
-        known = list(self._oracle.kept[KEPT].values())
-        for record in known[:: 1 + len(known) // _SAMPLES]:
-            while wrong := (yield from self._unproved(route, record)):
-                yield from self._bear(wrong, until)
+            while violation := (yield from self._unread(route, topic, chance, fetches=1000)):
+                yield from self._bear(violation, until)
+        kept = list(self._oracle.kept[KEPT].values())
+        for record in kept[:: 1 + len(kept) // _SAMPLES]:
+            while violation := (yield from self._unproved(route, record)):
+                yield from self._bear(violation, until)
 
     def _remove_named(self, report: str) -> None:
         """Do as a report tells an operator: remove a stray directory, or a copy that a power failure has torn."""
@@ -265,18 +275,20 @@ class ErasureClients(WorkloadClients):
                     host.disk.perform(Unlink(File(name)))
 
     def _bear(self, wrong: Violation, until: int) -> WorkloadSubscript:
+        """Pause before another attempt, or raise the violation if the deadline has passed."""
         if self._world.time_ns > until:
             raise wrong
         yield Wait(300)
 
     def _unproved(self, route: BrokerRoute, record: Record) -> WorkloadSubscript:
+        """Request a record's receipt. Return a Violation unless it is right, or the record was aborted."""
         request = proof_request(ProofKind.RECEIPT, (KEPT, 0), wait_ms=500, offset=record.offset)
         response = (yield from route.to_leader(KEPT, 0)) and (yield from route.ask(request))
         result = response and response.topics[0].partitions[0]
         if response and result.error_code == ErrorCode.INVALID_RECORD and "abort" in result.error_message:
             return None
-        wanted = record_hash(record.offset, record.timestamp or 0, record.key, record.value, ()).hex()
-        if not response or not response.proof or parse_document(response.proof)["hash"] != wanted:
+        expected_hash = record_hash(record.offset, record.timestamp or 0, record.key, record.value, ()).hex()
+        if not response or not response.proof or parse_document(response.proof)["hash"] != expected_hash:
             return Violation("ER5", f"{KEPT}: offset {record.offset} has no right receipt: {result}")
         self._shared.ledger.count("ER5")
         return None
@@ -288,9 +300,9 @@ def _creation() -> CreateTopicsRequest:
             name=name,
             num_partitions=1,
             replication_factor=-1,
-            configs=[CreatableTopicConfig(name=key, value=text) for key, text in own.items()],
+            configs=[CreatableTopicConfig(name=key, value=text) for key, text in config.items()],
         )
-        for name, own in _TOPICS.items()
+        for name, config in _TOPICS.items()
     ]
     return CreateTopicsRequest(topics=topics, timeout_ms=1000)
 

@@ -1,4 +1,8 @@
-"""The applications of a run with mirrors. Each works at one cluster until its `SharedState` is over."""
+"""The applications of a simulated run with mirrors: producers and consumer groups.
+
+Each works at one cluster until its `SharedState` is over. They are scripts: generators that yield requests and
+receive the responses.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -27,7 +31,9 @@ from rafka.sim.transactions.oracle import BALANCES, JOURNAL, TransactionOracle
 from rafka.sim.transactions.producer import ScriptedTransactor
 
 BUSY, IDLE, COMPACTED = TopicPartition(JOURNAL, 0), TopicPartition(JOURNAL, 1), TopicPartition(BALANCES, 0)
+"""The partitions of a run. IDLE gets a record only while it is empty."""
 PLACES: Final = (BUSY, IDLE, COMPACTED)
+"""All partitions that are mirrored."""
 READERS, MOVED = "readers", "moved"
 """A group that commits where the writes are, and one that has moved to a mirror and is ahead there."""
 POLL_MS: Final = 250
@@ -52,12 +58,14 @@ class ClusterApplications:
                 continue
             sequences = dict.fromkeys(PLACES, 0)
             for _ in range(chance.one_of(2, 6, 30)):
-                is_first = not any(one.end for one in self.oracle.named(IDLE, self.cluster)[-1:])
-                place = IDLE if is_first else chance.one_of(BUSY, COMPACTED)
+                is_first = not any(history.end for history in self.oracle.named(IDLE, self.cluster)[-1:])
+                partition = IDLE if is_first else chance.one_of(BUSY, COMPACTED)
                 record = Record(b"%d" % chance.below(6), self.shared.value(name).encode())
-                if not (yield from self._send(route, place, record, granted.producer_id, sequences[place])):
+                if not (
+                    yield from self._send(route, partition, record, granted.producer_id, sequences[partition])
+                ):
                     break
-                sequences[place] += 1
+                sequences[partition] += 1
                 yield Wait(chance.one_of(10, 40, 150))
 
     def _send(
@@ -101,12 +109,14 @@ class ClusterApplications:
         """Commit the position of a consumer that has read everything, or has been reset."""
         while not self.shared.is_over:
             yield Wait(chance.one_of(30, POLL_MS))
-            place = chance.one_of(BUSY, BUSY, IDLE)
-            batches = [one for last in self.oracle.named(place, self.cluster)[-1:] for one in last.batches()]
+            partition = chance.one_of(BUSY, BUSY, IDLE)
+            batches = [
+                batch for last in self.oracle.named(partition, self.cluster)[-1:] for batch in last.batches()
+            ]
             if batches and (yield from route.to_coordinator(READERS)) and not self.shared.is_over:
                 last = chance.one_of(*batches) if chance.happens(0.1) else batches[-1]
                 entry = OffsetCommitRequestPartition(
-                    partition_index=place.partition,
+                    partition_index=partition.partition,
                     committed_offset=last.end,
                     committed_leader_epoch=last.header.leader_epoch,
                 )
@@ -122,7 +132,9 @@ class ClusterApplications:
     ) -> WorkloadScript:
         """Keep reading the offsets of the groups. They have one coordinator."""
         request = OffsetFetchRequest(
-            groups=[OffsetFetchRequestGroup(group_id=one, topics=None) for one in (READERS, MOVED)]
+            groups=[
+                OffsetFetchRequestGroup(group_id=group_entry, topics=None) for group_entry in (READERS, MOVED)
+            ]
         )
         is_connected = False
         while not self.shared.is_over:
@@ -130,10 +142,12 @@ class ClusterApplications:
             if not (is_connected or (yield from route.to_coordinator(READERS))):
                 continue
             response = yield from route.ask(request, NAMES_VERSION)
-            is_connected = response is not None and not any(one.error_code for one in response.groups)
+            is_connected = response is not None and not any(
+                group_entry.error_code for group_entry in response.groups
+            )
             for group in response.groups if is_connected else ():
-                for one in (
-                    each for topic in group.topics for each in topic.partitions if not each.error_code
+                for partition in (
+                    entry for topic in group.topics for entry in topic.partitions if not entry.error_code
                 ):
-                    position = Position(one.committed_offset, one.committed_leader_epoch)
-                    seen(group.group_id, TopicPartition(JOURNAL, one.partition_index), position)
+                    position = Position(partition.committed_offset, partition.committed_leader_epoch)
+                    seen(group.group_id, TopicPartition(JOURNAL, partition.partition_index), position)

@@ -19,7 +19,7 @@ _ABORT = bytes(4)
 
 
 class StoredRecord(NamedTuple):
-    """The values of a run are unique."""
+    """A record in a log. Its value is unique in the run."""
 
     offset: int
     key: bytes | None
@@ -28,13 +28,15 @@ class StoredRecord(NamedTuple):
 
 @attrs.define(eq=False)
 class StoredBatch:
-    """is_gap: a mirror's marker in the place of records that it could not copy."""
+    """A committed batch, shared by the histories of all clusters that have it."""
 
     data: bytes
     header: Header
     records: list[StoredRecord]
     before: "StoredBatch | None" = None
+    """The batch that this one followed where it was first committed, or None."""
     is_gap: bool = False
+    """Whether this is a marker that a mirror wrote in place of records that it could not copy."""
 
     @property
     def end(self) -> int:
@@ -45,8 +47,11 @@ class StoredBatch:
         """Return whether it has the bytes of another batch, or is what compaction may leave of them."""
         if self.data == original.data or not is_compacted:
             return self.data == original.data
-        own, theirs = self.header, original.header
-        is_same = (own.leader_epoch, own.producer_id) == (theirs.leader_epoch, theirs.producer_id)
+        header, original_header = self.header, original.header
+        is_same = (header.leader_epoch, header.producer_id) == (
+            original_header.leader_epoch,
+            original_header.producer_id,
+        )
         return is_same and set(self.records) <= set(original.records)
 
     def ancestry(self) -> Iterator["StoredBatch"]:
@@ -59,41 +64,48 @@ class StoredBatch:
 
 def stored_batches(log: Log, disk: SimDisk, start: int, end: int) -> Iterator[StoredBatch]:
     """Read the batches of a replica that end after `start`, and not after `end`."""
-    skipped = sum(one.base_offset <= start for one in log.segments[1:])
+    skipped = sum(segment.base_offset <= start for segment in log.segments[1:])
     for segment in log.segments[skipped:]:
         # The disk has renamed a compacted segment before the log hears of it.
-        inode, at = (
+        inode, position = (
             disk.files.get(segment.file) or disk.files.get(File(segment.file.removesuffix(".swap"))),
             0,
         )
         data = b"" if inode is None else bytes(inode.data)
-        while at + HEADER_BYTES <= len(data) and start < end:
-            header = Header(data, at)
+        while position + HEADER_BYTES <= len(data) and start < end:
+            header = Header(data, position)
             if header.last_offset >= end:
                 return
             if header.last_offset >= start:
-                own, start = data[at : at + header.size_bytes], header.last_offset + 1
-                records = [StoredRecord(one.offset, one.key, one.value) for one in records_of(own)]
-                yield StoredBatch(own, Header(own, 0), records)
-            at += header.size_bytes
+                batch_bytes, start = data[position : position + header.size_bytes], header.last_offset + 1
+                records = [
+                    StoredRecord(record.offset, record.key, record.value)
+                    for record in records_of(batch_bytes)
+                ]
+                yield StoredBatch(batch_bytes, Header(batch_bytes, 0), records)
+            position += header.size_bytes
 
 
 @attrs.define(eq=False)
 class PartitionHistory:
-    """newest: the last committed batch. start: the highest log start offset that a replica has had."""
+    """The committed batches of one partition in one cluster, and what its mirror has reported about them."""
 
     cluster: str
     key: str
     is_compacted: bool
     newest: StoredBatch | None = None
+    """The last committed batch."""
     start: int = 0
+    """The highest log start offset that a replica has had."""
     ever: dict[int, list[StoredBatch]] = attrs.field(factory=dict)
-    """All batches that it has committed, also those that were cut off, by their ends."""
+    """All batches that were ever committed here, also those that were cut off, by their end offsets."""
     offsets: set[int] = attrs.field(factory=set)
-    """The offsets of the records that it has stored. The source's compaction may have kept others from it."""
+    """The offsets of the records stored here. The source may have compacted others away before they were copied."""
     leader_epoch: int = -1
     cut_epoch: int = -1
-    """The leader epoch of the last rewind. Earlier leaders have a log that no longer counts."""
+    """The leader epoch of the last rewind (a mirror's truncation). Earlier leaders have a log that no longer
+    counts.
+    """
     has_lost: bool = False
     """Whether committed batches were ever cut off."""
     lost: set[StoredRecord] = attrs.field(factory=set)
@@ -105,13 +117,13 @@ class PartitionHistory:
     unproven: set[int] = attrs.field(factory=set)
     """The offsets before which, as the metadata has reported, the source could not confirm the records."""
     unconfirmed: list[StoredBatch] = attrs.field(factory=list)
-    """The batches of a lost history that it has kept after such a report."""
+    """The batches of a lost history that were kept here after such a report."""
     diverged: set[int] = attrs.field(factory=set)
     """The offsets from which, as the metadata has reported, the source had another history."""
     deleted: set[StoredBatch] = attrs.field(factory=set)
     """The batches that a leader's log start offset has passed, since the last restore."""
     parted_unseen: set[StoredBatch] = attrs.field(factory=set)
-    """The batches that it has appended to another history, where the source had deleted all before them."""
+    """The batches that were appended here to another history, where the source had deleted all before them."""
 
     def __str__(self) -> str:
         return f"{self.key} in the {self.cluster}"
@@ -126,22 +138,22 @@ class PartitionHistory:
         return [] if self.newest is None else list(self.newest.ancestry())[::-1]
 
     def add(self, batch: StoredBatch, stored: StoredBatch) -> None:
-        """Commit a batch, of which the log has `stored`."""
+        """Commit a batch. `stored` is what this log holds of it, which compaction may have made smaller."""
         self.newest = batch
         self.ever.setdefault(batch.end, []).append(batch)
-        self.offsets.update(one.offset for one in stored.records)
+        self.offsets.update(record.offset for record in stored.records)
 
     def cut(self, offset: int) -> None:
         """Drop the batches from an offset on."""
         before = set(self.visible())
         self.has_lost |= self.end > offset
-        self.newest = next((one for one in self.batches()[::-1] if one.end <= offset), None)
-        self.offsets = {one for one in self.offsets if one < offset}
+        self.newest = next((batch for batch in self.batches()[::-1] if batch.end <= offset), None)
+        self.offsets = {stored_offset for stored_offset in self.offsets if stored_offset < offset}
         self.lost |= before.difference(self.visible())
 
     def visible(self) -> list[StoredRecord]:
         """Return the records that are in no open or aborted transaction, in the order of their offsets."""
-        found: list[StoredRecord] = []
+        records: list[StoredRecord] = []
         pending: dict[int, list[StoredRecord]] = {}
         for batch in self.batches():
             header = batch.header
@@ -149,15 +161,15 @@ class PartitionHistory:
                 pending.clear()
             elif header.is_control:
                 ended = pending.pop(header.producer_id, [])
-                found += [] if batch.records[0].key == _ABORT else ended
+                records += [] if batch.records[0].key == _ABORT else ended
             elif header.is_transactional:
                 pending.setdefault(header.producer_id, []).extend(batch.records)
             else:
-                found += batch.records
-        return sorted(found)
+                records += batch.records
+        return sorted(records)
 
     def needed(self) -> list[StoredRecord]:
         """Return the visible records that neither retention nor compaction may have removed."""
         records = self.visible()
-        kept = {one.key: one for one in records}.values() if self.is_compacted else records
-        return [one for one in kept if one.offset >= self.start]
+        kept = {record.key: record for record in records}.values() if self.is_compacted else records
+        return [record for record in kept if record.offset >= self.start]

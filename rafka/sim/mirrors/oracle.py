@@ -1,4 +1,13 @@
-"""Checks the replicas of several clusters after each turn of a node. `workload.py` lists the promises."""
+"""Checks that simulated mirrors hold what their sources committed. `workload.py` lists the invariants.
+
+After each turn (step of the event loop) of a node, the oracle reads the batches that its leaders have newly
+committed, and adds them to the history of that partition in that cluster (`history.py`). A batch in a mirror must
+be one that the source has committed, and must continue the same history.
+
+Histories fork when a failover or a restore loses records. A rewind then truncates a mirror to the fork, and saves
+the records that it cuts off in another topic. A mirror reports such events as facts in its metadata (`MirrorFact`).
+`ledger.excuse` counts a case that is permitted although it departs from an invariant.
+"""
 
 from collections.abc import Iterable
 
@@ -16,6 +25,7 @@ from rafka.sim.oracles.node_probe import OPENED
 from rafka.sim.world.disk import SimDisk
 
 SeenReplicas = dict[Partition, tuple[int, ...]]
+"""The state of each replica of a node when it was last checked."""
 
 
 class MirrorOracle:
@@ -35,15 +45,19 @@ class MirrorOracle:
     def named(self, place: TopicPartition, cluster: str = "") -> list[PartitionHistory]:
         """Return the histories under a name, in one cluster or in all. A recreated topic comes last."""
         key = str(place)
-        return [one for one in self.histories.values() if one.key == key and cluster in ("", one.cluster)]
+        return [
+            history
+            for history in self.histories.values()
+            if history.key == key and cluster in ("", history.cluster)
+        ]
 
     # ---- after each turn -----------------------------------------------------------------------------
 
     def turned(self, cluster: str, node: Node, disk: SimDisk, seen: SeenReplicas) -> None:
-        """Check the replicas of a node that have changed. seen: their state at the last call."""
+        """Check the replicas of a node that have changed since the last call. `seen` is updated."""
         if node.startup.stage not in OPENED:
             return
-        for partition in [one for one in seen if one.topic_id not in node.image.topics_by_id]:
+        for partition in [replica for replica in seen if replica.topic_id not in node.image.topics_by_id]:
             del seen[partition]
             self._deleted(partition, disk)
         for partition in node.partitions:
@@ -70,7 +84,7 @@ class MirrorOracle:
                 self._check(self._history(cluster, partition), partition, node.image, disk)
 
     def _deleted(self, partition: Partition, disk: SimDisk) -> None:
-        """Take what a leader has committed in the turn that deleted its topic."""
+        """Record what a leader has committed in the turn that deleted its topic."""
         history, log = self.histories.get((partition.topic_id, partition.index)), partition.log
         if (
             history is not None
@@ -82,13 +96,16 @@ class MirrorOracle:
                 history.add(stored, stored)
 
     def _history(self, cluster: str, partition: Partition) -> PartitionHistory:
-        place = partition.topic_id, partition.index
-        if place not in self.histories:
+        partition_id = partition.topic_id, partition.index
+        if partition_id not in self.histories:
             key = f"{partition.topic}-{partition.index}"
-            self.histories[place] = PartitionHistory(cluster, key, partition.log.config.cleanup_compact)
-        return self.histories[place]
+            self.histories[partition_id] = PartitionHistory(
+                cluster, key, partition.log.config.cleanup_compact
+            )
+        return self.histories[partition_id]
 
     def _check(self, history: PartitionHistory, partition: Partition, image: Image, disk: SimDisk) -> None:
+        """Check a replica's log start offset and, if it leads, the batches that it has newly committed."""
         topic, index, log = partition.topic, partition.index, partition.log
         state = image.own_config(topic).get(MIRROR_STATE)
         source = self.histories.get((source_id(image, topic), index)) if state else None
@@ -124,14 +141,15 @@ class MirrorOracle:
                 history.add(_again(stored, history), stored)
             else:
                 history.add(self._original(stored, history, source), stored)
-        history.deleted.update(one for one in history.batches() if one.end <= log.log_start_offset)
+        history.deleted.update(batch for batch in history.batches() if batch.end <= log.log_start_offset)
 
     def _rewound(self, history: PartitionHistory, offset: int, leader_epoch: int) -> None:
-        before = [one for one in history.needed() if one.offset in history.offsets]
+        """Cut a history at an offset, and remember the records that the rewind must have saved."""
+        before = [record for record in history.needed() if record.offset in history.offsets]
         history.cut(offset)
         history.cut_epoch = leader_epoch
         kept = set(history.visible())
-        self._given_up += [(history, one) for one in before if one not in kept]
+        self._given_up += [(history, record) for record in before if record not in kept]
 
     def _original(
         self, copy: StoredBatch, history: PartitionHistory, source: PartitionHistory | None
@@ -139,16 +157,20 @@ class MirrorOracle:
         """Return the source's batch that a mirror has committed."""
         self.ledger.count("MR1")
         where = f"offset {copy.header.base_offset} of {history}"
-        known = [] if source is None else source.ever.get(copy.end, [])
-        found = [one for one in known if copy.is_copy_of(one, is_compacted=history.is_compacted)]
-        if not found and copy.header.resets_producers and source is not None and copy.end <= source.start:
+        candidates = [] if source is None else source.ever.get(copy.end, [])
+        originals = [
+            candidate
+            for candidate in candidates
+            if copy.is_copy_of(candidate, is_compacted=history.is_compacted)
+        ]
+        if not originals and copy.header.resets_producers and source is not None and copy.end <= source.start:
             copy.is_gap = True
-            found = [copy]
-        if not found:
+            originals = [copy]
+        if not originals:
             raise Violation("MR1", f"the source has not committed the batch at {where}")
-        batch = found[-1]
-        shared = next((one for one in batch.ancestry() if one.end <= history.end), None)
-        is_after_gap = any(one.is_gap for one in batch.ancestry() if one.end > history.end)
+        batch = originals[-1]
+        shared = next((candidate for candidate in batch.ancestry() if candidate.end <= history.end), None)
+        is_after_gap = any(candidate.is_gap for candidate in batch.ancestry() if candidate.end > history.end)
         if batch.is_gap:
             self._check_gap(batch, history)
         elif not is_same_place(shared, history.newest) and not is_after_gap:
@@ -170,17 +192,19 @@ class MirrorOracle:
     def _keep_unconfirmed(self, history: PartitionHistory, successor: StoredBatch) -> None:
         self.ledger.excuse(UNCONFIRMED)
         shared = set(successor.ancestry())
-        history.unconfirmed += [one for one in history.batches() if one not in shared]
-        keys = {record.key for one in history.unconfirmed for record in one.records}
-        self.compacted_away.update((history.key, one.offset) for one in history.visible() if one.key in keys)
+        history.unconfirmed += [batch for batch in history.batches() if batch not in shared]
+        keys = {record.key for batch in history.unconfirmed for record in batch.records}
+        self.compacted_away.update(
+            (history.key, record.offset) for record in history.visible() if record.key in keys
+        )
 
     def _check_gap(self, gap: StoredBatch, history: PartitionHistory) -> None:
-        is_copied = any(gap in one.ever.get(gap.end, ()) for one in self.histories.values())
+        is_copied = any(gap in other.ever.get(gap.end, ()) for other in self.histories.values())
         if is_copied and gap.end == history.end + 1:
             self.ledger.excuse(GAP_IN_CHAIN)
         elif history.end:
             self.ledger.count("MR4")
-            if not any(one and one[0] <= history.end < one[1] for one in history.skipped):
+            if not any(skipped and skipped[0] <= history.end < skipped[1] for skipped in history.skipped):
                 raise Violation("MR4", f"{history} skips from {history.end} to {gap.end} without a report")
 
     # ---- what clients and the operator are told ------------------------------------------------------
@@ -188,22 +212,26 @@ class MirrorOracle:
     def acknowledged(self, cluster: str, place: TopicPartition, offset: int, content: bytes) -> None:
         """Check the acknowledgement of a batch with one record."""
         self.ledger.count("MR5")
-        batches = (one for history in self.named(place, cluster) for one in history.ever.get(offset + 1, ()))
-        if not any(record.value == content for one in batches for record in one.records):
+        batches = (
+            batch for history in self.named(place, cluster) for batch in history.ever.get(offset + 1, ())
+        )
+        if not any(record.value == content for batch in batches for record in batch.records):
             raise Violation("MR5", f"{content!r} is acknowledged at {offset} of {place}, and is not there")
 
     def group_offset(self, cluster: str, place: TopicPartition, found: Position) -> None:
         """Check an offset that a mirror has copied."""
         self.ledger.count("MR6")
-        end = max((end for one in self.named(place, cluster) for end in one.ever), default=0)
+        end = max((end for history in self.named(place, cluster) for end in history.ever), default=0)
         if found.offset > end:
             raise Violation(
                 "MR6", f"a group is at {found.offset} of {place} in the {cluster}, which ends at {end}"
             )
         epochs = {
-            one.header.leader_epoch for each in self.named(place) for one in each.ever.get(found.offset, ())
+            batch.header.leader_epoch
+            for history in self.named(place)
+            for batch in history.ever.get(found.offset, ())
         }
-        is_deleted = any(found.offset <= one.start for one in self.named(place))
+        is_deleted = any(found.offset <= history.start for history in self.named(place))
         is_unknown = found.leader_epoch < 0 and (
             is_deleted or len(epochs) > 1 or self._is_fork(place, found.offset)
         )
@@ -213,11 +241,11 @@ class MirrorOracle:
             )
 
     def _is_fork(self, place: TopicPartition, offset: int) -> bool:
-        """Whether histories part at an offset. A rewind commits such a one, without an epoch."""
+        """Return whether histories fork at an offset. A rewind commits such an offset without a leader epoch."""
         histories = self.named(place)
-        batches = {one for each in histories for some in each.ever.values() for one in some}
-        successors = sum(one.before is not None and one.before.end == offset for one in batches)
-        return successors > 1 or any(offset in one.diverged for one in histories)
+        batches = {batch for history in histories for same_end in history.ever.values() for batch in same_end}
+        successors = sum(batch.before is not None and batch.before.end == offset for batch in batches)
+        return successors > 1 or any(offset in history.diverged for history in histories)
 
     def promoted(self, former: PartitionHistory, successor: PartitionHistory) -> None:
         """Check that a promotion has lost and hidden nothing."""
@@ -226,9 +254,18 @@ class MirrorOracle:
             raise Violation("MR7", f"{successor} is promoted without {min(lost)}")
 
     def rewinds_ended(self, kept: Iterable[PartitionHistory]) -> None:
-        """Check that all that rewinds have cut off or hidden is saved. kept: the partitions that take writes."""
-        saved = (one for one in self.histories.values() if SAVED_SUFFIX in one.key)
-        values = {record.value for one in (*kept, *saved) for record in one.visible()}
+        """Check that every record that a rewind has cut off or hidden is still somewhere.
+
+        It may be in a topic of saved records, or in `kept`, the partitions that take the writes.
+        """
+        saved = (
+            partition_history
+            for partition_history in self.histories.values()
+            if SAVED_SUFFIX in partition_history.key
+        )
+        values = {
+            record.value for partition_history in (*kept, *saved) for record in partition_history.visible()
+        }
         given_up, self._given_up = self._given_up, []
         for history, record in given_up:
             self.ledger.count("MR8")
@@ -241,22 +278,26 @@ class MirrorOracle:
         self.ledger.count("MR2")
         if not end_alike(history, writer):
             raise Violation("MR2", f"{history} does not end with the last batch of {writer}")
-        batches = {one.end: one for one in (*history.batches(), *writer.batches())}
+        batches = {batch.end: batch for batch in (*history.batches(), *writer.batches())}
         stored = list(stored_batches(log, disk, log.log_start_offset, history.end))
         gap_end = 0
-        for one in stored:
-            own = history.ever.get(one.end, [])
-            if any(each.is_gap and each.data == one.data for each in own):
-                gap_end = one.end  # the marker stays if a failover comes before the log start has passed it
+        for batch in stored:
+            committed_here = history.ever.get(batch.end, [])
+            if any(candidate.is_gap and candidate.data == batch.data for candidate in committed_here):
+                gap_end = batch.end  # the marker stays if a failover comes before the log start has passed it
                 continue
-            known = [batches[one.end]] if one.end in batches else own
-            known = known + [each for each in history.unconfirmed if each.end == one.end]
-            if not any(one.is_copy_of(each, is_compacted=history.is_compacted) for each in known):
+            originals = [batches[batch.end]] if batch.end in batches else committed_here
+            originals = originals + [
+                candidate for candidate in history.unconfirmed if candidate.end == batch.end
+            ]
+            if not any(
+                batch.is_copy_of(candidate, is_compacted=history.is_compacted) for candidate in originals
+            ):
                 raise Violation(
-                    "MR1", f"a replica of {history} has another batch at {one.header.base_offset}"
+                    "MR1", f"a replica of {history} has another batch at {batch.header.base_offset}"
                 )
-        held = {record for one in stored for record in one.records}
-        for record in (one for one in history.needed() if one not in held):
+        held = {record for batch in stored for record in batch.records}
+        for record in (candidate for candidate in history.needed() if candidate not in held):
             if record.offset == gap_end - 1 or (
                 record.offset < gap_end and record.offset not in history.offsets
             ):
@@ -265,27 +306,36 @@ class MirrorOracle:
                 raise Violation("MR1", f"a replica of {history} lacks {record}")
             self.ledger.excuse(COMPACTED_AWAY)
             self.compacted_away.update(
-                (history.key, one.offset) for one in history.visible() if one.key == record.key
+                (history.key, candidate.offset)
+                for candidate in history.visible()
+                if candidate.key == record.key
             )
         self.ledger.count("replicas compared")
 
     def _is_replaced_by_lost(self, record: StoredRecord, history: PartitionHistory) -> bool:
-        lost = (one for each in self.histories.values() if each.key == history.key for one in each.lost)
+        lost = (
+            lost_record
+            for other in self.histories.values()
+            if other.key == history.key
+            for lost_record in other.lost
+        )
         return history.is_compacted and any(
-            one.key == record.key and one.offset > record.offset for one in lost
+            lost_record.key == record.key and lost_record.offset > record.offset for lost_record in lost
         )
 
 
 def _again(stored: StoredBatch, history: PartitionHistory) -> StoredBatch:
     """Return a batch as it was first committed, if a restore has brought it back."""
-    known = history.ever.get(stored.end, ())
-    return next((one for one in known if one.data == stored.data and one.before is stored.before), stored)
+    candidates = history.ever.get(stored.end, ())
+    return next(
+        (batch for batch in candidates if batch.data == stored.data and batch.before is stored.before), stored
+    )
 
 
 def end_alike(one: PartitionHistory, other: PartitionHistory) -> bool:
-    """Whether two histories have the same last batch, or have deleted all their batches up to the same offset.
+    """Return whether two histories have the same last batch, or have deleted all up to the same offset.
 
-    The other may still have its batches if the first has reported that it lacks them.
+    `other` may still have its batches if `one` has reported that it lacks them.
     """
     is_empty = one.end == other.end and one.newest in one.deleted
     is_explained = other.newest in other.deleted or one.end in one.revived
@@ -293,5 +343,5 @@ def end_alike(one: PartitionHistory, other: PartitionHistory) -> bool:
 
 
 def is_same_place(one: StoredBatch | None, other: StoredBatch | None) -> bool:
-    """Whether two histories end alike. One that ends with a gap has no record to differ in."""
+    """Return whether two last batches end their histories alike. A gap marker has no record to differ in."""
     return one is other or any(batch is not None and batch.is_gap for batch in (one, other))

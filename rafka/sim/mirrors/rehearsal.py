@@ -1,6 +1,7 @@
-"""A failover and a failback between two simulated clusters that are laid out like a real mirror's.
+"""Rehearses a failover and a failback between two simulated clusters that are laid out like a real mirror's.
 
-Records have one byte, so bandwidth plays no part, and the simulator does not count the brokers' CPU time.
+The result estimates how many records a failover would lose, and how long each step would take. Records have one
+byte, so bandwidth plays no part, and the simulator does not count the brokers' CPU time.
 """
 
 from collections.abc import Callable, Sequence
@@ -40,10 +41,12 @@ SETTINGS: Final = {"auto.create.topics.enable": "false", "replica.fetch.wait.max
 
 @value
 class Rehearsal:
-    """lost: by topic, the acknowledged records that the failover lacks. saved: those that `reverse` has saved."""
+    """The result of a rehearsal. Its durations are in simulated time."""
 
     lost: dict[str, int]
+    """The number of acknowledged records that the target lacks after the failover, by topic."""
     saved: int
+    """The number of records that were saved when the mirror was reversed."""
     failover_ms: int
     reverse_ms: int
     promote_ms: int
@@ -52,22 +55,22 @@ class Rehearsal:
 def rehearse(layout: MirrorLayout, round_trip_ms: int, cut_ms: int) -> Rehearsal:
     """Cut the link for `cut_ms`, lose the source, fail over, and move back. Raises RafkaError."""
     sizes = {"source": layout.source_brokers, "target": layout.target_brokers}
-    for count, most, what in (
+    for count, limit, what in (
         (max(sizes.values()), BROKERS_MAX, "brokers in a cluster"),
         (len(layout.rates), PARTITIONS_MAX, "partitions (--topic selects fewer)"),
         (round(sum(layout.rates.values())), RATE_MAX, "records a second (--topic selects fewer)"),
     ):
-        if count > most:
-            raise RafkaError(f"a rehearsal simulates up to {most} {what}, and this mirror has {count}")
+        if count > limit:
+            raise RafkaError(f"a rehearsal simulates up to {limit} {what}, and this mirror has {count}")
     boots = {
-        name: cluster([f"{name}-{at + 1}" for at in range(size)], SETTINGS, f"{name}-cluster")
+        name: cluster([f"{name}-{index + 1}" for index in range(size)], SETTINGS, f"{name}-cluster")
         for name, size in sizes.items()
     }
     world = World(1, boots, latencies=LATENCIES)
     source, target = (OperatedCluster(world, name) for name in sizes)
-    for one in (source, target):
-        world.sites.place(one.name, [host.name for host in one.hosts])
-        world.sites.place("target", [f"{one.name}-operator"])
+    for site in (source, target):
+        world.sites.place(site.name, [host.name for host in site.hosts])
+        world.sites.place("target", [f"{site.name}-operator"])
     world.sites.connect("source", "target", round_trip_ms=round_trip_ms)
     writers = _begin(layout, source, target)
     world.links.cut(world.sites.around("source"))
@@ -78,7 +81,8 @@ def rehearse(layout: MirrorLayout, round_trip_ms: int, cut_ms: int) -> Rehearsal
     failover_ms, topics = _timed(world, lambda: target.drive(fail_over(MIRROR), None, WAIT_MS))
     lost = {
         topic.name: sum(
-            max(writers.ends.get((topic.name, one.index), 0) - one.cut_offset, 0) for one in topic.partitions
+            max(writers.ends.get((topic.name, partition.index), 0) - partition.cut_offset, 0)
+            for partition in topic.partitions
         )
         for topic in topics
     }
@@ -96,12 +100,15 @@ def _begin(layout: MirrorLayout, source: OperatedCluster, target: OperatedCluste
     """Create the topics and the mirror, and let it follow the writes for a while."""
     world = source.world
     _until(world, lambda: source.is_serving and target.is_serving)
-    for name, places in grouped((one.topic, one) for one in layout.rates).items():
+    for name, partitions in grouped((partition.topic, partition) for partition in layout.rates).items():
         replicas = min(layout.source_replicas[name], len(source.hosts))
-        source.admin("create_topic", name, partitions=len(places), replication_factor=replicas)
+        source.admin("create_topic", name, partitions=len(partitions), replication_factor=replicas)
     settings = {SERVERS: ",".join(source.servers), "replication.factor": str(layout.target_replicas)}
     target.script(alter_mirror, MIRROR, MirrorAction.CREATE, settings)
-    _until(world, lambda: sum(one.lag == 0 for _, one in target.status().followed) == len(layout.rates))
+    _until(
+        world,
+        lambda: sum(partition.lag == 0 for _, partition in target.status().followed) == len(layout.rates),
+    )
     writers = _Writers(source, layout)
     world.pass_time(WARM_MS)
     return writers
@@ -121,17 +128,23 @@ def _timed(world: World, step: Callable[[], T]) -> tuple[int, T]:
 
 
 class _Writers:
-    """Write to each broker of a cluster at the layout's rates. ends: of the acknowledged records."""
+    """Producers that write to each leader of a cluster at the layout's rates."""
 
     def __init__(self, at: OperatedCluster, layout: MirrorLayout) -> None:
         self.ends: dict[tuple[str, int], int] = {}
+        """The offset after the last acknowledged record, by topic and partition."""
         self.is_over = False
         self._world, self._rates = at.world, layout.rates
         self._pause_ms = max(10, sum(map(bool, layout.rates.values())))
         image = at.nodes()[0].image
-        led = grouped((image.topics[one.topic].partitions[one.partition].leader, one) for one in layout.rates)
-        for leader, places in led.items():
-            client = at.world.add_script(f"{at.name}-writer-{leader}", self._write(places), timeout_ms=1000)
+        led = grouped(
+            (image.topics[partition.topic].partitions[partition.partition].leader, partition)
+            for partition in layout.rates
+        )
+        for leader, partitions in led.items():
+            client = at.world.add_script(
+                f"{at.name}-writer-{leader}", self._write(partitions), timeout_ms=1000
+            )
             client.address, client.version = (at.hosts[leader - 1].address, PORT), 12
 
     def _write(self, places: Sequence[TopicPartition]) -> WorkloadScript:
@@ -140,18 +153,28 @@ class _Writers:
         while not self.is_over:
             yield Wait(self._pause_ms)
             seconds = (self._world.time_ns - began_ns) / (1000 * MS)
-            due = {one: count for one in places if (count := int(self._rates[one] * seconds) - sent[one])}
+            due = {
+                partition: count
+                for partition in places
+                if (count := int(self._rates[partition] * seconds) - sent[partition])
+            }
             data = grouped(
-                (one.topic, PartitionProduceData(index=one.partition, records=batch([b"x"] * count)))
-                for one, count in due.items()
+                (
+                    partition.topic,
+                    PartitionProduceData(index=partition.partition, records=batch([b"x"] * count)),
+                )
+                for partition, count in due.items()
             )
-            topics = [TopicProduceData(name=name, partition_data=some) for name, some in data.items()]
-            sent |= {one: sent[one] + count for one, count in due.items()}
+            topics = [
+                TopicProduceData(name=name, partition_data=partition_data)
+                for name, partition_data in data.items()
+            ]
+            sent |= {partition: sent[partition] + count for partition, count in due.items()}
             if not topics or self.is_over:
                 continue
             response = yield from ask(ProduceRequest(acks=-1, timeout_ms=1000, topic_data=topics))
             for topic in response.responses if response else ():
-                for one in (each for each in topic.partition_responses if not each.error_code):
-                    self.ends[topic.name, one.index] = (
-                        one.base_offset + due[TopicPartition(topic.name, one.index)]
+                for result in (entry for entry in topic.partition_responses if not entry.error_code):
+                    self.ends[topic.name, result.index] = (
+                        result.base_offset + due[TopicPartition(topic.name, result.index)]
                     )

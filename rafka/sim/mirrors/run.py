@@ -1,11 +1,13 @@
-"""One simulated run of three clusters that are far apart, and mirror each other.
+"""One simulated run of three clusters that are far apart, named east, west and north, and mirror each other.
 
     1  boot; the east gets topics and records, and the west and the north mirror them
-    2  the operator takes a step (`steps.py`) for each second of the run's time. Faults strike during its first second
+    2  the operator takes a step (`steps.py`), such as a failover, for each second of the run's time.
+       Faults strike during the first second of each step
     3  the writes end; the operator truncates what has diverged, and both mirrors must catch up
     4  every replica is compared with what was committed
 
-Each cluster has one node or three, and a nemesis of its own. The oracles of a single cluster are off.
+Each cluster has one node or three, and a nemesis (fault injector) of its own. `oracle.py` does the checking; the
+checks of a single cluster's replication are off.
 """
 
 import time
@@ -55,7 +57,7 @@ STEP_MS: Final = 1000
 CLIENT_TIMEOUT_MS: Final = 700
 SEGMENT_BYTES_MAX: Final = 4000
 THIN_BYTES_PER_S: Final = 10_000
-"""A faster way carries far more than the producers write, and cannot keep a promotion waiting."""
+"""The rate up to which a link is thin. A faster one carries far more than the producers write."""
 SETTINGS: Final = {
     "auto.create.topics.enable": "false",
     "group.initial.rebalance.delay.ms": "0",
@@ -112,10 +114,10 @@ class MirrorRun:
             self._nemeses["east"], chance.fork("sites"), world.clusters, self._start
         )
         self._clients = {
-            one.name: RoutedClients(
-                world, chance.fork(f"{one.name} clients"), [(host.address, PORT) for host in one.hosts]
+            site.name: RoutedClients(
+                world, chance.fork(f"{site.name} clients"), [(host.address, PORT) for host in site.hosts]
             )
-            for one in self._clusters
+            for site in self._clusters
         }
         self._writing: dict[str, ClusterApplications] = {}
         self._operator = MirrorOperator(
@@ -127,14 +129,14 @@ class MirrorRun:
 
     def _boots(self, name: str, size: int, wrap: Wrap | None) -> list[Boot]:
         factors = {
-            f"{one}.replication.factor": str(size)
-            for one in ("default", "offsets.topic", "transaction.state.log")
+            f"{prefix}.replication.factor": str(size)
+            for prefix in ("default", "offsets.topic", "transaction.state.log")
         }
-        least = dict.fromkeys(("min.insync.replicas", "transaction.state.log.min.isr"), str(size // 2 + 1))
-        beyond = {"log.segment.bytes": str(self._segment_bytes)}
+        min_isr = dict.fromkeys(("min.insync.replicas", "transaction.state.log.min.isr"), str(size // 2 + 1))
+        out_of_bounds = {"log.segment.bytes": str(self._segment_bytes)}
         hosts = [f"{name}-{number}" for number in range(1, size + 1)]
-        plain = cluster(hosts, SETTINGS | factors | least, f"{name}-cluster", beyond)
-        boots: list[Boot] = [partial(self._boot, one, name, at) for at, one in enumerate(plain)]
+        plain = cluster(hosts, SETTINGS | factors | min_isr, f"{name}-cluster", out_of_bounds)
+        boots: list[Boot] = [partial(self._boot, boot, name, index) for index, boot in enumerate(plain)]
         return boots if wrap is None else list(map(wrap, boots))
 
     def _boot(self, boot: Boot, name: str, at: int, entropy: Entropy, now: Now) -> CheckedBroker:
@@ -146,21 +148,21 @@ class MirrorRun:
         return broker
 
     def _connect(self) -> tuple[dict[str, str], bool]:
-        """Draw the ways between the sites. Return the mirrors' settings, and whether the writes' way is thin."""
+        """Draw the links between the sites. Return the mirrors' settings, and whether the east-west link is thin."""
         sites, one_of = self.world.sites, self._chance.fork("ways").one_of
-        for one in self._clusters:
-            sites.place(one.name, [host.name for host in one.hosts])
-        ways = {
+        for site in self._clusters:
+            sites.place(site.name, [host.name for host in site.hosts])
+        links = {
             pair: (one_of(2, 30, 80, 300), one_of(0, 0, 1 << 20, 30_000)) for pair in combinations(NAMES, 2)
         }
-        for pair, (round_trip_ms, bytes_per_s) in ways.items():
+        for pair, (round_trip_ms, bytes_per_s) in links.items():
             sites.connect(*pair, round_trip_ms=round_trip_ms, bytes_per_s=bytes_per_s)
         interval_ms, fetch_bytes, limit = (
             one_of(500, 1000),
             one_of(600, 1 << 20, 1 << 20),
             one_of(0, 0, 0, 20_000),
         )
-        round_trip_ms, bytes_per_s = ways["east", "west"]
+        round_trip_ms, bytes_per_s = links["east", "west"]
         response_bytes = min(fetch_bytes, self._segment_bytes)  # a fetch ends with its segment
         rates = bytes_per_s, limit, response_bytes * 1000 // round_trip_ms
         settings = {
@@ -168,7 +170,9 @@ class MirrorRun:
             "fetch.max.bytes": fetch_bytes,
             "bytes.per.second": limit,
         }
-        return {key: str(one) for key, one in settings.items()}, min(filter(None, rates)) <= THIN_BYTES_PER_S
+        return {key: str(number) for key, number in settings.items()}, min(
+            filter(None, rates)
+        ) <= THIN_BYTES_PER_S
 
     def outcome(self) -> Outcome:
         """Run all phases, and return the outcome."""
@@ -215,9 +219,11 @@ class MirrorRun:
         operator.wait(lambda: "" if operator.history(west, BUSY).end > 2 else "nothing is copied")
         operator.wait(lambda: "" if west.admin("group_offsets", MOVED) else "no offset is copied")
         west.admin("alter_group_offsets", MOVED, {BUSY: 2})
-        for one in map(self._applications, NAMES):
-            script = partial(one.watch, partial(self._saw_offset, one.cluster))
-            self._clients[one.cluster].start(f"{one.cluster}-watcher", script, CLIENT_TIMEOUT_MS)
+        for applications in map(self._applications, NAMES):
+            script = partial(applications.watch, partial(self._saw_offset, applications.cluster))
+            self._clients[applications.cluster].start(
+                f"{applications.cluster}-watcher", script, CLIENT_TIMEOUT_MS
+            )
 
     def _step(self, name: str, delay_ms: int) -> None:
         self._phase, world = name, self.world
@@ -242,7 +248,7 @@ class MirrorRun:
 
     def _await_nodes(self) -> None:
         self._operator.wait(
-            lambda: "" if all(one.is_serving for one in self._clusters) else "a node does not serve"
+            lambda: "" if all(site.is_serving for site in self._clusters) else "a node does not serve"
         )
 
     def _verify(self) -> None:
@@ -250,60 +256,77 @@ class MirrorRun:
         self._end_writes(operator.writer)
         operator.wait(self._unsettled)
         operator.rewinds_ended()
-        for one in self._clusters:
-            for host, node in zip(one.hosts, one.nodes(), strict=True):
-                for place in PLACES:
-                    partition = node.partitions.find(*place)
+        for site in self._clusters:
+            for host, node in zip(site.hosts, site.nodes(), strict=True):
+                for topic_partition in PLACES:
+                    partition = node.partitions.find(*topic_partition)
                     assert partition is not None
-                    self._oracle.ended(partition, host.disk, operator.history(operator.writer, place))
-        for one, source in operator.sources.items():
-            found = operator.insist("verify", partial(_differences, one, source, self._oracle.compacted_away))
-            if found:
-                raise Violation("MR1", f"`rafka mirror verify` in the {one.name}: {found[0]}")
+                    self._oracle.ended(
+                        partition, host.disk, operator.history(operator.writer, topic_partition)
+                    )
+        for site, source in operator.sources.items():
+            differences = operator.insist(
+                "verify", partial(_differences, site, source, self._oracle.compacted_away)
+            )
+            if differences:
+                raise Violation("MR1", f"`rafka mirror verify` in the {site.name}: {differences[0]}")
         self._phase = "done"
 
     def _unsettled(self) -> str:
-        """Return what keeps the clusters from having the same, after a repair of what has diverged."""
+        """Repair what has diverged, and return what still differs between the clusters, or "" if nothing does."""
         self._operator.repair()
         # Commands take time, in which a transaction may time out and get its markers.
         return self._unequal_logs() or self._unequal_groups() or self._unequal_logs()
 
     def _unequal_logs(self) -> str:
         operator = self._operator
-        for place in PLACES:
-            last = operator.history(operator.writer, place)
-            replicas = {one: [node.partitions.find(*place) for node in one.nodes()] for one in self._clusters}
-            for one, own in replicas.items():
-                history = operator.history(one, place)
+        for partition in PLACES:
+            last = operator.history(operator.writer, partition)
+            replicas = {
+                site: [node.partitions.find(*partition) for node in site.nodes()] for site in self._clusters
+            }
+            for site, site_replicas in replicas.items():
+                history = operator.history(site, partition)
                 if history.end != last.end or not end_alike(history, last):
-                    return f"{history} ends at {history.end}, and not as {last} at {last.end}: {operator.problems(one)}"
-                source = operator.sources.get(one, one)
-                start = min((each.log.log_start_offset for each in replicas[source] if each), default=0)
-                for each in own:
+                    return f"{history} ends at {history.end}, and not as {last} at {last.end}: {operator.problems(site)}"
+                source = operator.sources.get(site, site)
+                start = min(
+                    (replica.log.log_start_offset for replica in replicas[source] if replica), default=0
+                )
+                for replica in site_replicas:
                     if (
-                        each is None
-                        or each.log.durable_offset != last.end
-                        or each.log.log_end_offset != last.end
+                        replica is None
+                        or replica.log.durable_offset != last.end
+                        or replica.log.log_end_offset != last.end
                     ):
                         return f"a replica of {history} is behind"
-                    if each.log.log_start_offset < start:
+                    if replica.log.log_start_offset < start:
                         return f"MR3: a replica of {history} starts before its source, which does at {start}"
-                    if each.log.transactions is not None and each.log.transactions.open:
+                    if replica.log.transactions is not None and replica.log.transactions.open:
                         return f"a transaction stays open in {history}"
         return ""
 
     def _unequal_groups(self) -> str:
         operator = self._operator
-        for one, source in operator.sources.items():
-            status = one.status()
-            own_offsets, theirs = (each.admin("group_offsets", READERS) for each in (one, source))
+        for site, source in operator.sources.items():
+            status = site.status()
+            mirror_offsets, source_offsets = (side.admin("group_offsets", READERS) for side in (site, source))
             is_reported = any(f"group {READERS} " in notice for notice in status.notices)
-            kept = {place for place, at in theirs.items() if is_reported and own_offsets.get(place, -1) > at}
-            ends = {place: operator.history(one, place).end for place in theirs if place not in kept}
-            if any(own_offsets.get(place) != min(theirs[place], end) for place, end in ends.items()):
-                return (
-                    f"MR6: the readers are at {own_offsets} in the {one.name}, and at {theirs} at its source"
-                )
+            kept = {
+                partition
+                for partition, offset in source_offsets.items()
+                if is_reported and mirror_offsets.get(partition, -1) > offset
+            }
+            ends = {
+                partition: operator.history(site, partition).end
+                for partition in source_offsets
+                if partition not in kept
+            }
+            if any(
+                mirror_offsets.get(partition) != min(source_offsets[partition], end)
+                for partition, end in ends.items()
+            ):
+                return f"MR6: the readers are at {mirror_offsets} in the {site.name}, and at {source_offsets} at its source"
             if status.problems:
                 return status.problems[0]
         return ""
@@ -315,16 +338,20 @@ class MirrorRun:
         return ClusterApplications(name, shared, self._oracle)
 
     def _begin_writes(self, at: OperatedCluster) -> None:
-        own = self._writing[at.name] = self._applications(at.name)
-        for role, script in (("writer", own.write), ("transactor", own.transact), ("reader", own.read)):
+        applications = self._writing[at.name] = self._applications(at.name)
+        for role, script in (
+            ("writer", applications.write),
+            ("transactor", applications.transact),
+            ("reader", applications.read),
+        ):
             name = f"{at.name}-{role}"
             self._nemeses[at.name].clients[name] = self._clients[at.name].start(
                 name, script, CLIENT_TIMEOUT_MS
             )
 
     def _end_writes(self, at: OperatedCluster) -> None:
-        if (own := self._writing.pop(at.name, None)) is not None:
-            own.shared.is_over = True
+        if (applications := self._writing.pop(at.name, None)) is not None:
+            applications.shared.is_over = True
         for client in self._nemeses[at.name].clients.values():
             client.kill()
 
@@ -338,9 +365,9 @@ class MirrorRun:
 def _differences(
     mirror: OperatedCluster, source: OperatedCluster, excused: set[tuple[str, int]]
 ) -> list[str]:
-    found = mirror.drive(verify(MIRROR, (), Compression()), source)
+    results = mirror.drive(verify(MIRROR, (), Compression()), source)
     return [
-        f"{one.place} at {one.offset}: {one.difference}"
-        for one in found
-        if one.difference and (str(one.place), one.offset) not in excused
+        f"{result.place} at {result.offset}: {result.difference}"
+        for result in results
+        if result.difference and (str(result.place), result.offset) not in excused
     ]

@@ -1,4 +1,7 @@
-"""A simulated cluster with an operator, whose calls advance the world until their work is done."""
+"""A simulated cluster that can be operated with blocking calls, as from a command line.
+
+Each call starts a client of rafka.client in the simulated world, and advances the world until the client is done.
+"""
 
 from collections.abc import Callable, Generator, Mapping
 from contextlib import closing
@@ -23,6 +26,7 @@ T = TypeVar("T")
 P = ParamSpec("P")
 MIRROR = "m"
 ClientUser = Callable[[Any, LibraryClient], Generator[UserStep, None, T]]
+"""A generator that plays the application: it calls a client's machine, and yields what it waits for."""
 
 
 class _Command:
@@ -55,6 +59,7 @@ class _Command:
             self._results.append((yield from self._user(self._client.machine, self._client)))
         except ClientError as error:
             self._results.append(error)
+        # This never completes. If the generator returned, the client would be done and could serve no further call.
         yield Pending[None]()
 
     def close(self) -> None:
@@ -71,11 +76,14 @@ def _calling(method: str, *args: object, **named: object) -> ClientUser[Any]:
 
 
 def _performing(script: Callable[[Topology], Steps[T]]) -> ClientUser[T]:
-    return _calling("perform", lambda at: script(at.topology), about="a script")
+    return _calling("perform", lambda cluster: script(cluster.topology), about="a script")
 
 
 class OperatedCluster:
-    """One of a world's clusters. Its methods raise ClientError. poll_ms: the least pause of a procedure that waits."""
+    """One of a world's clusters, with methods that run commands against it and raise ClientError.
+
+    `poll_ms` is the shortest pause of a procedure that waits for something.
+    """
 
     def __init__(self, world: World, name: str, poll_ms: int = 0) -> None:
         self.world, self.name, self.hosts = world, name, world.clusters[name]
@@ -100,9 +108,9 @@ class OperatedCluster:
 
     def status(self, name: str = MIRROR) -> MirrorStatus:
         """Describe a mirror."""
-        if not (found := self.script(describe_mirrors, name)):
+        if not (statuses := self.script(describe_mirrors, name)):
             raise ClientError(f"the {self.name} has no mirror {name}")
-        return found[0]
+        return statuses[0]
 
     def drive(
         self,
@@ -114,7 +122,9 @@ class OperatedCluster:
         until_ns = self.world.time_ns + patience_ms * MS
 
         def visit(step: Visit) -> object:
-            return (own if step.side is MirrorSide.TARGET else other).call(_performing(step.script))
+            return (target_command if step.side is MirrorSide.TARGET else source_command).call(
+                _performing(step.script)
+            )
 
         def wait(step: Patience) -> None:
             self.world.pass_time(max(step.ms, self._poll_ms))
@@ -122,20 +132,22 @@ class OperatedCluster:
                 raise TimedOut(step.why)
 
         with (
-            closing(_Command(self, make_admin, {})) as own,
-            closing(_Command(source or self, make_admin, {})) as other,
+            closing(_Command(self, make_admin, {})) as target_command,
+            closing(_Command(source or self, make_admin, {})) as source_command,
         ):
             return drive(procedure, visit, wait)
 
     def nodes(self) -> list[Node]:
         """Return the nodes that listen."""
         processes: list[Any] = [host.process for host in self.hosts if host.is_up]
-        return [one.machine.core for one in processes]
+        return [process.machine.core for process in processes]
 
     @property
     def is_serving(self) -> bool:
         """Whether all nodes serve, and none has been told to stop."""
-        serving = [one for one in self.nodes() if one.startup.stage is Stage.SERVING and not _is_leaving(one)]
+        serving = [
+            node for node in self.nodes() if node.startup.stage is Stage.SERVING and not _is_leaving(node)
+        ]
         return len(serving) == len(self.hosts)
 
 

@@ -46,9 +46,10 @@ PATIENCE_MS: Final = 6_000
 
 
 class MirrorOperator:
-    """writer: the cluster that takes the writes. standby: the one of the east and the west that follows it.
+    """The simulated operator. Each name in `STEPS` is one of its methods.
 
-    is_thin: the producers can outrun the mirror between these two.
+    `writer` is the cluster that takes the writes, and `standby` the one of the east and the west that mirrors it.
+    `is_thin` says that the producers can outrun the mirror between these two.
     """
 
     def __init__(
@@ -76,39 +77,45 @@ class MirrorOperator:
 
     def history(self, cluster: OperatedCluster, place: TopicPartition) -> PartitionHistory:
         """Return what a cluster has committed in its newest partition of a name."""
-        found = self._oracle.named(place, cluster.name)
-        return found[-1] if found else PartitionHistory(cluster.name, str(place), is_compacted=False)
+        histories = self._oracle.named(place, cluster.name)
+        return histories[-1] if histories else PartitionHistory(cluster.name, str(place), is_compacted=False)
 
     def insist(self, what: str, attempt: Callable[[], T], done_if: ErrorCode | None = None) -> T | None:
-        """Repeat a command until it succeeds, or fails with the error of a repetition."""
-        until_ns, least = self._world.time_ns + LIMIT_MS * MS, inf
+        """Repeat a command until it succeeds, and return its result. Raise a Violation if it takes too long.
+
+        `done_if` is an error which shows that an earlier attempt has succeeded; the result is then None.
+        """
+        until_ns, least_backlog = self._world.time_ns + LIMIT_MS * MS, inf
         while True:
             try:
                 return attempt()
             except ClientError as error:
                 if isinstance(error, BrokerError) and error.code == done_if:
                     return None
-                if not self.has_writes() and (backlog := self._backlog()) < least:
-                    until_ns, least = self._world.time_ns + LIMIT_MS * MS, backlog
+                if not self.has_writes() and (backlog := self._backlog()) < least_backlog:
+                    until_ns, least_backlog = self._world.time_ns + LIMIT_MS * MS, backlog
                 if self._world.time_ns > until_ns:
-                    name, _, why = str(error).partition(": ")
-                    named = (name, why) if name.startswith("MR") else ("LV", f"{what}: {error}")
+                    name, _, reason = str(error).partition(": ")
+                    named = (name, reason) if name.startswith("MR") else ("LV", f"{what}: {error}")
                     raise Violation(*named) from error
             self._world.pass_time(PAUSE_MS)
 
     def _backlog(self) -> int:
         return sum(
-            max(self.history(self.writer, place).end - self.history(one, place).end, 0)
-            for one in self.sources
-            for place in PLACES
+            max(self.history(self.writer, partition).end - self.history(mirror, partition).end, 0)
+            for mirror in self.sources
+            for partition in PLACES
         )
 
     def wait(self, unmet: Callable[[], str]) -> None:
-        """Wait until nothing is missing. unmet: returns what is, after the name of a promise if it breaks one."""
+        """Wait until `unmet` returns "".
+
+        Until then it returns what is missing, which may begin with the code of the invariant that a timeout breaks.
+        """
 
         def attempt() -> None:
-            if why := unmet():
-                raise ClientError(why)
+            if reason := unmet():
+                raise ClientError(reason)
 
         self.insist("waiting", attempt)
 
@@ -122,7 +129,7 @@ class MirrorOperator:
         configs = {"retention.bytes": str(self._retention_bytes)}
         if name == BALANCES:
             configs = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "segment.ms": "200"}
-        count = sum(one.topic == name for one in PLACES)
+        count = sum(partition.topic == name for partition in PLACES)
         create = partial(self.writer.admin, "create_topic", name, partitions=count, configs=configs)
         self.insist("creating a topic", create, ErrorCode.TOPIC_ALREADY_EXISTS)
 
@@ -144,7 +151,7 @@ class MirrorOperator:
         for cluster in self.sources:
             nodes = cluster.nodes()
             if len(nodes) < len(cluster.hosts) or any(
-                {JOURNAL, BALANCES} - one.image.topics.keys() for one in nodes
+                {JOURNAL, BALANCES} - node.image.topics.keys() for node in nodes
             ):
                 return f"the {cluster.name} lacks a topic"
         return ""
@@ -166,12 +173,12 @@ class MirrorOperator:
                 raise
 
         self.insist("promote", attempt)
-        for place in PLACES:
-            self._oracle.promoted(self.history(self.writer, place), self.history(self.standby, place))
+        for partition in PLACES:
+            self._oracle.promoted(self.history(self.writer, partition), self.history(self.standby, partition))
         self._turn_round()
 
     def _copied(self) -> int:
-        return sum(self.history(self.standby, place).end for place in PLACES)
+        return sum(self.history(self.standby, partition).end for partition in PLACES)
 
     def failover(self) -> None:
         """Cut the writer off one way or both, and fail over while it goes on."""
@@ -187,6 +194,7 @@ class MirrorOperator:
         self._turn_round()
 
     def _turn_round(self) -> None:
+        """Swap the roles of writer and standby, and reverse the mirror."""
         self.writer, self.standby = self.standby, self.writer
         self.begin_writes(self.writer)
         self._linger()
@@ -197,9 +205,12 @@ class MirrorOperator:
         self.rewinds_ended()
 
     def _is_rewinding(self) -> str:
-        """A repeated command does not wait for the truncation that its first attempt began."""
+        """Return a reason to wait while the standby is still being truncated, else "".
+
+        A repeated `reverse` command does not wait for the truncation that its first attempt began.
+        """
         status = self.standby.status()
-        is_cut = all(MirrorFact.REWIND not in one.facts for _, one in status.followed)
+        is_cut = all(MirrorFact.REWIND not in partition.facts for _, partition in status.followed)
         return "" if is_cut and len(status.followed) == len(PLACES) else "the rewind goes on"
 
     def problems(self, cluster: OperatedCluster) -> list[str]:
@@ -208,7 +219,7 @@ class MirrorOperator:
 
     def rewinds_ended(self) -> None:
         """Have the oracle check what was saved."""
-        self._oracle.rewinds_ended(self.history(self.writer, place) for place in PLACES)
+        self._oracle.rewinds_ended(self.history(self.writer, partition) for partition in PLACES)
 
     def trim(self) -> None:
         """Delete all records of a partition at the writer, perhaps some that a paused mirror lacks."""
@@ -216,8 +227,8 @@ class MirrorOperator:
         for cluster in paused:
             self._alter(cluster, MirrorAction.PAUSE)
         self._linger()
-        for place in (BUSY, IDLE):
-            self.delete_records(place)
+        for partition in (BUSY, IDLE):
+            self.delete_records(partition)
         for cluster in paused:
             self._alter(cluster, MirrorAction.RESUME)
 
@@ -232,8 +243,8 @@ class MirrorOperator:
         self._restart(self.sources[cluster])
         self._linger()
         self._alter(cluster, MirrorAction.PAUSE)
-        for one in (self.sources[cluster], self.sources[cluster], cluster):
-            self._restart(one)
+        for victim in (self.sources[cluster], self.sources[cluster], cluster):
+            self._restart(victim)
             self._linger()
         self._alter(cluster, MirrorAction.RESUME)
 
@@ -247,8 +258,10 @@ class MirrorOperator:
         """Put the writer's disks back to a backup, so that it loses records that the mirrors have."""
         hosts = self.writer.hosts
         backups = [host.disk.copy() for host in hosts]
-        own = [one for one in self._oracle.histories.values() if one.cluster == self.writer.name]
-        ends = [one.end for one in own]
+        histories = [
+            history for history in self._oracle.histories.values() if history.cluster == self.writer.name
+        ]
+        ends = [history.end for history in histories]
         self._linger()
         self.end_writes(self.writer)
         self._oracle.has_forked = True
@@ -256,7 +269,7 @@ class MirrorOperator:
             if host.process is not None:
                 host.crash(power=False)
             host.disk.hold({**files, RESTORED: b""})
-        for history, end in zip(own, ends, strict=True):
+        for history, end in zip(histories, ends, strict=True):
             history.cut(end)
             history.deleted.clear()
             history.leader_epoch = -1
@@ -279,21 +292,27 @@ class MirrorOperator:
     def _delete(self, cluster: OperatedCluster) -> None:
         """Delete by id, so that a late request cannot strike the topic's successor."""
         topic_id = next(
-            key[0] for key, one in self._oracle.histories.items() if one is self.history(cluster, BUSY)
+            key[0]
+            for key, history in self._oracle.histories.items()
+            if history is self.history(cluster, BUSY)
         )
         self.insist("deleting a topic", partial(cluster.script, delete_by_id, topic_id))
         self._deleted.add(topic_id)
 
     def _is_unaware(self, cluster: OperatedCluster) -> str:
-        found = (one for topic, one in cluster.status().followed if topic.name == JOURNAL)
-        is_told = any("created it again" in one.problem or MirrorFact.DIVERGED in one.facts for one in found)
+        """Return a reason to wait until a mirror reports that its source's topic was recreated, then ""."""
+        partitions = (partition for topic, partition in cluster.status().followed if topic.name == JOURNAL)
+        is_told = any(
+            "created it again" in partition.problem or MirrorFact.DIVERGED in partition.facts
+            for partition in partitions
+        )
         return "" if is_told else f"the {cluster.name} does not report the new topic"
 
     def _has_old_topic(self) -> str:
         nodes = (node for cluster in (self.writer, *self.sources) for node in cluster.nodes())
         return (
             "a broker has the old topic"
-            if any(self._deleted & one.image.topics_by_id.keys() for one in nodes)
+            if any(self._deleted & node.image.topics_by_id.keys() for node in nodes)
             else ""
         )
 
@@ -302,7 +321,7 @@ class MirrorOperator:
         for cluster in self.sources:
             status = cluster.status()
             if status.state == MIRRORING and any(
-                MirrorFact.DIVERGED in one.facts for _, one in status.followed
+                MirrorFact.DIVERGED in partition.facts for _, partition in status.followed
             ):
                 cluster.drive(truncate(MIRROR, Compression()), None, PATIENCE_MS)
                 self._oracle.ledger.count("truncations")

@@ -1,4 +1,4 @@
-"""Three clusters that mirror each other: see `run.py`."""
+"""Registers the simulator's workload of three clusters that mirror each other (`run.py`)."""
 
 from typing import Any, Final
 
@@ -17,7 +17,7 @@ def _mirror_run(*arguments: Any) -> Simulation:
 WORKLOAD: Final = Workload(
     profile=Profile(
         "mirrors",
-        swarm(*(one for one in ALL if one != "clock"), without=FAILING + DAMAGING + LYING + REPLACING)
+        swarm(*(group for group in ALL if group != "clock"), without=FAILING + DAMAGING + LYING + REPLACING)
         | dict.fromkeys(SITE_FAULTS, SWARM),
         time_ms=3000,
         flush_os=0.0,

@@ -1,4 +1,9 @@
-"""What a workload tells the simulator, and what a run asks of its clients. `table.py` lists the workloads."""
+"""The interface between the simulator and a workload. `table.py` lists the workloads.
+
+A workload puts one feature, such as quotas or share groups, under simulation. It brings clients, broker settings
+and an oracle: the code that checks the feature's invariants. A profile is a named choice of faults and knobs, and a
+knob is a parameter of a run.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
@@ -17,12 +22,13 @@ from rafka.sim.world.process import Boot
 from rafka.sim.world.world import World
 
 Wrap = Callable[[Boot], Boot]
+"""Takes the function that starts a host's broker, and returns one that also instruments the broker."""
 
 
 class WorkloadClients:
-    """The clients of a workload in one run, with the oracle that judges what they are told.
+    """The clients of a workload in one run, with the oracle that checks the responses they get.
 
-    The run calls these methods in order. A broken promise is a `Violation`, raised at any time.
+    The run calls these methods in order. A broken invariant is a `Violation`, raised at any time.
     """
 
     def set_up(self) -> None:
@@ -32,7 +38,7 @@ class WorkloadClients:
         """Act on a cluster that every workload has set up, just before the faults."""
 
     def factories(self) -> Mapping[str, Callable[[], SimClient]]:
-        """Return, for each client that works under faults, the function that starts its next incarnation."""
+        """Return, for each client that works under faults, a function that starts it, also again after a kill."""
         return {}
 
     def drain(self) -> None:
@@ -54,23 +60,25 @@ class Workload:
     """A feature under simulation. Any profile can add it to its runs by setting its first knob."""
 
     profile: Profile
-    """The profile that is named after it."""
+    """The profile that runs this workload, and has its name."""
     knobs: Sequence[Knob]
+    """The workload's parameters. The first one switches it on."""
     promises: Mapping[str, str]
-    """A sentence for each name of a violation."""
+    """A sentence for each invariant, by the code with which a `Violation` names it."""
     clients: Callable[[World, SharedState, RandomStream], WorkloadClients] | None = None
+    """Builds the workload's clients for a run."""
     stream: str = ""
     """The name of the clients' random stream, if it is not the profile's."""
     settings: Mapping[str, str] = attrs.field(factory=dict)
-    """For every broker. Where two workloads of a run disagree, the earlier row of the table wins."""
+    """Settings for every broker. Where two workloads of a run disagree, the earlier row of the table wins."""
     listeners: Callable[[Mapping[str, str], str], dict[str, str]] | None = None
     """Takes a broker's settings and address, and returns the settings with the workload's listeners."""
     oracle: Callable[[Callable[[str], None]], Wrap] | None = None
-    """Takes the function that counts a check, and returns a wrapper of boots that watches brokers from inside."""
+    """Builds a checker that watches brokers from inside. Its argument counts each check, by invariant code."""
     read_segment: Callable[[bytes], bytes] | None = None
     """Turns a segment's file into plain batches, for the comparison of replicas."""
     faults: Mapping[str, Kind] = attrs.field(factory=dict)
-    """Kinds of faults of its own, which it decides with `world.book.source`."""
+    """The workload's own kinds of faults, which it injects through `world.book.source`."""
     run: Callable[..., Simulation] | None = None
     """For a workload with phases of its own: builds the run, from the arguments of `Run`."""
     unavailable: Callable[[], str | None] = lambda: None

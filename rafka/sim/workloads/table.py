@@ -1,7 +1,10 @@
-"""The table of workloads. Profiles, knobs, faults, promises, help and `--profile all` are all derived from it.
+"""The table of workloads. A workload puts one feature under simulation (`interface.py`).
 
-A row names the module that has the `WORKLOAD`. It is no import, so a workload may build on any kind of run and live in
-an outer ring, and help is printed without loading the simulator. Add rows at the end: their order is part of a seed.
+Profiles, knobs, faults, invariants, help and `--profile all` are all derived from this table. A row names the
+module that has the `WORKLOAD`, and does not import it. A workload may therefore build on any kind of run and live
+in a package above the simulator, and help is printed without loading the simulator.
+
+Add rows at the end: their order affects what a seed does.
 """
 
 from importlib import import_module
@@ -50,8 +53,8 @@ TABLE: dict[str, tuple[str, str]] = {
 
 def workload_named(name: str) -> "Workload":
     """Return the workload of a row."""
-    found: Workload = import_module(TABLE[name][0]).WORKLOAD
-    return found
+    workload: Workload = import_module(TABLE[name][0]).WORKLOAD
+    return workload
 
 
 def workloads() -> list["Workload"]:
@@ -66,4 +69,4 @@ def switched_on(knobs: "Knobs") -> list["Workload"]:
 
 def fault_kinds() -> dict[str, Kind]:
     """Return the world's kinds of faults, and then those of the workloads."""
-    return {**KINDS, **{name: kind for one in workloads() for name, kind in one.faults.items()}}
+    return {**KINDS, **{name: kind for workload in workloads() for name, kind in workload.faults.items()}}
