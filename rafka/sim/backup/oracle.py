@@ -214,27 +214,30 @@ class BackupOracle:
                 "BK5", f"{name} is deleted, and no later chain reaches back for the retention time"
             )
 
-    def _judge(self, point: PointId, told: _Acknowledged) -> None:
+    def _judge(self, point: PointId, acknowledged: _Acknowledged) -> None:
         """Restore a point, and check that it is consistent and has all that was acknowledged before it was cut."""
-        self._cut_after[point] = told.moment
+        self._cut_after[point] = acknowledged.moment
         restoration, files = self.restore(point, 1, [1])
         topics = restoration.image.topics_by_id
         cuts = {topics[cut.topic_id].name: cut for cut in restoration.state.cuts}
         for topic in (SCHEMAS_TOPIC, READ, TIERED, TRIMMED, KEYED):
             start, end = cuts[topic].start_offset, cuts[topic].end_offset
-            if end < told.counts[topic] or start > (self.counters.deleted_below if topic == TRIMMED else 0):
+            if end < acknowledged.counts[topic] or start > (
+                self.counters.deleted_below if topic == TRIMMED else 0
+            ):
                 raise Violation(
-                    "BK2", f"{point.name} has {start} to {end} of {topic}: {told.counts[topic]} were told"
+                    "BK2",
+                    f"{point.name} has {start} to {end} of {topic}: {acknowledged.counts[topic]} were told",
                 )
             self._judge_counted(topic, committed_records(files, f"{topic}-0"), range(start, end))
         offsets = _group_offsets(files)
         group_offset, ends = offsets.get(GROUP, -1), (cuts[READ].end_offset, cuts[SCHEMAS_TOPIC].end_offset)
-        if not group_offset <= ends[0] <= ends[1] or (told.has_offset and group_offset < 0):
+        if not group_offset <= ends[0] <= ends[1] or (acknowledged.has_offset and group_offset < 0):
             raise Violation(
                 "BK4", f"{point.name} has offset {group_offset}, {ends[0]} records and {ends[1]} schemas"
             )
         self.transactions.ledger.count("BK4")
-        self._judge_transactions(point, files, offsets, told)
+        self._judge_transactions(point, files, offsets, acknowledged)
         journal = [cut for cut in restoration.state.cuts if topics[cut.topic_id].name == JOURNAL]
         for (_, partition), extents in self.perform(read_extents(point, journal)).items():
             committed = {record.offset for record in committed_records(files, f"{JOURNAL}-{partition}")}
@@ -272,14 +275,14 @@ class BackupOracle:
         self.transactions.ledger.count("BK3" if topic == KEYED else "BK2", len(restored))
 
     def _judge_transactions(
-        self, point: PointId, files: DiskCopy, offsets: dict[str, int], told: _Acknowledged
+        self, point: PointId, files: DiskCopy, offsets: dict[str, int], acknowledged: _Acknowledged
     ) -> None:
         oracle = self.transactions
         records = (stored for index in (0, 1) for stored in committed_records(files, f"{JOURNAL}-{index}"))
         visible = {(stored.value or b"").decode() for stored in records}
         included = {oracle.records[content].transaction for content in visible}
         included |= {oracle.transactions[number] for group, number in offsets.items() if group != GROUP}
-        if lost := [sent.number for sent in told.transactions if sent not in included]:
+        if lost := [sent.number for sent in acknowledged.transactions if sent not in included]:
             raise Violation("BK2", f"{point.name} lacks transaction {lost[0]}")
         for content, record in oracle.records.items():
             transaction = record.transaction

@@ -273,10 +273,10 @@ class DisklessClients(WorkloadClients):
         self._shared.ledger.count("DL7", len(self._world.store.names))
         self._shared.ledger.count("DL8")
 
-    def _bear(self, wrong: Violation, until: int) -> WorkloadSubscript:
+    def _bear(self, violation: Violation, until: int) -> WorkloadSubscript:
         """Pause before another attempt, or raise the violation if the deadline has passed."""
         if self._world.time_ns > until:
-            raise wrong
+            raise violation
         yield Wait(300)
 
     def _unread(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:

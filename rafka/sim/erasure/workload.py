@@ -193,10 +193,12 @@ class ErasureClients(WorkloadClients):
                     yield from self._learn_epoch(route, erasure)
             yield Wait(100 + chance.below(900) + self._shared.rest_ms)
 
-    def _learn_epoch(self, route: BrokerRoute, asked: AskedErasure) -> WorkloadSubscript:
-        response = yield from route.ask(DescribeErasuresRequest(topic=asked.topic, list_from=asked.count - 1))
+    def _learn_epoch(self, route: BrokerRoute, erasure: AskedErasure) -> WorkloadSubscript:
+        response = yield from route.ask(
+            DescribeErasuresRequest(topic=erasure.topic, list_from=erasure.count - 1)
+        )
         if response and response.erasures and (listed := erasure_in(response.erasures[0])):
-            asked.epoch = listed.epoch
+            erasure.epoch = listed.epoch
 
     def _watch(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
@@ -206,21 +208,23 @@ class ErasureClients(WorkloadClients):
             ]:
                 yield from self._unfinished(route, chance.one_of(*waiting), chance)
 
-    def _unfinished(self, route: BrokerRoute, asked: AskedErasure, chance: RandomStream) -> WorkloadSubscript:
+    def _unfinished(
+        self, route: BrokerRoute, erasure: AskedErasure, chance: RandomStream
+    ) -> WorkloadSubscript:
         """Ask every broker about an erasure. Return a Violation while a copy is pending, else mark it as done."""
         cluster, answers = (yield from route.ask(MetadataRequest(topics=[]))), {}
         for broker in sorted(cluster.brokers if cluster else (), key=lambda _: chance.draw()):
             route.client.address = broker.host, broker.port
             yield DropConnection()
-            answer = yield from route.ask(DescribeErasuresRequest(topic=asked.topic))
+            answer = yield from route.ask(DescribeErasuresRequest(topic=erasure.topic))
             if answer and not answer.error_code:
                 answers[broker.node_id] = answer
         if not answers:
-            return Violation("ER4", f"no broker describes {asked.topic}")
-        for copy in copies_of(asked.topic, asked.count, answers):
+            return Violation("ER4", f"no broker describes {erasure.topic}")
+        for copy in copies_of(erasure.topic, erasure.count, answers):
             if copy.pending:
                 return Violation("ER4", f"{copy.name} is pending: {copy.pending}")
-        asked.is_done = True
+        erasure.is_done = True
         self._shared.ledger.count("ER4")
         self._oracle.search()
         return None
@@ -274,10 +278,10 @@ class ErasureClients(WorkloadClients):
                 if (top.endswith(STRAY) and top in report) or (name and f" {name} cannot be read" in report):
                     host.disk.perform(Unlink(File(name)))
 
-    def _bear(self, wrong: Violation, until: int) -> WorkloadSubscript:
+    def _bear(self, violation: Violation, until: int) -> WorkloadSubscript:
         """Pause before another attempt, or raise the violation if the deadline has passed."""
         if self._world.time_ns > until:
-            raise wrong
+            raise violation
         yield Wait(300)
 
     def _unproved(self, route: BrokerRoute, record: Record) -> WorkloadSubscript:

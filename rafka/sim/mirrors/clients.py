@@ -69,22 +69,22 @@ class ClusterApplications:
                 yield Wait(chance.one_of(10, 40, 150))
 
     def _send(
-        self, route: BrokerRoute, place: TopicPartition, record: Record, producer_id: int, sequence: int
+        self, route: BrokerRoute, partition: TopicPartition, record: Record, producer_id: int, sequence: int
     ) -> WorkloadSubscript:
         batch = build_batch(
             [record], timestamp=WALL_MS, producer_id=producer_id, producer_epoch=0, base_sequence=sequence
         )
-        data = PartitionProduceData(index=place.partition, records=batch)
-        topics = [TopicProduceData(name=place.topic, partition_data=[data])]
+        data = PartitionProduceData(index=partition.partition, records=batch)
+        topics = [TopicProduceData(name=partition.topic, partition_data=[data])]
         while not self.shared.is_over:
-            if not (yield from route.to_leader(*place)):
+            if not (yield from route.to_leader(*partition)):
                 continue
             if response := (
                 yield from route.ask(ProduceRequest(acks=-1, timeout_ms=600, topic_data=topics), 12)
             ):
                 result = response.responses[0].partition_responses[0]
                 if not result.error_code:
-                    self.oracle.acknowledged(self.cluster, place, result.base_offset, record.value or b"")
+                    self.oracle.acknowledged(self.cluster, partition, result.base_offset, record.value or b"")
                     return True
                 if result.error_code in (
                     ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
@@ -92,7 +92,7 @@ class ClusterApplications:
                 ):
                     if not sequence:
                         raise Violation(
-                            "MR5", f"the new producer {producer_id} is taken for another in {place}"
+                            "MR5", f"the new producer {producer_id} is taken for another in {partition}"
                         )
                     return False
             yield Wait(POLL_MS / 2)

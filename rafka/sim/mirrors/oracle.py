@@ -240,9 +240,9 @@ class MirrorOracle:
                 "MR6", f"a group's offset in {place} is {found}, and the record has epoch {epochs}"
             )
 
-    def _is_fork(self, place: TopicPartition, offset: int) -> bool:
+    def _is_fork(self, partition: TopicPartition, offset: int) -> bool:
         """Return whether histories fork at an offset. A rewind commits such an offset without a leader epoch."""
-        histories = self.named(place)
+        histories = self.named(partition)
         batches = {batch for history in histories for same_end in history.ever.values() for batch in same_end}
         successors = sum(batch.before is not None and batch.before.end == offset for batch in batches)
         return successors > 1 or any(offset in history.diverged for history in histories)

@@ -130,32 +130,32 @@ def _timed(world: World, step: Callable[[], T]) -> tuple[int, T]:
 class _Writers:
     """Producers that write to each leader of a cluster at the layout's rates."""
 
-    def __init__(self, at: OperatedCluster, layout: MirrorLayout) -> None:
+    def __init__(self, site: OperatedCluster, layout: MirrorLayout) -> None:
         self.ends: dict[tuple[str, int], int] = {}
         """The offset after the last acknowledged record, by topic and partition."""
         self.is_over = False
-        self._world, self._rates = at.world, layout.rates
+        self._world, self._rates = site.world, layout.rates
         self._pause_ms = max(10, sum(map(bool, layout.rates.values())))
-        image = at.nodes()[0].image
+        image = site.nodes()[0].image
         led = grouped(
             (image.topics[partition.topic].partitions[partition.partition].leader, partition)
             for partition in layout.rates
         )
         for leader, partitions in led.items():
-            client = at.world.add_script(
-                f"{at.name}-writer-{leader}", self._write(partitions), timeout_ms=1000
+            client = site.world.add_script(
+                f"{site.name}-writer-{leader}", self._write(partitions), timeout_ms=1000
             )
-            client.address, client.version = (at.hosts[leader - 1].address, PORT), 12
+            client.address, client.version = (site.hosts[leader - 1].address, PORT), 12
 
-    def _write(self, places: Sequence[TopicPartition]) -> WorkloadScript:
-        began_ns, sent = self._world.time_ns, dict.fromkeys(places, 0)
+    def _write(self, partitions: Sequence[TopicPartition]) -> WorkloadScript:
+        began_ns, sent = self._world.time_ns, dict.fromkeys(partitions, 0)
         batch = partial(build_batch, timestamp=WALL_MS)
         while not self.is_over:
             yield Wait(self._pause_ms)
             seconds = (self._world.time_ns - began_ns) / (1000 * MS)
             due = {
                 partition: count
-                for partition in places
+                for partition in partitions
                 if (count := int(self._rates[partition] * seconds) - sent[partition])
             }
             data = grouped(

@@ -139,11 +139,11 @@ class MirrorRun:
         boots: list[Boot] = [partial(self._boot, boot, name, index) for index, boot in enumerate(plain)]
         return boots if wrap is None else list(map(wrap, boots))
 
-    def _boot(self, boot: Boot, name: str, at: int, entropy: Entropy, now: Now) -> CheckedBroker:
+    def _boot(self, boot: Boot, name: str, index: int, entropy: Entropy, now: Now) -> CheckedBroker:
         broker, seen = boot(entropy, now), SeenReplicas()
         assert isinstance(broker, CheckedBroker)
         broker.on_turn = lambda _: self._oracle.turned(
-            name, broker.core, self.world.clusters[name][at].disk, seen
+            name, broker.core, self.world.clusters[name][index].disk, seen
         )
         return broker
 
@@ -288,7 +288,10 @@ class MirrorRun:
             for site, site_replicas in replicas.items():
                 history = operator.history(site, partition)
                 if history.end != last.end or not end_alike(history, last):
-                    return f"{history} ends at {history.end}, and not as {last} at {last.end}: {operator.problems(site)}"
+                    return (
+                        f"{history} ends at {history.end}, and not as {last} at {last.end}: "
+                        f"{operator.problems(site)}"
+                    )
                 source = operator.sources.get(site, site)
                 start = min(
                     (replica.log.log_start_offset for replica in replicas[source] if replica), default=0
@@ -326,7 +329,10 @@ class MirrorRun:
                 mirror_offsets.get(partition) != min(source_offsets[partition], end)
                 for partition, end in ends.items()
             ):
-                return f"MR6: the readers are at {mirror_offsets} in the {site.name}, and at {source_offsets} at its source"
+                return (
+                    f"MR6: the readers are at {mirror_offsets} in the {site.name}, "
+                    f"and at {source_offsets} at its source"
+                )
             if status.problems:
                 return status.problems[0]
         return ""
@@ -337,29 +343,29 @@ class MirrorRun:
         shared = SharedState(self.world, self._ledger, self._knobs, self._chance, rest_ms=150)
         return ClusterApplications(name, shared, self._oracle)
 
-    def _begin_writes(self, at: OperatedCluster) -> None:
-        applications = self._writing[at.name] = self._applications(at.name)
+    def _begin_writes(self, site: OperatedCluster) -> None:
+        applications = self._writing[site.name] = self._applications(site.name)
         for role, script in (
             ("writer", applications.write),
             ("transactor", applications.transact),
             ("reader", applications.read),
         ):
-            name = f"{at.name}-{role}"
-            self._nemeses[at.name].clients[name] = self._clients[at.name].start(
+            name = f"{site.name}-{role}"
+            self._nemeses[site.name].clients[name] = self._clients[site.name].start(
                 name, script, CLIENT_TIMEOUT_MS
             )
 
-    def _end_writes(self, at: OperatedCluster) -> None:
-        if (applications := self._writing.pop(at.name, None)) is not None:
+    def _end_writes(self, site: OperatedCluster) -> None:
+        if (applications := self._writing.pop(site.name, None)) is not None:
             applications.shared.is_over = True
-        for client in self._nemeses[at.name].clients.values():
+        for client in self._nemeses[site.name].clients.values():
             client.kill()
 
-    def _saw_offset(self, name: str, group: str, place: TopicPartition, found: Position) -> None:
+    def _saw_offset(self, name: str, group: str, partition: TopicPartition, position: Position) -> None:
         if group == READERS:
-            self._oracle.group_offset(name, place, found)
-        elif name == "west" and found.offset < 2:
-            raise Violation("MR6", f"the group that has moved to the west is back at {found.offset}")
+            self._oracle.group_offset(name, partition, position)
+        elif name == "west" and position.offset < 2:
+            raise Violation("MR6", f"the group that has moved to the west is back at {position.offset}")
 
 
 def _differences(

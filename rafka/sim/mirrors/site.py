@@ -33,16 +33,16 @@ class _Command:
     """The client of one command, which keeps its connections from one call to the next."""
 
     def __init__(
-        self, at: "OperatedCluster", make: Callable[..., Any], settings: Mapping[str, object]
+        self, cluster: "OperatedCluster", make: Callable[..., Any], settings: Mapping[str, object]
     ) -> None:
-        at.commands += 1
-        self._world, name = at.world, f"{at.name}-client-{at.commands}"
-        chance = RandomStream(at.world.seed, name)
+        cluster.commands += 1
+        self._world, name = cluster.world, f"{cluster.name}-client-{cluster.commands}"
+        chance = RandomStream(cluster.world.seed, name)
         machine = make(
-            at.servers, {"request_timeout_ms": 1000, **settings}, ClientEnvironment(entropy=chance)
+            cluster.servers, {"request_timeout_ms": 1000, **settings}, ClientEnvironment(entropy=chance)
         )
-        self._client = LibraryClient(name, machine, self._steps, at.world, chance)
-        self._client.entity = f"{at.name}-operator"
+        self._client = LibraryClient(name, machine, self._steps, cluster.world, chance)
+        self._client.entity = f"{cluster.name}-operator"
         self._results: list[Any] = []
 
     def call(self, user: ClientUser[T]) -> T:
