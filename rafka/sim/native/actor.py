@@ -1,4 +1,8 @@
-"""A simulated process with one native client, whose application is a generator."""
+"""A simulated process with one client of `rafka.native`, the library for Rafka's own line protocol.
+
+The client's logic is a machine, an object without I/O, which a `LibraryClient` connects to the simulated network.
+The application is a generator that calls the machine and yields what it waits for.
+"""
 
 from collections.abc import Callable, Generator
 from typing import TypeVar
@@ -26,9 +30,10 @@ POLL_MS = 100
 
 
 class WatchedMachine(NativeMachine):
-    """A machine whose input an oracle reads, too. watch_of: None if the input is compressed."""
+    """A client machine whose received bytes are also checked by a `TagWatch`."""
 
     watch_of: Callable[[int], TagWatch] | None = None
+    """Returns the checker of a connection. It is None if the connections are compressed."""
 
     def received(self, link: int, data: memoryview, now: Now) -> None:
         if self.watch_of is not None:
@@ -37,7 +42,10 @@ class WatchedMachine(NativeMachine):
 
 
 class NativeActor:
-    """timeout_ms: that of its calls. is_last: it has begun after the faults, and finishes its group's work."""
+    """One native client with the helpers that its application, `script`, needs.
+
+    `timeout_ms` is the timeout of its calls.
+    """
 
     def __init__(
         self,
@@ -54,7 +62,9 @@ class NativeActor:
         self.oracle = oracle
         self.chance = chance
         self.is_patient = timeout_ms == DELIVERY_MS
+        """Whether its timeout outlasts every fault, so that no call may time out."""
         self.is_last = shared.is_over
+        """Whether it was started after the faults, to finish its group's work."""
         mechanism = chance.one_of(None, None, *MECHANISMS)
         port = NATIVE_PORT if mechanism is None else GUARDED_PORT
         servers = sorted((f"{host.address}:{port}" for host in world.hosts), key=lambda _: chance.draw())
@@ -100,7 +110,7 @@ class NativeActor:
         return records
 
     def rest(self, share: float = 1.0) -> Wait:
-        """Return a pause for thought, which is minimal once the run is over."""
+        """Return a random pause of up to `share` times the run's think time. It is minimal once the run is over."""
         rest_ms = self.chance.draw() * self.shared.knobs.think_ms * share
         return Wait(min(rest_ms, 2) if self.shared.is_over else rest_ms)
 

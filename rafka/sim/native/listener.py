@@ -8,7 +8,7 @@ from rafka.sim.authentication.settings import SCRAM, USER
 NATIVE_PORT: Final = 7993
 GUARDED_PORT: Final = 7994
 LIFETIME_MS: Final = 1300
-"""That of a session: so short that a client renews it several times in a run."""
+"""The lifetime of a login session, so short that a client renews it several times in a run."""
 MECHANISMS: Final = ("PLAIN", SCRAM)
 
 
@@ -25,7 +25,7 @@ def with_native_listeners(pairs: Mapping[str, str], address: str) -> dict[str, s
         "listener.name.guarded.plain.sasl.jaas.config": f"PlainLoginModule required user_{name}={password};",
         "sasl.scram.initial.users": f"{SCRAM}=[name={name},password={password}]",
         **{
-            f"listener.name.guarded.{one.lower()}.connections.max.reauth.ms": str(LIFETIME_MS)
-            for one in MECHANISMS
+            f"listener.name.guarded.{mechanism.lower()}.connections.max.reauth.ms": str(LIFETIME_MS)
+            for mechanism in MECHANISMS
         },
     }

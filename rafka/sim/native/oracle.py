@@ -1,4 +1,4 @@
-"""The promises of the native protocol, and of `rafka.native` which speaks it.
+"""Checks the invariants of the native protocol (Rafka's own line protocol), and of its client `rafka.native`.
 
     NP1  a command is completed at most once, has no data after that, and is never BAD
     NP2  an acknowledged append is in the log at its offsets and with its hash, and a refused one is not there
@@ -9,7 +9,8 @@
     NP7  a reader of a log with transactions and compaction gets what it must: see sparse/oracle.py
     NP8  no command is served without a valid session, and a valid password is never refused: see stranger.py
 
-The ledger's rules apply too, because these clients share their topics with those of Kafka's protocol.
+These clients share their topics with clients of Kafka's protocol. So they also report to the run's ledger, which
+checks all reads against all writes, and keeps a "book" for each partition.
 """
 
 from collections import defaultdict
@@ -31,7 +32,7 @@ def key_in(record: Record | Appended) -> str:
 
 
 class TagWatch:
-    """Checks the bytes that one connection receives."""
+    """Checks the responses on one connection (NP1). Each response carries the tag of its command."""
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
@@ -55,21 +56,24 @@ class TagWatch:
 
 
 class NativeOracle:
-    """What the native clients of a run have seen. is_alone: one broker, so no deposed leader still delivers.
+    """What the native clients of a run have seen.
 
-    processed, answered: for each partition, the offsets that the consumer group and the share group have dealt with.
+    `is_alone` means that there is only one broker, so no deposed leader can still deliver records.
     """
 
     def __init__(self, ledger: Ledger, *, is_alone: bool) -> None:
         self.ledger = ledger
         self.processed: defaultdict[str, set[int]] = defaultdict(set)
+        """The offsets that the consumer group has processed, by partition."""
         self.answered: defaultdict[str, set[int]] = defaultdict(set)
+        """The offsets that the share group has tried to accept, by partition."""
         self._is_alone = is_alone
         self._hashes: dict[tuple[str, int], str] = {}
         self._race: dict[int, str] = {}
+        """The conditional record that has won each offset."""
         self._losers: set[str] = set()
         self._accepted: dict[tuple[str, int], int] = {}
-        """The delivery with which each record was accepted."""
+        """The delivery count with which each record was accepted, by partition and offset."""
 
     def acknowledged(self, stored: Appended, values: list[str], producer: str) -> None:
         """Check the result of an append."""
@@ -79,8 +83,10 @@ class NativeOracle:
     def refused(self, key: str, values: list[str]) -> None:
         """Record values that the client has reported as not stored, so that reading one is a violation."""
         book = self.ledger.book(key)
-        if found := next((value for value in values if value in book.of), None):
-            raise Violation("NP2", f"{key}: {found} is reported as not stored, but is at {book.of[found]}")
+        if stored_value := next((value for value in values if value in book.of), None):
+            raise Violation(
+                "NP2", f"{key}: {stored_value} is reported as not stored, but is at {book.of[stored_value]}"
+            )
         book.sent.difference_update(values)
 
     def seen(self, record: Record) -> None:
@@ -134,7 +140,10 @@ class NativeOracle:
             raise Violation("NP5", f"{key}: the group's position {position} has another record's hash")
 
     def delivered(self, record: Record, *, is_calm: bool) -> None:
-        """Check a record of the share group. is_calm: its member has begun after all faults and other members."""
+        """Check a record that the share group has delivered.
+
+        `is_calm` means that its member was started after all faults and all other members.
+        """
         self.seen(record)
         accepted = self._accepted.get((key_in(record), record.offset))
         if accepted is not None and (is_calm or self._is_alone) and record.deliveries > accepted:
@@ -151,5 +160,7 @@ class NativeOracle:
         """Return whether a group has yet to deal with an acknowledged record."""
         books = map(self.ledger.book, keys)
         return any(
-            one >= book.may_delete and one not in done[book.key] for book in books for one in book.acked
+            offset >= book.may_delete and offset not in done[book.key]
+            for book in books
+            for offset in book.acked
         )

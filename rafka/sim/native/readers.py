@@ -1,4 +1,8 @@
-"""The native clients that read: subscribers, the members of both kinds of group, and a follower of the map."""
+"""The applications of the simulated native clients that read.
+
+They are subscribers, members of a consumer group and of a share group, and a follower of the partition map (the
+brokers, topics and leaders). Each is a generator that a `NativeActor` runs.
+"""
 
 from contextlib import suppress
 from typing import Final
@@ -17,6 +21,7 @@ from rafka.sim.native.oracle import key_in
 NATIVE_GROUP: Final = "native-members"
 NATIVE_SHARE_GROUP: Final = "native-workers"
 CREDITS: Final = (1, 4, 1024)
+"""The credits that a reader may use: how many records the broker may send ahead."""
 _SETTLEMENTS: Final[tuple[Settlement, ...]] = ("ack", "ack", "ack", "ack", "nack", "extend")
 
 
@@ -41,7 +46,7 @@ def subscribe(actor: NativeActor) -> User:
             due[record.partition] = record.offset + 1
         yield actor.rest(0.2)
         if not shared.is_over and chance.happens(0.01):
-            starts |= {place.partition: position for place, position in reader.positions.items()}
+            starts |= {partition.partition: position for partition, position in reader.positions.items()}
             yield reader.close(is_clean=True)
             reader = actor.machine.subscribe(topic, None, starts, chance.one_of(*CREDITS))
 
@@ -49,15 +54,19 @@ def subscribe(actor: NativeActor) -> User:
 def consume(actor: NativeActor) -> User:
     """Process records as a member. Now and then leave, perhaps in the middle of them, and join again."""
     shared, chance, oracle = actor.shared, actor.chance, actor.oracle
-    places = places_of(shared)
+    partitions = places_of(shared)
 
     def has_work() -> bool:
-        return oracle.lacks(oracle.processed, list(map(str, places))) if actor.is_last else not shared.is_over
+        return (
+            oracle.lacks(oracle.processed, list(map(str, partitions)))
+            if actor.is_last
+            else not shared.is_over
+        )
 
     while has_work():
         is_automatic, is_clean = chance.happens(0.7), True
         credit = CREDITS[-1] if actor.is_last else chance.one_of(*CREDITS)
-        member = actor.machine.join(NATIVE_GROUP, [places[0].topic], 0, credit, auto_store=is_automatic)
+        member = actor.machine.join(NATIVE_GROUP, [partitions[0].topic], 0, credit, auto_store=is_automatic)
         while has_work() and (actor.is_last or not chance.happens(0.01)):
             records = yield from actor.poll(member)
             yield actor.rest(0.5 if records else 0)
@@ -81,10 +90,10 @@ def audit_positions(actor: NativeActor) -> User:
     """Read the consumer group's positions, again and again."""
     while True:
         is_final = actor.shared.is_over
-        for place in places_of(actor.shared):
-            position = yield from actor.result(actor.machine.position(NATIVE_GROUP, place))
+        for partition in places_of(actor.shared):
+            position = yield from actor.result(actor.machine.position(NATIVE_GROUP, partition))
             if position is not None:
-                actor.oracle.stored(str(place), position)
+                actor.oracle.stored(str(partition), position)
         if is_final:
             return
         yield Wait(200)
@@ -93,28 +102,30 @@ def audit_positions(actor: NativeActor) -> User:
 def work(actor: NativeActor) -> User:
     """Accept, release and extend the records of a share group, or let their locks run out."""
     shared, chance, oracle = actor.shared, actor.chance, actor.oracle
-    places = places_of(shared)
+    partitions = places_of(shared)
     credit = 100 if actor.is_last else chance.one_of(1, 4, 32)
-    member = actor.machine.share(NATIVE_SHARE_GROUP, [places[0].topic], credit)
-    while oracle.lacks(oracle.answered, list(map(str, places))) if actor.is_last else not shared.is_over:
+    member = actor.machine.share(NATIVE_SHARE_GROUP, [partitions[0].topic], credit)
+    while oracle.lacks(oracle.answered, list(map(str, partitions))) if actor.is_last else not shared.is_over:
         records = yield from actor.poll(member)
         for record in records:
             oracle.delivered(record, is_calm=actor.is_last)
         yield actor.rest(0.2 if records else 0)
         for key in sorted(set(map(key_in, records))):
-            some = list({one.offset: one for one in records if key_in(one) == key}.values())
+            partition_records = list(
+                {fetched.offset: fetched for fetched in records if key_in(fetched) == key}.values()
+            )
             action: Settlement = "ack" if actor.is_last else chance.one_of(*_SETTLEMENTS)
             if action == "ack":
-                oracle.answered[key].update(one.offset for one in some)
+                oracle.answered[key].update(fetched.offset for fetched in partition_records)
             actor.wake()
             try:
-                yield from actor.result(member.settle(action, some))
+                yield from actor.result(member.settle(action, partition_records))
             except ClientError as error:
                 if not (isinstance(error, NotHeld) or is_passing(error)):
                     raise
                 shared.ledger.count("native: not settled")
             else:
-                for record in some if action == "ack" else ():
+                for record in partition_records if action == "ack" else ():
                     oracle.accepted(record)
     actor.wake()
     yield member.close(is_clean=True)

@@ -1,4 +1,7 @@
-"""A client that types lines at the guarded listener without a valid session, as no SDK would."""
+"""A simulated client that sends native commands without a valid session, as no SDK would.
+
+It uses the listener that needs a login, and checks that nothing is served (NP8).
+"""
 
 from base64 import b64encode
 from typing import Final
@@ -18,7 +21,10 @@ _COMMANDS: Final = ('APPEND {}/0 "forged"', "FETCH {}/0 0:*", "IDLE {}/0 0 CREDI
 
 
 class NativeStranger:
-    """Sends a command without a login, behind a wrong one, or after its session. A lost connection proves nothing."""
+    """Sends a command without a login, behind a wrong one, or after its session has ended.
+
+    A fault can break a connection at any time, so getting no answer is never a violation.
+    """
 
     def __init__(self, name: str, world: World, shared: SharedState, chance: RandomStream) -> None:
         self._world = world

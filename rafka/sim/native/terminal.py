@@ -13,13 +13,14 @@ _ANSWER_MS: Final = 500
 
 
 class LineTerminal:
-    """A `DrivenMachine` with one connection at a time. lines: the whole ones that it has received."""
+    """A client machine (`DrivenMachine`) that sends and receives raw lines on one connection at a time."""
 
     def __init__(self, settings: ClientSettings) -> None:
         self.settings = settings
         self.is_closed = False
         self.unsent_bytes: Callable[[], int] = lambda: 0
         self.lines: list[str] = []
+        """The complete lines that have been received on the current connection."""
         self._out = ClientOutbox()
         self._link = 0
         self._rest = b""
@@ -34,25 +35,25 @@ class LineTerminal:
 
     def say(self, *lines: str) -> None:
         """Send lines in one piece."""
-        self._out.outputs.append(Transmit(self._link, "".join(f"{one}\r\n" for one in lines).encode()))
+        self._out.outputs.append(Transmit(self._link, "".join(f"{line}\r\n" for line in lines).encode()))
 
     def hear(self, *beginnings: str) -> Generator[UserStep, None, str]:
         """Return the first line with one of some beginnings; "" if the connection ends, or is silent."""
         while (
-            not (found := next((one for one in self.lines if one.startswith(beginnings)), ""))
+            not (match := next((line for line in self.lines if line.startswith(beginnings)), ""))
             and self._is_open
         ):
             self._news = Pending()
             yield TimedWait(self._news, _ANSWER_MS)
             if not self._news.is_done:
                 break
-        return found
+        return match
 
     def received(self, link: int, data: memoryview, now: Now) -> None:
         del now
         if link == self._link:
             *lines, self._rest = (self._rest + data).split(b"\r\n")
-            self.lines += [one.decode(errors="replace") for one in lines]
+            self.lines += [line.decode(errors="replace") for line in lines]
             self._out.settle(self._news, None)
 
     def lost(self, link: int, now: Now, reason: str = "") -> None:

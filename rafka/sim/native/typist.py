@@ -1,4 +1,7 @@
-"""The clients that type APPENDs without SEQUENCE, on a common beat so that the broker may put them into one batch."""
+"""Simulated clients that send raw APPEND commands without SEQUENCE, and so are not idempotent.
+
+All of them send on a common beat, so that the broker may put their records into one batch.
+"""
 
 from collections.abc import Generator
 from typing import Final

@@ -1,4 +1,8 @@
-"""The native clients of a run: their set-up, their roles, and the members that finish the groups' work."""
+"""The simulator's workload for the native protocol, Rafka's own line protocol.
+
+Each client has a role, which is the generator that plays its application. After the faults, one more reader of each
+kind finishes the work of its group. `oracle.py` has the invariants.
+"""
 
 from collections import Counter
 from collections.abc import Callable
@@ -55,9 +59,11 @@ _SPARSE_ROLES: Final[dict[str, Callable[[SparseOracle, NativeActor], User]]] = {
     "sparse-consumer": sparse_readers.consume,
     "sparse-worker": sparse_readers.work,
 }
+"""The roles that use the topics with transactions and compaction (`sparse/`)."""
 _LAST: Final = (
     "subscriber", "consumer", "worker", "whole-follower", "compacted-follower", "sparse-consumer", "sparse-worker"
 )  # fmt: skip
+"""The roles of the readers that are started after the faults."""
 _COMPACTS: Final = {
     "cleanup.policy": "compact",
     "min.cleanable.dirty.ratio": "0",
@@ -122,24 +128,26 @@ class NativeClients(WorkloadClients):
             self._start(role, 0)
 
     def _start(self, role: str, number: int) -> SimClient:
-        own = self._next_name(f"native-{role}-{number}")
-        chance = self._chance.fork(own)
+        incarnation = self._next_name(f"native-{role}-{number}")
+        chance = self._chance.fork(incarnation)
         timeout_ms = IMPATIENT_MS if role in ("appender", "racer") and chance.happens(0.3) else DELIVERY_MS
         actor = NativeActor(
-            own, self._roles[role], self._world, self._shared, self._oracle, chance, timeout_ms
+            incarnation, self._roles[role], self._world, self._shared, self._oracle, chance, timeout_ms
         )
         self._world.join(actor.client)
         return actor.client
 
     def _start_stranger(self) -> SimClient:
-        own = self._next_name("native-stranger")
-        stranger = NativeStranger(own, self._world, self._shared, self._chance.fork(own))
+        incarnation = self._next_name("native-stranger")
+        stranger = NativeStranger(incarnation, self._world, self._shared, self._chance.fork(incarnation))
         self._world.join(stranger.client)
         return stranger.client
 
     def _start_typist(self, name: str) -> SimClient:
-        own = self._next_name(name)
-        typist = NativeTypist(own, self._world, self._shared, self._oracle, self._chance.fork(own))
+        incarnation = self._next_name(name)
+        typist = NativeTypist(
+            incarnation, self._world, self._shared, self._oracle, self._chance.fork(incarnation)
+        )
         self._world.join(typist.client)
         return typist.client
 

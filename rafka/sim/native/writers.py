@@ -1,4 +1,4 @@
-"""The native clients that append: to the run's topics, and in a race for the end of one partition."""
+"""The simulated native clients that append: to the run's topics, and in a race for the end of one partition."""
 
 from typing import Final
 
@@ -22,6 +22,8 @@ AWKWARD: Final = (b"", b'"\\', b"\r\n{3+}\r\n", b"NIL", b"\xff(", None)
 
 @attrs.define(eq=False)
 class _OpenAppend:
+    """An append whose result has not been checked yet. `key` names its partition."""
+
     key: str
     values: list[str]
     process: int
@@ -29,7 +31,7 @@ class _OpenAppend:
 
 
 class NativeAppender:
-    """Appends without waiting, and checks each result as it comes. Only an impatient client may fail."""
+    """Appends without waiting, and checks each result as it comes. Only a client with a short timeout may fail."""
 
     def __init__(self, actor: NativeActor) -> None:
         self._actor = actor
@@ -42,11 +44,11 @@ class NativeAppender:
         actor, shared = self._actor, self._actor.shared
         while not shared.is_over:
             topic = actor.chance.one_of(*shared.topics.values())
-            place = TopicPartition(topic.name, actor.chance.below(shared.knobs.partitions))
+            partition = TopicPartition(topic.name, actor.chance.below(shared.knobs.partitions))
             for _ in range(actor.chance.one_of(1, 1, 3, 12)):
                 if (room := actor.machine.writer.room()) is not None:
                     yield room
-                self._append(place)
+                self._append(partition)
             yield actor.machine.writer.flush() if actor.chance.happens(0.1) else actor.rest(2)
             yield Wait(shared.rest_ms)
         yield actor.machine.writer.flush()
@@ -67,10 +69,10 @@ class NativeAppender:
         self._open.append(_OpenAppend(str(place), values, process, pending))
 
     def _check(self) -> None:
-        done = [one for one in self._open if one.pending.is_done]
-        self._open = [one for one in self._open if not one.pending.is_done]
-        for one in done:
-            self._settled(one)
+        done = [append for append in self._open if append.pending.is_done]
+        self._open = [append for append in self._open if not append.pending.is_done]
+        for append in done:
+            self._settled(append)
 
     def _settled(self, sent: _OpenAppend) -> None:
         actor, shared, error = self._actor, self._actor.shared, sent.pending.error
@@ -87,14 +89,14 @@ class NativeAppender:
 
 
 def race(actor: NativeActor) -> User:
-    """Append at the end that this client knows, and catch up after each loss."""
+    """Append on condition that the partition ends where this client thinks, and catch up after each conflict."""
     position, oracle = Position(0), actor.oracle
     while not actor.shared.is_over:
         yield actor.rest(0.5)
         value = f"{actor.shared.value(actor.name)}@{position.offset}"
-        at = position if actor.chance.happens(0.5) else position.offset
+        condition = position if actor.chance.happens(0.5) else position.offset
         try:
-            stored = yield from actor.result(actor.machine.writer.append(RACE.topic, [value], 0, at))
+            stored = yield from actor.result(actor.machine.writer.append(RACE.topic, [value], 0, condition))
         except ClientError as error:
             if not isinstance(error, Conflict):
                 _check_failure(actor, error)

@@ -1,9 +1,12 @@
-"""The promises of rafka.client along a pipeline: a transactional source, exactly-once copiers, and a share group.
+"""Checks the guarantees of rafka.client along a simulated pipeline.
 
-LB3   the copy of a partition has each of its committed records once, in order
-TX3   no record is shown of a transaction that is open, or that the producer has reported as aborted
-TX4   a transaction that was reported as committed, or is shown in part, is whole
-SH3   a record is not delivered again after the share consumer has confirmed its acceptance or rejection
+A source writes transactions to the topic ORIGINALS. Copiers read them, and write them to COPIES exactly once. A
+share group consumes the copies.
+
+    LB3   the copy of a partition has each of its committed records once, in order
+    TX3   no record is shown of a transaction that is open, or that the producer has reported as aborted
+    TX4   a transaction that was reported as committed, or is shown in part, is whole
+    SH3   a record is not delivered again after the share consumer has confirmed its acceptance or rejection
 """
 
 from collections.abc import Mapping
@@ -27,6 +30,7 @@ class PipelineOracle:
 
     ledger: Ledger
     sent: dict[bytes, ProducerTransaction] = attrs.field(factory=dict)
+    """The transaction of each value that was sent."""
     delivered: set[bytes | None] = attrs.field(factory=set)
     """The values that the share group has had."""
     completed: dict[bytes | None, int] = attrs.field(factory=dict)
@@ -46,7 +50,7 @@ class PipelineOracle:
         return content
 
     def acquired(self, record: ShareRecord, *, is_binding: bool) -> None:
-        """Check a record of the share group. is_binding: no deposed leader can have delivered it."""
+        """Check a record of the share group. `is_binding` means that no deposed leader can have delivered it."""
         self.delivered.add(self.shown(record.value))
         if is_binding and record.delivery_count > self.completed.get(record.value, record.delivery_count):
             raise Violation("SH3", f"{record} is delivered after it was completed")
@@ -65,7 +69,7 @@ class PipelineOracle:
 
     def check_whole(self, contents: Mapping[TopicPartition, list[bytes]]) -> None:
         """Check the final contents against the outcomes that the producers have reported."""
-        visible = {self.shown(content) for some in contents.values() for content in some}
+        visible = {self.shown(content) for values in contents.values() for content in values}
         partly = {self.sent[content] for content in visible}
         for content, transaction in self.sent.items():
             if content not in visible and (transaction.state == "committed" or transaction in partly):

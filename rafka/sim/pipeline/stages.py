@@ -1,4 +1,8 @@
-"""The applications of the pipeline, each written as a user of rafka.client would."""
+"""The applications of the simulated pipeline, each written as a user of rafka.client would write it.
+
+A source writes transactions, copiers copy them exactly once to another topic, and workers consume the copies in a
+share group. Each application is a generator that yields what it waits for. `oracle.py` does the checking.
+"""
 
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -27,13 +31,15 @@ WORKERS: Final = "pipeline-workers"
 
 @attrs.define(eq=False)
 class SimulatedPipeline:
-    """What the stages have in common. protocols: of the copiers' group, which migrates if there are two."""
+    """What the stages of the pipeline have in common."""
 
     world: World
     shared: SharedState
     oracle: PipelineOracle
     protocols: Sequence[str]
+    """The group protocols that the copiers may use. With two, their group migrates between them."""
     is_draining: bool = False
+    """True from the end of the faults until the last records have passed through."""
 
     @property
     def is_open(self) -> bool:
@@ -43,14 +49,17 @@ class SimulatedPipeline:
     def client(
         self, name: str, machine: ClientMachine, user: Callable[[], User], chance: RandomStream
     ) -> LibraryClient:
-        """Return a client that shares the network faults of all incarnations of its name."""
+        """Return the driver of a client machine. Faults know it by its name without the incarnation number."""
         client = LibraryClient(name, machine, user, self.world, chance)
         client.entity = name.partition(".")[0]
         return client
 
 
 class TransactionalStage:
-    """Writes new records in transactions or, as a copier, those that it reads. restart: starts its successor."""
+    """The source, which writes new records in transactions, or a copier, which writes those that it reads.
+
+    `restart` starts its successor after it has been fenced.
+    """
 
     def __init__(
         self, name: str, pipeline: SimulatedPipeline, chance: RandomStream, restart: Callable[[], object]
@@ -131,7 +140,7 @@ class TransactionalStage:
         records = consumer.poll(self._reader.now)
         if consumer.listener.start() is not None:
             consumer.listener.finish()
-        return [(one.partition, self._pipeline.oracle.shown(one.value)) for one in records]
+        return [(record.partition, self._pipeline.oracle.shown(record.value)) for record in records]
 
     def _transact(self, records: list[tuple[int, bytes | None]]) -> User:
         pipeline, chance, consumer = self._pipeline, self._chance, self._consumer
@@ -144,12 +153,13 @@ class TransactionalStage:
             for index, original in records:
                 content = pipeline.oracle.new_value(transaction, original)
                 self._producer.send(topic, content, self.client.now, partition=index)
-            whim = 0 if pipeline.is_draining else chance.below(10)
-            if whim >= 7:
+            # Variants 7 to 9 pause first, 9 never commits, and 1 waits only briefly for its commit.
+            variant = 0 if pipeline.is_draining else chance.below(10)
+            if variant >= 7:
                 yield Wait(1_800 if chance.happens(0.05) else chance.below(30))
-            if whim != 9:
+            if variant != 9:
                 result = manager.commit(transaction, None if consumer is None else consumer.consumed())
-                yield TimedWait(result, chance.below(20)) if whim == 1 else result
+                yield TimedWait(result, chance.below(20)) if variant == 1 else result
             manager.abort(transaction)  # as after an exception or a cancellation; it cannot undo a commit
             state = transaction.state
         if not isinstance(result.error, TransactionAborted | CommitUnknown | Fenced | TimedOut | None):

@@ -1,4 +1,7 @@
-"""The pipeline of a run: its set-up, its stages, and the final check that every record has passed through once."""
+"""The simulator's workload for exactly-once processing with rafka.client.
+
+It sets up the pipeline of `stages.py`, and finally checks that every record has passed through it once.
+"""
 
 from collections import Counter
 from collections.abc import Callable
@@ -62,9 +65,11 @@ class PipelineClients(WorkloadClients):
             altered = admin.alter_configs(WORKERS, _WORKER_SETTINGS, client.now, kind=GROUP)
             yield altered
             altered.result()
-            kept = {"retention.ms": "-1", "retention.bytes": "-1"}
+            no_retention = {"retention.ms": "-1", "retention.bytes": "-1"}
             for name in (ORIGINALS, COPIES):
-                yield admin.create_topic(name, client.now, partitions=PIPELINE_PARTITIONS, configs=kept)
+                yield admin.create_topic(
+                    name, client.now, partitions=PIPELINE_PARTITIONS, configs=no_retention
+                )
             # These create the coordinators' topics, which would take most of a run while nodes are down.
             yield admin.describe_transaction("source", client.now)
             yield admin.describe_group(WORKERS, client.now)
@@ -87,12 +92,14 @@ class PipelineClients(WorkloadClients):
 
     def _start(self, name: str) -> SimClient:
         self._incarnations[name] += 1
-        own, pipeline = f"{name}.{self._incarnations[name]}", self._pipeline
-        chance = self._chance.fork(own)
+        incarnation, pipeline = f"{name}.{self._incarnations[name]}", self._pipeline
+        chance = self._chance.fork(incarnation)
         if name.startswith("worker"):
-            client = ShareStage(own, pipeline, chance).client
+            client = ShareStage(incarnation, pipeline, chance).client
         else:
-            client = TransactionalStage(own, pipeline, chance, partial(self._restart, name, own)).client
+            client = TransactionalStage(
+                incarnation, pipeline, chance, partial(self._restart, name, incarnation)
+            ).client
         pipeline.world.join(client)
         return client
 
@@ -124,16 +131,21 @@ class _PipelineAudit:
             yield Wait(200)
             for record in machine.poll(client.now):
                 contents[TopicPartition(record.topic, record.partition)].append(oracle.shown(record.value))
-            copies = (one for place in contents if place.topic == COPIES for one in contents[place])
+            copies = (
+                content
+                for partition in contents
+                if partition.topic == COPIES
+                for content in contents[partition]
+            )
             if oracle.is_copied(contents) and oracle.delivered.issuperset(copies):
                 ends = machine.run(
                     list_offsets(machine.cluster, dict.fromkeys(contents, LATEST)), client.now, "ends"
                 )
                 yield ends
-                positions = {place: machine.position(place, client.now) for place in contents}
+                positions = {partition: machine.position(partition, client.now) for partition in contents}
                 yield from positions.values()
                 self._pipeline.is_draining = any(
-                    positions[at].result() < end.offset for at, end in ends.result().items()
+                    positions[partition].result() < end.offset for partition, end in ends.result().items()
                 )
         oracle.check_whole(contents)
         yield machine.close(client.now)

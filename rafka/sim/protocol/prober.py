@@ -1,4 +1,4 @@
-"""A client that sends one listener every API it serves, in every version, with valid and invalid input.
+"""A simulated client that sends one listener every API it serves, in every version, with valid and invalid input.
 
 Each listener of each node has its own prober, so admin requests take every path: forwarded by a broker, decided by
 the active controller, refused by another. While faults strike, a prober sends a random sample. After they end, it
@@ -31,7 +31,7 @@ from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.world import World
 
 INVALID_SHARES: Final = (0.0, 0.15, 0.6)
-"""A request with few invalid fields passes the first checks and reaches the later ones."""
+"""The probabilities that a field is invalid. A request with few invalid fields reaches the later checks."""
 PRECEDED_BY: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("Heartbeat", "LeaveGroup", "SyncGroup"), ("JoinGroup",)),
     **{f"{kind}GroupDescribe": (f"{kind}GroupHeartbeat",) for kind in ("Consumer", "Share", "Streams")},
@@ -43,9 +43,10 @@ PRECEDED_BY: Final[dict[str, tuple[str, ...]]] = {
 }
 """The requests that create the state without which an API only refuses."""
 ASSIGNED: Final = ("member_id", "generation_id", "producer_id", "producer_epoch")
+"""The response fields whose values are carried over into the following requests."""
 PAUSE_MS: Final = 20
 ATTEMPTS: Final = 3
-"""A connection can still end from a fault that was scheduled before faults ended."""
+"""The attempts for each request. A connection can still end from a fault that was scheduled earlier."""
 
 
 class Prober:
@@ -78,9 +79,9 @@ class Prober:
 
     def _prepare(self) -> WorkloadScript:
         served = yield from ask(ApiVersionsRequest(client_software_name=NAME, client_software_version="1"))
-        for one in served.api_keys:
-            api = APIS[one.api_key]
-            versions = range(max(one.min_version, api.first_version), one.max_version + 1)
+        for served_api in served.api_keys:
+            api = APIS[served_api.api_key]
+            versions = range(max(served_api.min_version, api.first_version), served_api.max_version + 1)
             self._cases += [(api, version) for version in versions]
         role = "broker" if any(api.name == "Metadata" for api, _ in self._cases) else "controller"
         for api in APIS.values():
@@ -107,8 +108,8 @@ class Prober:
     def _sweep(self) -> WorkloadScript:
         for api, version in sorted(self._cases, key=lambda _: self._chance.draw()):
             for share in INVALID_SHARES:
-                known = yield from self._precede(api)
-                request = self._request(api, version, share, **known)
+                assigned = yield from self._precede(api)
+                request = self._request(api, version, share, **assigned)
                 for _ in range(ATTEMPTS):
                     if (yield from self._send(api, version, request)) is not None:
                         break
@@ -118,15 +119,19 @@ class Prober:
 
     def _precede(self, api: Api) -> Generator[WorkloadStep, list[Message], dict[str, object]]:
         """Send an API's preceding requests, in their oldest versions. Return the fields that the broker assigned."""
-        known: dict[str, object] = {"transactional_id": NAME} if "Txn" in api.name else {}
+        assigned: dict[str, object] = {"transactional_id": NAME} if "Txn" in api.name else {}
         for name in PRECEDED_BY.get(api.name, ()):
-            before = APIS[API_KEYS[name]]
-            version = before.first_version
-            response = yield from self._send(before, version, self._request(before, version, 0.0, **known))
-            known |= {
-                field: found for field in ASSIGNED if (found := getattr(response, field, None)) is not None
+            preceding = APIS[API_KEYS[name]]
+            version = preceding.first_version
+            response = yield from self._send(
+                preceding, version, self._request(preceding, version, 0.0, **assigned)
+            )
+            assigned |= {
+                field: content
+                for field in ASSIGNED
+                if (content := getattr(response, field, None)) is not None
             }
-        return known
+        return assigned
 
     def _request(self, api: Api, version: int, invalid_share: float, **known: object) -> Message:
         known["topic_id"] = self._topic_id

@@ -118,7 +118,8 @@ _INVALID: Final[dict[str, tuple[object, ...]]] = {
 class RequestBuilder:
     """Builds requests of one API version.
 
-    known: valid values that the broker has assigned, by field; invalid_share: the probability of an invalid field.
+    `known` holds valid values that the broker has assigned, by field name. `invalid_share` is the probability that
+    a field gets an invalid value.
     """
 
     def __init__(

@@ -1,4 +1,7 @@
-"""A prober at every listener of every node: see `prober.py`."""
+"""The simulator's workload for the protocol: every listener of every node gets a prober (`prober.py`).
+
+A prober sends every API in every version, with valid and invalid input.
+"""
 
 from typing import Final
 
@@ -24,7 +27,7 @@ BROKER_SETTINGS: Final = {
 
 
 class ProtocolClients(WorkloadClients):
-    """The probers of a run. The nemesis does not kill them."""
+    """The probers of a run. Faults do not kill them."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
         self._world = world

@@ -1,6 +1,8 @@
-"""Quotas that keep changing under the usual clients, whose promises must hold while they are muted.
+"""The simulator's workload for client quotas, which keep changing while the ordinary clients work.
 
-QU1  After the faults, a producer that ignores throttle times gets its quota within 10 %.
+The invariants of those clients must hold even while the broker mutes them. One invariant is added:
+
+    QU1  After the faults, a producer that ignores throttle times gets its quota within 10 %.
 """
 
 from collections.abc import Callable

@@ -1,11 +1,15 @@
-"""Checks every document that a client gets.
+"""Checks the receipts and other proof documents that simulated clients get.
 
-RE1  A document verifies, with a key that the metadata has.
-RE2  A receipt is for the record that was acknowledged at its offset, and never for an aborted one.
-RE3  No two documents of one tree contradict each other, unless a broker has reported an unclean election.
-RE4  A committed record that the log keeps has a receipt, and a tree that is never turned off starts at offset 0.
-RE5  No replica reports a difference, or a broken receipt, without a cause.
-RE6  A tree grows only over offsets that some replica has known to be committed.
+A partition with receipts has a Merkle tree over its committed batches. A head is the tree's signed root at some
+size. A receipt proves that a record is under a head, and a consistency proof that a head extends an earlier one.
+
+    RE1  A document verifies, with a key that the metadata has.
+    RE2  A receipt is for the record that was acknowledged at its offset, and never for an aborted one.
+    RE3  No two documents of one tree contradict each other, unless a broker has reported an unclean election.
+    RE4  A committed record that the log keeps has a receipt, and a tree that is never turned off starts at
+         offset 0.
+    RE5  No replica reports a difference, or a broken receipt, without a cause.
+    RE6  A tree grows only over offsets that some replica has known to be committed.
 """
 
 from collections.abc import Iterator
@@ -34,15 +38,17 @@ ABORTED: Final = b"aborted"
 _WATCH_NS: Final = 20 * MS
 
 TreeName = tuple[str, int]
-"""A partition's key, and the start of its tree."""
+"""Identifies a tree: its partition as `topic-index`, and the offset at which it starts."""
 
 
 class ReceiptOracle:
-    """heads: of each tree, by size."""
+    """The checks of one run. Its methods raise Violation. A `key` parameter names a partition."""
 
     def __init__(self, world: World, ledger: Ledger) -> None:
         self.heads: dict[TreeName, dict[int, ProofDocument]] = {}
+        """The heads that clients have got, by tree and size."""
         self.keys: dict[str, None] = {}
+        """The public keys that have signed a head, as an ordered set."""
         self.is_watching = True
         self._world = world
         self._ledger = ledger
@@ -53,7 +59,10 @@ class ReceiptOracle:
         self._batches: dict[tuple[TreeName, int], tuple[object, ...]] = {}
 
     def watch(self, _subject: None = None) -> None:
-        """Remember every process, whose log output must outlive it, and look at its trees."""
+        """Periodically check how the trees have grown (RE6).
+
+        Also remember every process, so that its log output can still be read after it has ended.
+        """
         self._processes |= dict.fromkeys(host.process for host in self._world.hosts if host.process)
         self._check_growth()
         if self.is_watching:
@@ -75,7 +84,7 @@ class ReceiptOracle:
         self._ledger.excuse(RECEIPTS_AFTER_LOSS)
 
     def committed(self, key: str, record: Record) -> None:
-        """Take a record that was acknowledged."""
+        """Check and remember a record that was acknowledged."""
         self._is_at(key, record.offset, _hash_of(record))
 
     def head(self, head: ProofDocument) -> None:
@@ -125,11 +134,16 @@ class ReceiptOracle:
 
     def _check_growth(self) -> None:
         services = (services_of(node.context)["receipts"] for node in map(node_on, self._world.hosts) if node)
-        keepers = [one.keeper for service in services if service for one in service.trees.values()]
+        keepers = [
+            partition_tree.keeper
+            for service in services
+            if service
+            for partition_tree in service.trees.values()
+        ]
         for keeper in keepers:
             key = keeper.log.directory
             self._committed[key] = max(self._committed.get(key, 0), keeper.partition.high_watermark)
-        before, self._ends = self._ends, {one.tree: one.tree.end for one in keepers if one.tree}
+        before, self._ends = self._ends, {keeper.tree: keeper.tree.end for keeper in keepers if keeper.tree}
         for tree, end in self._ends.items():
             if end > before.get(tree, end):
                 self._ledger.count("RE6")

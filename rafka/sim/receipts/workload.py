@@ -1,4 +1,9 @@
-"""Producers that ask for receipts, an auditor, and an operator who trims, moves and reconfigures their topics."""
+"""The simulator's workload for receipts, which are signed proofs that a record is at an offset.
+
+Producers ask for receipts, an auditor checks that the hash trees only grow, and an operator trims, moves and
+reconfigures the topics. Each client is a script: a generator that yields requests and receives the responses.
+`oracle.py` has the invariants, and defines heads and consistency proofs.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -133,10 +138,10 @@ class ReceiptClients(WorkloadClients):
     def _transact(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
             request = InitProducerIdRequest(transactional_id=COMPACTED, transaction_timeout_ms=1200)
-            begun = (yield from route.to_coordinator(COMPACTED, 1)) and (yield from route.ask(request, 5))
+            granted = (yield from route.to_coordinator(COMPACTED, 1)) and (yield from route.ask(request, 5))
             topic, commits = chance.one_of(TRIMMED, COMPACTED), chance.happens(0.5)
-            if begun and not begun.error_code and (yield from route.to_leader(topic, 0)):
-                producer = {"producer_id": begun.producer_id, "producer_epoch": begun.producer_epoch}
+            if granted and not granted.error_code and (yield from route.to_leader(topic, 0)):
+                producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
                 sent = self._records(name, b"doubtful" if commits else ABORTED, chance)
                 records = yield from self._append(route, topic, sent, acks=-1, producer=producer)
                 if records and chance.happens(0.3):
@@ -174,8 +179,8 @@ class ReceiptClients(WorkloadClients):
         if not response or (result := response.responses[0].partition_responses[0]).error_code:
             return []
         placed = [
-            Record(one.key, one.value, one.headers, one.timestamp, result.base_offset + at)
-            for at, one in enumerate(records)
+            Record(record.key, record.value, record.headers, record.timestamp, result.base_offset + index)
+            for index, record in enumerate(records)
         ]
         if acks == -1 and not shared.ledger.allows(
             UNSYNCED_RECEIPTS, when=topic == SWITCHED and shared.knobs.flush_os
@@ -189,8 +194,8 @@ class ReceiptClients(WorkloadClients):
 
     def _ask(self, route: BrokerRoute, topic: str, kind: ProofKind, **fields: Any) -> WorkloadSubscript:
         """Return a document, or the code of the refusal."""
-        place = None if kind is ProofKind.KEYS else (topic, 0)
-        response = yield from route.ask(proof_request(kind, place, wait_ms=_WAIT_MS, **fields))
+        partition = None if kind is ProofKind.KEYS else (topic, 0)
+        response = yield from route.ask(proof_request(kind, partition, wait_ms=_WAIT_MS, **fields))
         if not response:
             return ErrorCode.NETWORK_EXCEPTION
         if response.proof:
@@ -239,8 +244,8 @@ class ReceiptClients(WorkloadClients):
             topic = chance.one_of(*_TOPICS)
             if (yield from route.to_leader(topic, 0)):
                 yield from self._extend(route, topic, chance)
-                if known := self._known[topic]:
-                    yield from self._prove(route, topic, chance.one_of(*known), chance)
+                if acknowledged := self._known[topic]:
+                    yield from self._prove(route, topic, chance.one_of(*acknowledged), chance)
             yield Wait(chance.below(150))
 
     def _audit_all(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
@@ -250,10 +255,10 @@ class ReceiptClients(WorkloadClients):
         for topic in _TOPICS:
             key = f"{topic}-0"
             while not self._shared.ledger.allows(RECEIPTS_AFTER_LOSS, when=oracle.is_damaged(key)) and (
-                why := (yield from self._unproved(route, topic, chance))
+                reason := (yield from self._unproved(route, topic, chance))
             ):
                 if self._world.time_ns > until:
-                    oracle.wrong("RE4", key, why)
+                    oracle.wrong("RE4", key, reason)
                     break
                 yield from self._switch(
                     route, "on"
@@ -278,8 +283,10 @@ class ReceiptClients(WorkloadClients):
                 self._oracle.consistency(proof, earlier)
             elif proof is ErrorCode.INVALID_REQUEST:
                 self._oracle.wrong("RE3", f"{topic}-0", f"the tree no longer has {earlier['size']} batches")
-        lasting = [one for one in self._known[topic] if (one.key or b"").startswith(_LASTING)]
-        for record in [one for one in lasting if one.offset >= head["start"]][
+        lasting = [
+            candidate for candidate in self._known[topic] if (candidate.key or b"").startswith(_LASTING)
+        ]
+        for record in [candidate for candidate in lasting if candidate.offset >= head["start"]][
             :: 1 + len(lasting) // _SAMPLES
         ]:
             result = yield from self._prove(route, topic, record, chance)
@@ -290,14 +297,14 @@ class ReceiptClients(WorkloadClients):
 
     def _is_served(self, route: BrokerRoute, topic: str, record: Record) -> WorkloadSubscript:
         """Return whether a consumer may still get a record."""
-        wanted = FetchPartition(fetch_offset=record.offset, partition_max_bytes=1)
+        partition = FetchPartition(fetch_offset=record.offset, partition_max_bytes=1)
         response = yield from route.ask(
-            FetchRequest(topics=[FetchTopic(topic=topic, partitions=[wanted])]), 12
+            FetchRequest(topics=[FetchTopic(topic=topic, partitions=[partition])]), 12
         )
-        if not response or (found := response.responses[0].partitions[0]).error_code:
-            return not response or found.error_code != ErrorCode.OFFSET_OUT_OF_RANGE
+        if not response or (data := response.responses[0].partitions[0]).error_code:
+            return not response or data.error_code != ErrorCode.OFFSET_OUT_OF_RANGE
         try:
-            return record in records_from(memoryview(found.records), record.offset, self._shared.codecs)[0]
+            return record in records_from(memoryview(data.records), record.offset, self._shared.codecs)[0]
         except CorruptRecord:
             return False
 
@@ -311,8 +318,10 @@ class ReceiptClients(WorkloadClients):
                 yield from self._switch(route, chance.one_of("on", "on", "off"))
             elif chance.happens(0.3) and self._known[TRIMMED] and (yield from route.to_leader(TRIMMED, 0)):
                 offset = chance.one_of(-1, chance.one_of(*self._known[TRIMMED]).offset)
-                wanted = DeleteRecordsTopic(name=TRIMMED, partitions=[DeleteRecordsPartition(offset=offset)])
-                yield from route.ask(DeleteRecordsRequest(topics=[wanted], timeout_ms=500))
+                request_topic = DeleteRecordsTopic(
+                    name=TRIMMED, partitions=[DeleteRecordsPartition(offset=offset)]
+                )
+                yield from route.ask(DeleteRecordsRequest(topics=[request_topic], timeout_ms=500))
             elif knobs.nodes > 1 and not self._shared.rest_ms:
                 nodes = sorted(range(1, knobs.nodes + 1), key=lambda _: chance.draw())[: knobs.replicas]
                 for request in moves(chance.one_of(*_TOPICS), nodes):

@@ -20,7 +20,7 @@ from rafka.sim.world.disk import DiskCopy
 
 
 class Era(Enum):
-    """The parts of a run."""
+    """The parts of a run: before the backup, between the backup and the restore (which is lost), and after."""
 
     BEFORE_BACKUP = 0
     LOST = 1
@@ -29,27 +29,33 @@ class Era(Enum):
 
 @attrs.define
 class StoredLog:
-    """One replica. visible: the offsets of the values that a read_committed consumer gets; epochs: by base offset."""
+    """The contents of one replica, as read from a disk."""
 
     visible: dict[str, int] = attrs.field(factory=dict)
+    """The offset of each value that a read_committed consumer gets."""
     open: dict[int, dict[str, int]] = attrs.field(factory=dict)
+    """The values of the open transactions with their offsets, by producer id."""
     epochs: dict[int, int] = attrs.field(factory=dict)
+    """The leader epoch of each batch, by base offset."""
 
 
 def stored_log(files: DiskCopy, key: str) -> StoredLog:
     """Read the segments of a partition, up to a torn batch."""
     names = sorted(name for name in files if name.startswith(f"{key}/") and name.endswith(".log"))
-    data, at, log = b"".join(files[name] or b"" for name in names), 0, StoredLog()
-    while at + HEADER_BYTES <= len(data) and at + (header := Header(data, at)).size_bytes <= len(data):
-        records = records_of(data[at : at + header.size_bytes])
+    data, position, log = b"".join(files[name] or b"" for name in names), 0, StoredLog()
+    while position + HEADER_BYTES <= len(data) and position + (
+        header := Header(data, position)
+    ).size_bytes <= len(data):
+        records = records_of(data[position : position + header.size_bytes])
         log.epochs[header.base_offset] = header.leader_epoch
         if header.is_control:
             ended = log.open.pop(header.producer_id, {})
+            # The key of an abort marker is four zero bytes.
             log.visible |= {} if records[0].key == bytes(4) else ended
         else:
-            into = log.open.setdefault(header.producer_id, {}) if header.is_transactional else log.visible
-            into |= {(one.value or b"").decode(): one.offset for one in records}
-        at += header.size_bytes
+            target = log.open.setdefault(header.producer_id, {}) if header.is_transactional else log.visible
+            target |= {(record.value or b"").decode(): record.offset for record in records}
+        position += header.size_bytes
     return log
 
 
@@ -73,7 +79,7 @@ class RestoreOracle(TransactionOracle):
         self._ids |= self._forgotten
 
     def granted(self, instance: str, producer_id: int, epoch: int) -> None:
-        """See `TransactionOracle`."""
+        """Check a granted producer epoch as the base class does, and that its producer id is not a forgotten one."""
         if producer_id in self._forgotten:
             raise Violation("RS1", f"producer id {producer_id} is given out again, to {instance}")
         super().granted(instance, producer_id, epoch)
@@ -86,18 +92,18 @@ class RestoreOracle(TransactionOracle):
         self.ledger.count("RS1")
 
     def acknowledged(self, key: str, content: str, offset: int) -> None:
-        """Take the acknowledgement of an idempotent producer's record."""
+        """Note the acknowledgement of an idempotent producer's record."""
         if self.era is not Era.LOST:
             self._acknowledged[content] = key, offset
 
     def committed(self, transaction: SimulatedTransaction, *, was_fenced: bool) -> None:
-        """See `TransactionOracle`."""
+        """Check an acknowledged commit as the base class does, and note whether it must survive the restore."""
         super().committed(transaction, was_fenced=was_fenced)
         if self.era is not Era.LOST:
             self._kept.add(transaction)
 
     def restored(self, key: str, backups: Iterable[StoredLog], discarded: Iterable[StoredLog]) -> None:
-        """Take a partition's replicas in the backup, and on the disks that it replaces."""
+        """Note a partition's replicas in the backup, and those on the disks that the backup replaces."""
         last_offset = max((offset for log in backups for offset in log.epochs), default=-1)
         last_epoch = max((epoch for log in discarded for epoch in log.epochs.values()), default=-1)
         self._lost[key] = last_offset, last_epoch

@@ -1,11 +1,13 @@
-"""One simulated run in which all nodes go back to a backup, while their clients keep running.
+"""One simulated run in which all nodes go back to a backup of their disks, while their clients keep running.
 
-    1  chaos; then all nodes stop, or lose power at once, and their disks are copied
-    2  chaos; then all nodes are killed, and the copies replace their disks
-    3  chaos, from the first moment of the start, with more clients
-    4  settle, and verify the disks
+    1  faults; then all nodes stop, or lose power at once, and their disks are copied
+    2  faults; then all nodes are killed, and the copies replace their disks
+    3  faults, from the first moment of the start, with more clients
+    4  the faults end, and `oracle.py` checks the disks
 
-A single node is a lone broker or a combined one, by its seed. Other runs' oracles assume one history, and are off.
+The first three parts are called eras. If the run has a single node, the seed decides whether it is a lone broker,
+without a quorum, or a combined broker and controller. The usual checks of replication assume that a log has one
+history, and are off.
 """
 
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""A restore from a backup under running producers: see `run.py`."""
+"""Registers the simulator's workload in which disks are restored under running producers (`run.py`)."""
 
 from typing import Any, Final
 

@@ -1,4 +1,7 @@
-"""A scripted idempotent producer that outlives a restore, as Java's does: after a gap it takes the next epoch."""
+"""A scripted idempotent producer that keeps running across a restore.
+
+The restore leaves a gap in its sequence numbers. Like Java's producer, it then continues with the next epoch.
+"""
 
 from typing import Final
 

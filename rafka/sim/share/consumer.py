@@ -33,10 +33,10 @@ def heartbeats(
         names = None if has_coordinator and epoch else [QUEUE]
         if not has_coordinator and not (yield from route.to_coordinator(SHARE_GROUP)):
             continue
-        sent = -1 if epoch and chance.happens(0.03) else epoch
+        sent_epoch = -1 if epoch and chance.happens(0.03) else epoch
         response = yield from route.ask(
             ShareGroupHeartbeatRequest(
-                group_id=SHARE_GROUP, member_id=name, member_epoch=sent, subscribed_topic_names=names
+                group_id=SHARE_GROUP, member_id=name, member_epoch=sent_epoch, subscribed_topic_names=names
             )
         )
         has_coordinator = response is not None and not response.error_code
@@ -63,8 +63,8 @@ def fetches(
         index = chance.one_of(*assigned)
         topic = yield from route.to_leader(QUEUE, index)
         if topic is not None:
-            leaders = {one.partition_index: one.leader_id for one in topic.partitions}
-            indexes = [one for one in assigned if leaders[one] == leaders[index]]
+            leaders = {partition.partition_index: partition.leader_id for partition in topic.partitions}
+            indexes = [candidate for candidate in assigned if leaders[candidate] == leaders[index]]
             sessions += 1
             yield from _ScriptedSession(queue, route, chance, f"{name}/{sessions}", indexes).run()
             yield DropConnection()
@@ -72,13 +72,15 @@ def fetches(
 
 @attrs.define(eq=False)
 class _ScriptedSession:
+    """One share session with the leader of the partitions in `indexes`."""
+
     queue: SimulatedQueue
     route: BrokerRoute
     chance: RandomStream
     member_id: str
     indexes: list[int]
     held: dict[QueuePlace, tuple[int, ShareExchange]] = attrs.field(factory=dict)
-    """The delivery count and the acquisition of each record."""
+    """For each record that it holds: the delivery count, and the exchange that acquired it."""
 
     def run(self) -> WorkloadScript:
         chance = self.chance
@@ -91,6 +93,7 @@ class _ScriptedSession:
             yield from self._exchange(CLOSING_EPOCH)
 
     def _choose(self) -> dict[QueuePlace, int]:
+        """Draw the acknowledgements of the next request: a type for each (partition, offset)."""
         chance = self.chance
         if self.queue.is_draining:
             return dict.fromkeys(sorted(self.held), ACCEPT)
@@ -100,7 +103,7 @@ class _ScriptedSession:
         kinds = chance.one_of(
             (ACCEPT,), (ACCEPT, ACCEPT, RELEASE, REJECT), (ACCEPT, RELEASE, RENEW), (RELEASE,)
         )
-        return {place: chance.one_of(*kinds) for place in sorted(self.held) if chance.happens(0.85)}
+        return {record_id: chance.one_of(*kinds) for record_id in sorted(self.held) if chance.happens(0.85)}
 
     def _batches(self, module: Any, index: int, kinds: dict[QueuePlace, int]) -> list[Any]:
         batches: list[Any] = []
@@ -150,36 +153,42 @@ class _ScriptedSession:
         host, sent_ns = queue.world.host_at(self.route.client.address), queue.world.time_ns
         assert host is not None
         terms = {index: queue.term(host, index) for index in self.indexes}
-        for place, kind in kinds.items():
-            queue.oracle.acknowledging(place, kind)
+        for record_id, kind in kinds.items():
+            queue.oracle.acknowledging(record_id, kind)
         response = yield from self.route.ask(self._request(epoch, kinds))
         if response is None or response.error_code:
             return False
-        for place, (count, locked) in self.held.items():
-            queue.oracle.held(place, count, locked, sent_ns)
-        results = [one for topic in response.responses for one in topic.partitions]
+        for record_id, (count, locked) in self.held.items():
+            queue.oracle.held(record_id, count, locked, sent_ns)
+        results = [partition for topic in response.responses for partition in topic.partitions]
         for result in results:
             index = result.partition_index
             before, after = terms[index], queue.term(host, index)
             # A lone broker is never deposed. One that has restarted may have answered in any epoch.
-            known = before[2] if before else -1
-            newest = after[2] if before and after and before[:2] == after[:2] else 1 << 31
-            epochs = (known, newest) if len(queue.world.hosts) > 1 else (0, 0)
+            known_epoch = before[2] if before else -1
+            newest_epoch = after[2] if before and after and before[:2] == after[:2] else 1 << 31
+            epochs = (known_epoch, newest_epoch) if len(queue.world.hosts) > 1 else (0, 0)
             exchange = ShareExchange(
                 self.member_id, sent_ns, queue.world.time_ns, *epochs, before if before == after else None
             )
-            self._take(result, {place: kind for place, kind in kinds.items() if place[0] == index}, exchange)
-        return all(one.error_code in (ErrorCode.NONE, ErrorCode.INVALID_RECORD_STATE) for one in results)
+            self._take(
+                result,
+                {record_id: kind for record_id, kind in kinds.items() if record_id[0] == index},
+                exchange,
+            )
+        return all(
+            partition.error_code in (ErrorCode.NONE, ErrorCode.INVALID_RECORD_STATE) for partition in results
+        )
 
     def _take(self, result: Any, kinds: dict[QueuePlace, int], exchange: ShareExchange) -> None:
         oracle, code = self.queue.oracle, getattr(result, "acknowledge_error_code", result.error_code)
         if ErrorCode.UNKNOWN_SERVER_ERROR in (code, result.error_code):
             raise Violation("AP1", f"an assigned share partition answers {result}")
-        for place, kind in kinds.items():
-            if place in self.held and (code or kind != RENEW):
-                count, _ = self.held.pop(place)
+        for record_id, kind in kinds.items():
+            if record_id in self.held and (code or kind != RENEW):
+                count, _ = self.held.pop(record_id)
                 if not code:
-                    oracle.confirmed(place, count, kind, exchange)
+                    oracle.confirmed(record_id, count, kind, exchange)
         key = f"{QUEUE}-{result.partition_index}"
         records = self.queue.shared.records_in(key, getattr(result, "records", None))
         contents = {record.offset: record.value for record in records}
@@ -187,7 +196,7 @@ class _ScriptedSession:
             for offset in range(acquired.first_offset, acquired.last_offset + 1):
                 if offset not in contents and self.queue.shared.ledger.may_be_corrupt(key):
                     continue  # its lock expires
-                place = result.partition_index, offset
-                oracle.saw(place, contents.get(offset))
-                oracle.delivered(place, acquired.delivery_count, exchange)
-                self.held[place] = acquired.delivery_count, exchange
+                record_id = result.partition_index, offset
+                oracle.saw(record_id, contents.get(offset))
+                oracle.delivered(record_id, acquired.delivery_count, exchange)
+                self.held[record_id] = acquired.delivery_count, exchange

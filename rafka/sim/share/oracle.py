@@ -1,12 +1,12 @@
-"""The promises of share groups, checked on every response that a share consumer receives.
+"""Checks the invariants of share groups on every response that a simulated share consumer receives.
 
     SH1  an acquired record has one holder, until its lock expires or its partition's leader changes
     SH2  a delivery count never goes down, rises after a confirmed release, and stays within the limit
     SH3  a record is not delivered after its acceptance or rejection was confirmed
     SH4  every record is accepted in the end, or is in the dead-letter queue for a reason
 
-A response binds the requests sent after its arrival, unless their broker had not yet learned of a newer leader epoch:
-a deposed leader still delivers, though it can confirm nothing.
+A response constrains only the requests that are sent after its arrival, and only if their broker already knew the
+response's leader epoch: a deposed leader still delivers records, though it can confirm nothing.
 """
 
 from collections import defaultdict
@@ -20,39 +20,45 @@ from rafka.sim.oracles.ledger import Ledger, Violation
 
 LOCK_MS: Final = 1000
 _NEVER_AGAIN: Final = 1 << 15
+"""The lowest allowed delivery count of a record that must not be delivered again."""
 
 QueuePlace = tuple[int, int]
-"""Partition and offset."""
+"""Identifies a record of the queue: its partition and its offset."""
 
 
 @value
 class ShareExchange:
-    """A request and its response, for one partition.
-
-    known_epoch: the broker's leader epoch at `sent_ns`. newest_epoch: the same at `received_ns`.
-    term: the broker's host, process and leader epoch, if they stayed the same throughout.
-    """
+    """A request and its response, for one partition."""
 
     member_id: str
     sent_ns: int
     received_ns: int
     known_epoch: int
+    """The leader epoch that the broker knew at `sent_ns`."""
     newest_epoch: int
+    """The leader epoch that the broker knew at `received_ns`, or a huge one if it may have restarted."""
     term: tuple[int, int, int] | None
+    """The broker's host, process and leader epoch, or None if they did not stay the same throughout."""
 
 
 @attrs.define(eq=False)
 class _QueuedRecord:
+    """What the clients have seen of one record."""
+
     content: bytes | None = None
     deliveries: list[tuple[ShareExchange, int]] = attrs.field(factory=list)
     floors: list[tuple[ShareExchange, int]] = attrs.field(factory=list)
     """The lowest delivery count that each response allows afterwards."""
     sent_kinds: set[int] = attrs.field(factory=set)
+    """The acknowledgement types that were sent for it, whether confirmed or not."""
     is_dead_letter: bool = False
 
 
 class ShareOracle:
-    """The records of one share group. starts_earliest: whether records before the first delivery count."""
+    """The checks of one share group. Its methods raise Violation.
+
+    If `starts_earliest` is false, the group need not receive a partition's records before its first delivery.
+    """
 
     def __init__(self, ledger: Ledger, delivery_count_limit: int, *, starts_earliest: bool) -> None:
         self.limit = delivery_count_limit
@@ -93,7 +99,10 @@ class ShareOracle:
         record.floors.append((exchange, count))
 
     def held(self, place: QueuePlace, count: int, locked: ShareExchange, until_ns: int) -> None:
-        """Check a lock whose session is known to have lasted until a time. locked: its acquisition."""
+        """Check that no other member acquired a record while it was locked.
+
+        `locked` is the exchange that acquired it, and its session is known to have lasted until `until_ns`.
+        """
         until_ns = min(until_ns, locked.sent_ns + LOCK_MS * 1_000_000)
         for other, other_count in self._records[place].deliveries:
             if (
@@ -125,12 +134,13 @@ class ShareOracle:
 
     def written(self) -> set[QueuePlace]:
         """Return the records that are known to be in the topic."""
-        return {place for place, record in self._records.items() if record.content is not None}
+        return {record_id for record_id, record in self._records.items() if record.content is not None}
 
     def drained(self, written: set[QueuePlace]) -> None:
         """Check that nothing is lost, once the group has no lag and the dead-letter queue has been read.
 
-        written: the records from before the question about the lag. A delayed produce may add others.
+        `written` holds the records that existed before the lag was queried. A delayed produce request may add
+        others.
         """
         begun: set[int] = set()
         for (index, offset), record in sorted(self._records.items()):

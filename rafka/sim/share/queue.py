@@ -17,7 +17,7 @@ SHARE_GROUP: Final = "workers"
 
 @attrs.define(eq=False)
 class SimulatedQueue:
-    """What the share clients of a run have in common. is_draining: the faults are over, and the group has lag."""
+    """What the share clients of a run have in common."""
 
     world: World
     shared: SharedState
@@ -25,6 +25,7 @@ class SimulatedQueue:
     partitions: int
     topic_id: Uuid = ZERO_UUID
     is_draining: bool = False
+    """True from the end of the faults until the group has no lag."""
 
     @property
     def is_open(self) -> bool:

@@ -1,4 +1,8 @@
-"""The share group of a run: its set-up, its producer and consumers, and the final check that it drains its topic."""
+"""The simulator's workload for share groups: a producer fills a topic, and share consumers work it off.
+
+At the end the group must drain the topic. Each client is a script: a generator that yields requests and receives
+the responses. `consumer.py` has the consumers, and `oracle.py` the invariants.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -109,17 +113,19 @@ class ShareClients(WorkloadClients):
             or altered.responses[0].error_code
         ):
             yield Wait(RETRY_MS)
-        own = {"retention.ms": "-1", "retention.bytes": "-1", TOPIC_ENABLED: "true"}
-        own |= diskless_overrides(self._queue.shared.knobs)
-        kept = [CreatableTopicConfig(name=name, value=text) for name, text in own.items()]
+        topic_settings = {"retention.ms": "-1", "retention.bytes": "-1", TOPIC_ENABLED: "true"}
+        topic_settings |= diskless_overrides(self._queue.shared.knobs)
+        topic_configs = [CreatableTopicConfig(name=name, value=text) for name, text in topic_settings.items()]
         roomy = CreatableTopicConfig(name="segment.bytes", value=str(1 << 20))  # drawn sizes hold no letter
         topics = [
-            CreatableTopic(name=name, num_partitions=count, replication_factor=-1, configs=kept + more)
+            CreatableTopic(
+                name=name, num_partitions=count, replication_factor=-1, configs=topic_configs + more
+            )
             for name, count, more in ((DEAD_LETTERS, 1, [roomy]), (QUEUE, queue.partitions, []))
         ]
-        while (found := (yield from route.to_leader(QUEUE, 0))) is None:
+        while (metadata := (yield from route.to_leader(QUEUE, 0))) is None:
             yield from route.ask(CreateTopicsRequest(topics=topics, timeout_ms=_TIMEOUT_MS))
-        queue.topic_id = found.topic_id
+        queue.topic_id = metadata.topic_id
         if chance.happens(
             0.8
         ):  # otherwise the internal topics are created under faults, which takes most of a run
@@ -174,7 +180,7 @@ class ShareClients(WorkloadClients):
             written = queue.oracle.written()
             response = yield from route.ask(DescribeShareGroupOffsetsRequest(groups=[group]))
             topics = response.groups[0].topics if response else []
-            queue.is_draining = [one.lag for topic in topics for one in topic.partitions] != [
+            queue.is_draining = [partition.lag for topic in topics for partition in topic.partitions] != [
                 0
             ] * queue.partitions
         yield from self._read_dead_letters(route)
@@ -192,8 +198,8 @@ class ShareClients(WorkloadClients):
             topic = yield from route.to_leader(DEAD_LETTERS, 0)
             if topic is None:
                 continue
-            wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
-            topics = [FetchTopic(topic_id=topic.topic_id, partitions=[wanted])]
+            partition = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
+            topics = [FetchTopic(topic_id=topic.topic_id, partitions=[partition])]
             response = yield from route.ask(
                 FetchRequest(max_wait_ms=1000, min_bytes=1, max_bytes=1 << 20, topics=topics)
             )

@@ -1,6 +1,8 @@
-"""Fills the disks of a topic once the other faults have ended, and then follows the manual to get space back.
+"""The simulator's workload for full disks: it fills them, and then follows the manual to get space back.
 
-    SP1   retention, a trim or a deletion frees a topic's space on every full disk, and records are taken again
+This happens once the other faults have ended. A trim is a DeleteRecords request.
+
+    SP1   retention, a trim or a deletion frees a topic's space on every full disk, and writes succeed again
     SP2   a single broker with a full disk ends a transaction
 
 Space comes back only when files are deleted. Meanwhile a transaction is open, the topic may have receipts, and the
@@ -48,7 +50,10 @@ _TRANSACTIONAL_ID: Final = "space"
 _PATIENCE_MS: Final = 45_000
 _RETRY_MS: Final = 300
 _REFUSALS: Final = 5
-"""The refusals in a row after which the disks count as full for records of a size. They outlast a log's pause."""
+"""The refusals in a row after which the disks count as full for records of one size.
+
+So many retries take longer than a log pauses after a failed write.
+"""
 _RECORD_BYTES: Final = 9_000
 FILLS_DISKS: Final = Knob(
     "fills_disks",
@@ -143,14 +148,14 @@ class SpaceClients(WorkloadClients):
         until = self._world.time_ns + _PATIENCE_MS * MS
         request, version = _remedy(remedy)
         is_applied = False
-        while kept := [host.name for host in self._world.hosts if _bulk_bytes(host) >= _RECORD_BYTES]:
+        while full_hosts := [host.name for host in self._world.hosts if _bulk_bytes(host) >= _RECORD_BYTES]:
             if self._world.time_ns > until:
                 if is_applied and remedy != "delete" and acks == 1 and self._keeps_only_uncommitted():
                     self._shared.ledger.count("topics deleted for their uncommitted records")
                     yield from self._free(route, "delete", acks)
                     return
                 outcome = "frees nothing on" if is_applied else "is refused, and the records stay on"
-                raise Violation("SP1", f"on full disks, {remedy} {outcome} {', '.join(kept)}")
+                raise Violation("SP1", f"on full disks, {remedy} {outcome} {', '.join(full_hosts)}")
             if remedy == "trim" or not is_applied:
                 is_applied = bool((yield from _send(route, BULK, request, version)))
             yield Wait(_RETRY_MS)
@@ -160,9 +165,9 @@ class SpaceClients(WorkloadClients):
         nodes: list[Any] = [
             getattr(host.process and host.process.machine, "core", None) for host in self._world.hosts
         ]
-        replicas = [one for node in nodes if node and (one := node.partitions.find(BULK, 0))]
-        committed = max(one.high_watermark for one in replicas)
-        logs = [one.log for one in replicas]
+        replicas = [partition for node in nodes if node and (partition := node.partitions.find(BULK, 0))]
+        committed = max(replica.high_watermark for replica in replicas)
+        logs = [replica.log for replica in replicas]
         longest = max(log.durable_offset for log in logs)
         full = sum(log.durable_offset < longest and log.failed is not None for log in logs)
         ends = [log.end_of(segment) for log in logs for segment in log.segments if segment.size_bytes]
@@ -192,8 +197,8 @@ class SpaceClients(WorkloadClients):
 
 def _send(route: BrokerRoute, topic: str | None, request: Message, version: int) -> WorkloadSubscript:
     """Ask a topic's leader, or the transaction coordinator; return the response if it has no error."""
-    found = route.to_coordinator(_TRANSACTIONAL_ID, 1) if topic is None else route.to_leader(topic, 0)
-    response = (yield from found) and (yield from route.ask(request, version))
+    connecting = route.to_coordinator(_TRANSACTIONAL_ID, 1) if topic is None else route.to_leader(topic, 0)
+    response = (yield from connecting) and (yield from route.ask(request, version))
     return response if response and not any(error_codes(response)) else None
 
 
@@ -218,7 +223,7 @@ def _remedy(name: str) -> tuple[Message, int]:
 def _bulk_bytes(host: Host) -> int:
     files = host.disk.files.items()
     return sum(
-        len(one.data) for name, one in files if one and name.startswith(BULK) and name.endswith(SUFFIX)
+        len(inode.data) for name, inode in files if inode and name.startswith(BULK) and name.endswith(SUFFIX)
     )
 
 

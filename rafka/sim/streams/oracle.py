@@ -1,4 +1,4 @@
-"""The invariants of a streams group, judged by what its members are told.
+"""Checks the invariants of a simulated streams group, using only the responses that its members get.
 
     SG1  no task is active on two members
     SG2  no process runs two replicas of one task
@@ -8,8 +8,9 @@
 A member that the coordinator has removed runs on until it learns so. SG1 to SG3 therefore hold during a member's
 lease: the time after a heartbeat in which no timeout can remove it.
 
-A deposed coordinator answers heartbeats until it learns of its successor, as Kafka's does: they write nothing.
-Meanwhile the member's session runs out at the successor. A heartbeat that it may have answered ends the lease.
+A deposed coordinator answers heartbeats until it learns of its successor, as Kafka's does, because heartbeats write
+nothing. Meanwhile the member's session runs out at the successor. So a heartbeat that a deposed coordinator may
+have answered ends the lease.
 """
 
 import attrs
@@ -28,6 +29,7 @@ class ThreadView:
     process_id: str
     epoch: int = 0
     tasks: dict[TaskId, int] = attrs.field(factory=dict)
+    """The role of each task that it runs, such as active or standby."""
     lease_end_ns: int = 0
 
 
@@ -40,7 +42,7 @@ class StreamsOracle:
 
     def runs(self, view: ThreadView) -> None:
         """Check a member's tasks against those of the others."""
-        self._leased = [one for one in self._leased if one is not view and self._is_leased(one)]
+        self._leased = [member for member in self._leased if member is not view and self._is_leased(member)]
         if not self._is_leased(view):
             return
         self.shared.ledger.count("SG1", len(view.tasks))
@@ -56,7 +58,7 @@ class StreamsOracle:
         self._leased.append(view)
 
     def told_epoch(self, view: ThreadView, epoch: int) -> None:
-        """Check the epoch in a response; -1: the member is unknown."""
+        """Check the member epoch in a response. -1 stands for a response that the member is unknown."""
         self.shared.ledger.count("SG3")
         if epoch < view.epoch and self._is_leased(view):
             raise Violation("SG3", f"{view.member_id} was in epoch {view.epoch}, and is now in {epoch}")

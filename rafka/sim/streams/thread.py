@@ -1,4 +1,7 @@
-"""A scripted member of a streams group. It revokes at its own pace, and sometimes commits like a zombie."""
+"""A scripted member of a streams group (KIP-1071), like one thread of a Kafka Streams application.
+
+It revokes tasks at its own pace, and sometimes commits with an old epoch, like a zombie.
+"""
 
 from typing import Final
 

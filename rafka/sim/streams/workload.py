@@ -1,4 +1,7 @@
-"""The streams group of a run: members that come and go, and the final check that new members get every task."""
+"""The simulator's workload for streams groups: members come and go, and in the end new members must get every task.
+
+`thread.py` has the members, and `oracle.py` the invariants.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -81,7 +84,7 @@ class StreamsClients(WorkloadClients):
         replicas = sorted(((name, index), role) for name, role in kinds for index in range(self._partitions))
         while self._last:
             yield from thread.beat()
-            if sorted(replica for one in self._last for replica in one.tasks.items()) == replicas:
+            if sorted(replica for member in self._last for replica in member.tasks.items()) == replicas:
                 self._last = []
 
 

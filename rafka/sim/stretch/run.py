@@ -1,11 +1,15 @@
-"""One simulated run of a cluster over sites: two brokers in the east, two in the west, and a witness that only votes.
+"""One simulated run of a stretch cluster: two brokers in the east, two in the west, and a witness.
+
+The witness is a controller in a third site, which only votes. Each site is a rack. `min.insync.racks=2` puts every
+acknowledged record in both sites. To go on after the loss of a site, that minimum must be capped at 1; this cap is
+called the limit, and is set by the operator or automatically by the controller.
 
     1  boot; the operator sets min.insync.racks=2, and by the seed a preferred rack and the automatic limit
-    2  chaos, in which whole sites are also cut off and lose power
+    2  faults, in which whole sites are also cut off and lose power
     3  one site is lost, as it is or after a cut; the other must go on once there is a limit
-    4  the site returns; settle and verify as in any cluster
+    4  the site returns; the run ends as that of any cluster (`runs/cluster.py`)
 
-The oracles of a cluster also watch the metadata of the witness. Only the faults of sites strike it.
+The checks of a cluster also watch the metadata of the witness. Only the faults of sites strike it.
 """
 
 from collections.abc import Iterable, Mapping
@@ -56,7 +60,7 @@ CALM_MS: Final = 700
 """The chaos begins without faults, so that there are acknowledged records to lose."""
 HEAL_MS: Final = 1000
 ALONE_MS: Final = 3000
-"""Long enough for the leaders of one site to drop the other from their ISRs."""
+"""How long a site stays cut off before it is lost: enough for its leaders to drop the other site from their ISRs."""
 
 
 class _Witness(CheckedBroker):
@@ -111,7 +115,9 @@ class StretchRun(ReplicatedRun):
 
     def _build_world(self, boots: list[Boot], *, keep_trace: bool, only: Iterable[str] | None) -> World:
         world = super()._build_world(boots, keep_trace=keep_trace, only=only)
-        self.sites = {site: [world.hosts[one - 1] for one in numbers] for site, numbers in SITES.items()}
+        self.sites = {
+            site: [world.hosts[number - 1] for number in numbers] for site, numbers in SITES.items()
+        }
         self.sites[WITNESS] = world.add_cluster(WITNESS, [self._boot_witness])
         for site, hosts in self.sites.items():
             world.sites.place(site, [host.name for host in hosts])
@@ -219,13 +225,16 @@ class StretchRun(ReplicatedRun):
                 raise Violation("SI2", f"{key}: no leader in the {self._kept} has the records below {end}")
 
     def _unmet(self, core: list[Host]) -> list[str]:
-        """The kept site may look well before it has learnt of the lost one's last elections, or held its own."""
-        wrong = super()._unmet(core)
+        """Return the unmet liveness conditions, including partitions that have no leader in the remaining site.
+
+        That site may look healthy before it has learnt of the lost site's last elections, or held its own.
+        """
+        problems = super()._unmet(core)
         for key in self._promised if self._phase == "core" and self._must_move else ():
             state = self.monitor.replication.partition(key).state
             if state is not None and state.leader not in SITES[self._kept]:
-                wrong.append(f"LV1: {key} has no leader in the {self._kept}")
-        return wrong
+                problems.append(f"LV1: {key} has no leader in the {self._kept}")
+        return problems
 
     def _verify(self) -> None:
         self._phase = "verify"

@@ -1,4 +1,4 @@
-"""One cluster over two sites and a witness: see `run.py`."""
+"""Registers the simulator's workload of one cluster over two sites and a witness (`run.py`)."""
 
 from typing import Any, Final
 

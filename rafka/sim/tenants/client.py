@@ -1,4 +1,8 @@
-"""A client of a tenant. It uses the same names as the other tenants' clients, and tries their topic ids."""
+"""A simulated client of a tenant, which tries to reach beyond its tenant.
+
+It uses the same topic and group names as the other tenants' clients, and also sends requests with their topic ids.
+`oracle.py` checks the responses.
+"""
 
 from typing import Final
 
@@ -66,8 +70,10 @@ def tenant_script(
             continue
         assert isinstance(listing, MetadataResponse)
         oracle.answered(tenant, listing, request, response)
-        own = next((one.topic_id for one in listing.topics if one.name == TOPIC), None)
-        request = creation(TOPIC) if own is None else _next_request(tenant, own, oracle, chance)
+        own_topic_id = next((topic.topic_id for topic in listing.topics if topic.name == TOPIC), None)
+        request = (
+            creation(TOPIC) if own_topic_id is None else _next_request(tenant, own_topic_id, oracle, chance)
+        )
         if chance.happens(0.1):
             yield DropConnection()
 

@@ -1,4 +1,8 @@
-"""Two tenants and their operator, who deletes them, lets them expire and creates them again while faults strike."""
+"""The simulator's workload for tenants: two tenants, whose operator deletes them, lets them expire and recreates
+them.
+
+`client.py` has the tenants' clients, and `oracle.py` the invariants.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -73,10 +77,13 @@ class TenantClients(WorkloadClients):
         self._operators.start("last-operator", self._delete_all, timeout_ms=20_000)
 
     def _start(self, name: str, tenant: str) -> SimClient:
-        own = f"{name}.{next(self._incarnations)}"
-        script = tenant_script(tenant, self._oracle, self._shared, self._chance.fork(own))
+        incarnation = f"{name}.{next(self._incarnations)}"
+        script = tenant_script(tenant, self._oracle, self._shared, self._chance.fork(incarnation))
         client = ScriptedClient(
-            own, self._world.wrap_script(own, script), TenantNetwork(self._world, tenant), timeout_ms=1500
+            incarnation,
+            self._world.wrap_script(incarnation, script),
+            TenantNetwork(self._world, tenant),
+            timeout_ms=1500,
         )
         client.entity = name
         self._world.join(client)
@@ -92,15 +99,15 @@ class TenantClients(WorkloadClients):
                 yield from route.ask(tenant_change(chance.one_of(*PORTS), end))
 
     def _delete_all(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
-        left: list[str] = []
+        remains: list[str] = []
         for _ in range(REMOVAL_S):
             for name in PORTS:
                 yield from route.ask(tenant_change(name, {"id": None}))
             yield Wait(1000)
-            if not (left := (yield from self._remains(route))):
+            if not (remains := (yield from self._remains(route))):
                 self._shared.ledger.count("TN4")
                 return
-        raise Violation("TN4", f"{left[0]} remains {REMOVAL_S} s after its tenant was deleted")
+        raise Violation("TN4", f"{remains[0]} remains {REMOVAL_S} s after its tenant was deleted")
 
     def _remains(self, route: BrokerRoute) -> WorkloadSubscript:
         names: list[str] = []
@@ -108,7 +115,7 @@ class TenantClients(WorkloadClients):
             yield DropConnection()  # the next connection goes to the next host
             for request in (MetadataRequest(topics=None), ListGroupsRequest(), ListTransactionsRequest()):
                 response = yield from route.ask(request)
-                names += [one.decode(errors="replace") for one in contents(response)]
+                names += [content.decode(errors="replace") for content in contents(response)]
             names += host.disk.files
         return [name for name in names if name.startswith(MARK)]
 

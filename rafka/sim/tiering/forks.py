@@ -1,6 +1,8 @@
-"""Judges the forks of tiered topics. Their records are judged like all others, once it is known which they have.
+"""Checks simulated forks. A fork is a new topic that begins with the records of a tiered topic, its parent.
 
-TI9  A fork has what its parent had when it was asked for, and keeps it whatever becomes of the parent.
+    TI9  A fork has what its parent had when it was requested, and keeps it whatever becomes of the parent.
+
+Once it is known which offsets a fork has inherited, `oracle.py` checks its records like all others.
 """
 
 import attrs
@@ -11,30 +13,33 @@ from rafka.sim.tiering.oracle import KEPT, TieringOracle
 
 @attrs.define
 class SimFork:
-    """stable: the parent's last stable offset before the request. first: the offsets of the fork before any write."""
+    """A fork that a client has requested."""
 
     name: str
     parent: str
     stable: int
+    """The parent's last stable offset before the request."""
     first: range | None = None
+    """The fork's offsets before any write to it, or None until they have been listed."""
     is_doomed: bool = False
     """Whether its deletion was asked for."""
 
 
 class ForkOracle:
-    """forks: all that were asked for, by name. None of them has any retention."""
+    """Checks the offset ranges of a run's forks. None of the forks has any retention."""
 
     def __init__(self, oracle: TieringOracle, ledger: Ledger) -> None:
         self.forks: dict[str, SimFork] = {}
+        """All forks that were requested, by name."""
         self._oracle = oracle
         self._ledger = ledger
 
     def live(self) -> list[SimFork]:
-        """Return those that exist, or may yet be created."""
-        return [one for one in self.forks.values() if not one.is_doomed]
+        """Return the forks that exist, or may yet be created."""
+        return [fork for fork in self.forks.values() if not fork.is_doomed]
 
     def listed(self, fork: SimFork, start: int, end: int) -> None:
-        """Check the offsets that a fork's leader has told, and expect the parent's records between the first ones."""
+        """Check the start and end that a fork's leader has reported, and expect the parent's records in the fork."""
         records = self._oracle.records
         if fork.first is None:
             fork.first = range(start, end)
@@ -44,14 +49,19 @@ class ForkOracle:
         if fork.name in records:
             if start != fork.first.start or end < fork.first.stop:
                 raise Violation("TI9", f"{fork.name} had {fork.first}, and now has {range(start, end)}")
-            records[fork.name] |= {at: one for at, one in records[fork.parent].items() if at in fork.first}
+            records[fork.name] |= {
+                offset: record for offset, record in records[fork.parent].items() if offset in fork.first
+            }
 
     def _check_first(self, fork: SimFork, first: range) -> None:
-        """A parent that is deleted meanwhile leaves at least what was in the store: its own inheritance."""
-        parent, least = self.forks.get(fork.parent), fork.stable
+        """Check the offsets that a fork has inherited.
+
+        If the parent is a fork that is deleted meanwhile, only what the parent itself inherited must be there.
+        """
+        parent, min_end = self.forks.get(fork.parent), fork.stable
         start = 0 if fork.parent == KEPT else first.start
         if parent is not None and parent.first is not None:
-            start, least = parent.first.start, parent.first.stop if parent.is_doomed else least
-        if first.stop < least or first.start != start:
-            raise Violation("TI9", f"{fork.name} has {first}, but {fork.parent} had {range(start, least)}")
+            start, min_end = parent.first.start, parent.first.stop if parent.is_doomed else min_end
+        if first.stop < min_end or first.start != start:
+            raise Violation("TI9", f"{fork.name} has {first}, but {fork.parent} had {range(start, min_end)}")
         self._ledger.count("TI9")

@@ -1,13 +1,15 @@
-"""Judges what the clients of tiered topics are told, and what is left in the store.
+"""Checks the responses that simulated clients of tiered topics get, and what is left in the object store.
 
-TI1  A fetch gives every acknowledged record that was not deleted, unchanged, wherever it lies.
-TI2  A reader of committed records is told of every aborted transaction among them.
-TI3  In the end the store has exactly the objects that the leaders' lists name.
-TI4  Records whose deletion was confirmed do not come back.
-TI5  A search by time passes no record that is late enough.
-TI6  In the end no upload is due, and the disks have given up what was uploaded.
-TI7  A producer's retry is recognised, also when its batch has left the disks.
-TI8  A record in the store still has its receipt.
+Each leader has a list of its partition's extents: ranges of offsets that are stored in one object each.
+
+    TI1  A fetch gives every acknowledged record that was not deleted, unchanged, wherever it lies.
+    TI2  A reader of committed records is told of every aborted transaction among them.
+    TI3  In the end the store has exactly the objects that the leaders' lists name.
+    TI4  Records whose deletion was confirmed do not come back.
+    TI5  A search by timestamp skips no record that is late enough.
+    TI6  In the end no upload is due, and the disks have given up what was uploaded.
+    TI7  A producer's retry is recognised, also when its batch has left the disks.
+    TI8  A record in the store still has its receipt (the signed proof of its offset).
 """
 
 from collections.abc import Iterator
@@ -32,10 +34,15 @@ LOCAL_SEGMENTS_MAX: Final = 3
 
 
 class TieringOracle:
-    """records: the acknowledged ones by topic and offset, for the topics that may lose none."""
+    """The checks of one run. Its methods raise Violation.
+
+    KEPT never deletes records, TRIMMED loses its old ones, UNCLEAN allows unclean elections, and BRIEF is deleted
+    and recreated.
+    """
 
     def __init__(self, world: World, ledger: Ledger, codecs: Codecs) -> None:
         self.records: dict[str, dict[int, Record]] = {KEPT: {}, TRIMMED: {}}
+        """The acknowledged records by topic and offset, for the topics that may lose records only by deletion."""
         self.deleted_below = 0
         """The largest start that a DeleteRecords of TRIMMED has confirmed."""
         self._world = world
@@ -43,9 +50,9 @@ class TieringOracle:
         self._codecs = codecs
 
     def acknowledged(self, topic: str, records: list[Record], base_offset: int) -> None:
-        """Take a batch that was acknowledged."""
-        for offset, one in enumerate(records if topic in self.records else (), base_offset):
-            placed = Record(one.key, one.value, one.headers, one.timestamp, offset)
+        """Check and remember a batch that was acknowledged."""
+        for offset, record in enumerate(records if topic in self.records else (), base_offset):
+            placed = Record(record.key, record.value, record.headers, record.timestamp, offset)
             if self.records[topic].setdefault(offset, placed) != placed:
                 raise Violation("TI1", f"{topic}: offset {offset} is acknowledged for two records")
 
@@ -62,27 +69,30 @@ class TieringOracle:
 
     def fetched(self, topic: str, offset: int, data: PartitionData) -> int:
         """Check the response to a fetch of committed records, and return the offset of the next."""
-        aborted = {one.producer_id for one in data.aborted_transactions or ()}
-        found, end = {}, offset
+        aborted = {transaction.producer_id for transaction in data.aborted_transactions or ()}
+        fetched, end = {}, offset
         for batch, header in whole_batches(topic, memoryview(cast("bytes", data.records or b""))):
             end = max(end, header.last_offset + 1)
             for record in () if header.is_control else records_of(batch, self._codecs):
-                found[record.offset] = record
+                fetched[record.offset] = record
                 if topic != UNCLEAN and (record.value or b"").startswith(ABORTED) and record.offset >= offset:
                     self._ledger.count("TI2")
                     if header.producer_id not in aborted:
                         raise Violation("TI2", f"{topic}: the aborted offset {record.offset} looks committed")
-        known = self.records.get(topic, {})
-        for at in (one for one in range(offset, end) if one in known):
+        acknowledged = self.records.get(topic, {})
+        for known_offset in (candidate for candidate in range(offset, end) if candidate in acknowledged):
             self._ledger.count("TI1")
-            if found.get(at) != known[at]:
-                raise Violation("TI1", f"{topic}: offset {at} has {found.get(at)}, not {known[at]}")
+            if fetched.get(known_offset) != acknowledged[known_offset]:
+                raise Violation(
+                    "TI1",
+                    f"{topic}: offset {known_offset} has {fetched.get(known_offset)}, not {acknowledged[known_offset]}",
+                )
         return end
 
     def searched(self, timestamp: int, offset: int) -> None:
         """Check the offset of KEPT that a search by time has found."""
-        passed = (one for one in self.records[KEPT].values() if one.offset < offset)
-        if missed := next((one for one in passed if (one.timestamp or 0) >= timestamp), None):
+        skipped = (record for record in self.records[KEPT].values() if record.offset < offset)
+        if missed := next((record for record in skipped if (record.timestamp or 0) >= timestamp), None):
             raise Violation("TI5", f"{KEPT}: time {timestamp} gives offset {offset}, not {missed.offset}")
         self._ledger.count("TI5")
 
@@ -95,7 +105,7 @@ class TieringOracle:
         self._ledger.count("TI4")
 
     def unsettled(self) -> Iterator[Violation]:
-        """Yield what the brokers have yet to do."""
+        """Yield a violation for each upload or cleanup that the brokers have yet to do."""
         named: set[str] = set()
         for host in self._world.hosts:
             node = node_on(host)

@@ -18,7 +18,7 @@ from rafka.sim.clients.scripted_client import WorkloadSubscript
 def send(
     route: BrokerRoute, topic: str, batch: bytes, owner: str | None, acks: int = -1, timeout_ms: int = 600
 ) -> WorkloadSubscript:
-    """Produce a batch, and return its offset; None after a failure. owner: its transactional id."""
+    """Produce a batch, and return its offset, or None after a failure. `owner` is its transactional id."""
     data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(records=batch)])
     request = ProduceRequest(transactional_id=owner, acks=acks, timeout_ms=timeout_ms, topic_data=[data])
     response = yield from route.ask(request, 12)
@@ -27,10 +27,10 @@ def send(
 
 
 def listed(route: BrokerRoute, topic: str, timestamp: int, isolation: int = 0) -> WorkloadSubscript:
-    """Return the offset of a time; None after a failure."""
-    wanted = ListOffsetsTopic(name=topic, partitions=[ListOffsetsPartition(timestamp=timestamp)])
+    """Return the offset that ListOffsets gives for a timestamp, or None after a failure."""
+    request_topic = ListOffsetsTopic(name=topic, partitions=[ListOffsetsPartition(timestamp=timestamp)])
     response = yield from route.ask(
-        ListOffsetsRequest(replica_id=-1, isolation_level=isolation, topics=[wanted])
+        ListOffsetsRequest(replica_id=-1, isolation_level=isolation, topics=[request_topic])
     )
     result = response and response.topics[0].partitions[0]
     return None if not response or result.error_code else result.offset
@@ -38,14 +38,14 @@ def listed(route: BrokerRoute, topic: str, timestamp: int, isolation: int = 0) -
 
 def trimmed(route: BrokerRoute, topic: str, offset: int) -> WorkloadSubscript:
     """Delete the records below an offset, and return the start that is confirmed; 0 after a failure."""
-    wanted = DeleteRecordsTopic(name=topic, partitions=[DeleteRecordsPartition(offset=offset)])
-    response = yield from route.ask(DeleteRecordsRequest(topics=[wanted], timeout_ms=500))
+    request_topic = DeleteRecordsTopic(name=topic, partitions=[DeleteRecordsPartition(offset=offset)])
+    response = yield from route.ask(DeleteRecordsRequest(topics=[request_topic], timeout_ms=500))
     result = response and response.topics[0].partitions[0]
     return 0 if not response or result.error_code else max(result.low_watermark, offset)
 
 
 def creation(settings: Mapping[str, Mapping[str, str]], *names: str) -> CreateTopicsRequest:
-    """Return the request for some topics. settings: by topic."""
+    """Return the request that creates some topics. `settings` holds the configuration of each, by name."""
     topics = [
         CreatableTopic(
             name=name,

@@ -1,4 +1,8 @@
-"""Writers and readers of tiered topics, and an operator who trims, moves, switches, forks and deletes them."""
+"""The simulator's workload for tiered storage: writers, readers, and an operator.
+
+The operator trims, moves, forks and deletes topics, and switches their tiering on and off. Each client is a script:
+a generator that yields requests and receives the responses. `oracle.py` and `forks.py` have the invariants.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -74,14 +78,17 @@ _TOPICS: Final = {
 }
 _QUIET_SETTINGS: Final = {QUIET: _TIERED | {tiering.IS_TIERED: "false"}}
 _FUTURE_MS: Final = 1 << 42
-"""The records of KEPT never grow old, so only closed segments are uploaded. The others' are old at once."""
+"""The base of the timestamps in KEPT. Its records never grow old, so only closed segments are uploaded.
+
+The records of the other topics are old at once.
+"""
 _PATIENCE_NS: Final = 50_000 * MS
 _TICK_MS: Final = 70
-"""How far a batch moves its topic's clock."""
+"""The step in a topic's timestamps from one batch to the next."""
 _READERS: Final = 3
 _SAMPLES: Final = 5
 _FORKS_MAX: Final = 3
-"""At one time."""
+"""The most forks that exist at one time."""
 _EMPTY_FETCHES_MAX: Final = 5
 
 
@@ -95,7 +102,7 @@ class TieringClients(WorkloadClients):
         self._forks = ForkOracle(self._oracle, shared.ledger)
         self._clients = RoutedClients(world, chance)
         self._batches = dict.fromkeys(_TOPICS, 0)
-        """How many were built for each topic, which is its clock."""
+        """The number of batches built for each topic, from which their timestamps are computed."""
         self._repeats: list[tuple[bytes, int]] = []
         """The only batch of each of some idempotent producers, with its offset."""
 
@@ -149,10 +156,10 @@ class TieringClients(WorkloadClients):
     def _transact(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
             request = InitProducerIdRequest(transactional_id=KEPT, transaction_timeout_ms=1200)
-            begun = (yield from route.to_coordinator(KEPT, 1)) and (yield from route.ask(request, 5))
+            granted = (yield from route.to_coordinator(KEPT, 1)) and (yield from route.ask(request, 5))
             topic, commits = chance.one_of(KEPT, TRIMMED), chance.happens(0.4)
-            if begun and not begun.error_code and (yield from route.to_leader(topic, 0)):
-                producer = {"producer_id": begun.producer_id, "producer_epoch": begun.producer_epoch}
+            if granted and not granted.error_code and (yield from route.to_leader(topic, 0)):
+                producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
                 records = self._records(name, topic, chance, b"" if commits else ABORTED)
                 yield from self._append(
                     route, topic, records, transactional=True, base_sequence=0, **producer
@@ -176,9 +183,9 @@ class TieringClients(WorkloadClients):
                 yield from self._send_first(name, route, chance)
 
     def _send_first(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadSubscript:
-        begun = yield from route.ask(InitProducerIdRequest(transactional_id=None), 4)
-        if begun and not begun.error_code:
-            fields: Any = {"producer_id": begun.producer_id, "producer_epoch": 0, "base_sequence": 0}
+        granted = yield from route.ask(InitProducerIdRequest(transactional_id=None), 4)
+        if granted and not granted.error_code:
+            fields: Any = {"producer_id": granted.producer_id, "producer_epoch": 0, "base_sequence": 0}
             sent = yield from self._append(route, KEPT, self._records(name, KEPT, chance), **fields)
             self._repeats += [] if sent is None else [sent]
 
@@ -232,8 +239,8 @@ class TieringClients(WorkloadClients):
 
     def _fetch(self, route: BrokerRoute, topic: str, offset: int, chance: RandomStream) -> WorkloadSubscript:
         """Return the offset after the records of one fetch; None after a failure."""
-        wanted = FetchPartition(fetch_offset=offset, partition_max_bytes=chance.one_of(1, 300, 1 << 20))
-        topics = [FetchTopic(topic=topic, partitions=[wanted])]
+        partition = FetchPartition(fetch_offset=offset, partition_max_bytes=chance.one_of(1, 300, 1 << 20))
+        topics = [FetchTopic(topic=topic, partitions=[partition])]
         is_kept = topic == KEPT and offset in self._oracle.records[KEPT]  # before the fetch is sent
         response = yield from route.ask(
             FetchRequest(topics=topics, max_wait_ms=300, min_bytes=1, isolation_level=1), 12
@@ -252,69 +259,75 @@ class TieringClients(WorkloadClients):
 
     def _check_all(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         until = self._world.time_ns + _PATIENCE_NS
-        while not (found := (yield from route.to_leader(KEPT, 0))):
+        while not (metadata := (yield from route.to_leader(KEPT, 0))):
             yield from self._bear(Violation("TI1", f"{KEPT} has no leader"), until)
-        knobs, replicas = self._shared.knobs, found.partitions[0].replica_nodes
+        knobs, replicas = self._shared.knobs, metadata.partitions[0].replica_nodes
         nodes = sorted(range(1, knobs.nodes + 1), key=replicas.__contains__)[: knobs.replicas]
-        while wrong := (yield from self._unmoved(route, nodes)):
-            yield from self._bear(wrong, until)
+        while violation := (yield from self._unmoved(route, nodes)):
+            yield from self._bear(violation, until)
         for topic in (KEPT, TRIMMED, UNCLEAN):
-            while wrong := (yield from self._unread(route, topic, chance)):
-                yield from self._bear(wrong, until)
-        known = [
-            one for one in self._oracle.records[KEPT].values() if not (one.value or b"").startswith(ABORTED)
+            while violation := (yield from self._unread(route, topic, chance)):
+                yield from self._bear(violation, until)
+        committed = [
+            candidate
+            for candidate in self._oracle.records[KEPT].values()
+            if not (candidate.value or b"").startswith(ABORTED)
         ]
-        for record in known[:: 1 + len(known) // _SAMPLES]:
-            while wrong := (yield from self._unproved(route, KEPT, record)):
-                yield from self._bear(wrong, until)
+        for record in committed[:: 1 + len(committed) // _SAMPLES]:
+            while violation := (yield from self._unproved(route, KEPT, record)):
+                yield from self._bear(violation, until)
         for fork in self._forks.live():
-            while wrong := (yield from self._unchecked(route, fork, chance)):
-                yield from self._bear(wrong, until)
+            while violation := (yield from self._unchecked(route, fork, chance)):
+                yield from self._bear(violation, until)
         for sent in self._repeats[:_SAMPLES]:
             yield from self._send_again(route, *sent)
-        while wrong := next(self._oracle.unsettled(), None):
-            yield from self._bear(wrong, until)
+        while violation := next(self._oracle.unsettled(), None):
+            yield from self._bear(violation, until)
         self._shared.ledger.count("TI3", len(self._world.store.names))
         self._shared.ledger.count("TI6")
 
     def _bear(self, wrong: Violation, until: int) -> WorkloadSubscript:
+        """Pause before another attempt, or raise the violation if the deadline has passed."""
         if self._world.time_ns > until:
             raise wrong
         yield Wait(500)
 
     def _unmoved(self, route: BrokerRoute, nodes: list[int]) -> WorkloadSubscript:
-        """Give KEPT a leader that may have to copy it first; return what is wrong until it leads."""
-        found = yield from route.to_leader(KEPT, 0)
-        if found and found.partitions[0].leader_id == nodes[0]:
+        """Move KEPT to a leader that may have to copy it first. Return a Violation until it leads, then None."""
+        metadata = yield from route.to_leader(KEPT, 0)
+        if metadata and metadata.partitions[0].leader_id == nodes[0]:
             return None
         for request in moves(KEPT, nodes):
             yield from route.ask(request)
         return Violation("TI6", f"{KEPT} cannot be moved to node {nodes[0]}")
 
     def _unread(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:
-        """Read a whole topic; return what has prevented that."""
+        """Read a whole topic. Return a Violation if that fails, else None."""
         offset = start = (yield from route.to_leader(topic, 0)) and (yield from self._start(route, topic))
         end = None if start is None else (yield from listed(route, topic, LATEST))
         if end is None:
             return Violation("TI1", f"{topic} does not list its offsets")
-        empty = 0
+        empty_fetches = 0
         while offset < end:
-            after = yield from self._fetch(route, topic, offset, chance)
-            empty = empty + 1 if after == offset else 0  # the store may take longer than a fetch waits
-            if after is None or empty > _EMPTY_FETCHES_MAX:
+            next_offset = yield from self._fetch(route, topic, offset, chance)
+            empty_fetches = (
+                empty_fetches + 1 if next_offset == offset else 0
+            )  # the store may take longer than a fetch waits
+            if next_offset is None or empty_fetches > _EMPTY_FETCHES_MAX:
                 return Violation("TI1", f"{topic} cannot be read at offset {offset} of {start} to {end}")
-            offset = after
+            offset = next_offset
         self._oracle.ended(topic, start, end)
         return None
 
     def _unproved(self, route: BrokerRoute, topic: str, record: Record) -> WorkloadSubscript:
+        """Request a record's receipt. Return a Violation unless it is right, or the record was aborted."""
         request = proof_request(ProofKind.RECEIPT, (topic, 0), wait_ms=500, offset=record.offset)
         response = (yield from route.to_leader(topic, 0)) and (yield from route.ask(request))
         result = response and response.topics[0].partitions[0]
         if response and result.error_code == ErrorCode.INVALID_RECORD:
             return None  # its transaction has timed out
-        wanted = record_hash(record.offset, record.timestamp or 0, None, record.value, ()).hex()
-        if not response or not response.proof or parse_document(response.proof)["hash"] != wanted:
+        expected_hash = record_hash(record.offset, record.timestamp or 0, None, record.value, ()).hex()
+        if not response or not response.proof or parse_document(response.proof)["hash"] != expected_hash:
             return Violation("TI8", f"{topic}: offset {record.offset} has no right receipt: {result}")
         self._shared.ledger.count("TI8")
         return None
@@ -327,7 +340,7 @@ class TieringClients(WorkloadClients):
             yield Wait(chance.below(50) + self._shared.rest_ms)
             live = self._forks.live()
             if len(live) < _FORKS_MAX and not self._shared.rest_ms and chance.happens(0.6):
-                ready = [one.name for one in live if one.first is not None]
+                ready = [candidate.name for candidate in live if candidate.first is not None]
                 parent = chance.one_of(KEPT, TRIMMED, UNCLEAN, *ready, *ready)
                 yield from self._create_fork(route, parent)
                 if parent in ready and chance.happens(0.5):
@@ -359,19 +372,19 @@ class TieringClients(WorkloadClients):
         return end is not None
 
     def _unchecked(self, route: BrokerRoute, fork: SimFork, chance: RandomStream) -> WorkloadSubscript:
-        """Read a whole fork, and prove its last own record; return what has prevented that."""
+        """Read a whole fork, and get the receipt of its last own record. Return a Violation if that fails."""
         if fork.first is None:  # the request for it may have been lost
             response = yield from route.ask(_forking(fork.name, fork.parent))
             if response and response.topics[0].error_code == ErrorCode.INVALID_CONFIG:
                 return None  # its parent is deleted
         if not (yield from self._list_fork(route, fork)) or fork.first is None:
             return Violation("TI9", f"{fork.name} does not list its offsets")
-        known = self._oracle.records.get(fork.name, {})
-        last = max(known, default=-1)
-        if wrong := (yield from self._unread(route, fork.name, chance)):
-            return wrong
+        records = self._oracle.records.get(fork.name, {})
+        last = max(records, default=-1)
+        if violation := (yield from self._unread(route, fork.name, chance)):
+            return violation
         is_proved = fork.parent == KEPT and last >= fork.first.stop
-        return (yield from self._unproved(route, fork.name, known[last])) if is_proved else None
+        return (yield from self._unproved(route, fork.name, records[last])) if is_proved else None
 
     # ---- the operator --------------------------------------------------------------------------------
 
@@ -417,8 +430,8 @@ class TieringClients(WorkloadClients):
 
 
 def _forking(name: str, parent: str) -> CreateTopicsRequest:
-    given = {tiering.FORK_OF: parent, "retention.bytes": "-1"}
-    configs = [CreatableTopicConfig(name=key, value=text) for key, text in given.items()]
+    settings = {tiering.FORK_OF: parent, "retention.bytes": "-1"}
+    configs = [CreatableTopicConfig(name=key, value=text) for key, text in settings.items()]
     topic = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, configs=configs)
     return CreateTopicsRequest(topics=[topic], timeout_ms=500)
 

@@ -29,24 +29,31 @@ BALANCES: Final = "balances"
 
 @attrs.define(eq=False)
 class SimulatedTransaction:
-    """One transaction. number: rises with each, and is the offset that it commits for the group of its id's name."""
+    """A transaction that a simulated producer has begun."""
 
     transactional_id: str
     number: int
+    """Its index among all transactions of the run.
+
+    If it commits an offset, it commits this number, for the group that is named like its transactional id.
+    """
     may_commit: bool = False
     """Whether its producer has asked to commit it."""
     is_committed: bool = False
+    """Whether its commit was acknowledged, or a consumer has seen a part of it."""
     has_offset: bool = False
+    """Whether it includes an offset commit."""
 
 
 @attrs.define(eq=False)
 class TransactionalRecord:
-    """A record that was sent. offset: -1 until it is acknowledged."""
+    """A record that was sent in a transaction."""
 
     transaction: SimulatedTransaction
     partition: str
     key: int
     offset: int = -1
+    """The offset at which it was acknowledged, or -1 until then."""
 
 
 @attrs.define(eq=False)
@@ -56,10 +63,13 @@ class TransactionOracle:
     ledger: Ledger
     transactions: list[SimulatedTransaction] = attrs.field(factory=list)
     records: dict[str, TransactionalRecord] = attrs.field(factory=dict)
-    """By their unique values."""
+    """All records that were sent, by their unique values."""
     history: list[dict[str, Any]] = attrs.field(factory=list)
+    """The clients' operations, in the Jepsen-style format that `sim/check` reads."""
     _owners: dict[tuple[int, int], str] = attrs.field(factory=dict)
+    """The client that was given each (producer id, epoch)."""
     _epochs: dict[int, int] = attrs.field(factory=dict)
+    """The highest epoch that was given out for each producer id."""
 
     def note(self, process: int, kind: str, f: str, content: object = None) -> None:
         """Add an event to the history."""
@@ -85,7 +95,7 @@ class TransactionOracle:
         return self.transactions[-1]
 
     def committed(self, transaction: SimulatedTransaction, *, was_fenced: bool) -> None:
-        """Check an acknowledged commit. was_fenced: before its first request."""
+        """Check an acknowledged commit. `was_fenced` says whether a later epoch existed before it was requested."""
         if was_fenced:
             raise Violation("TX2", f"a fenced producer has committed transaction {transaction.number}")
         transaction.is_committed = True
@@ -103,14 +113,16 @@ class TransactionOracle:
 
     def read_all(self, partition: str, found: Mapping[int, str], offsets: range) -> None:
         """Check that a range of a partition has all committed records; after compaction, the last of each key."""
-        own = [
-            one
-            for one in self.records.values()
-            if one.partition == partition and one.transaction.is_committed
+        committed = [
+            sent
+            for sent in self.records.values()
+            if sent.partition == partition and sent.transaction.is_committed
         ]
         if partition.startswith(BALANCES):
-            own = list({one.key: one for one in sorted(own, key=lambda one: one.offset)}.values())
-        for record in own:
+            committed = list(
+                {sent.key: sent for sent in sorted(committed, key=lambda sent: sent.offset)}.values()
+            )
+        for record in committed:
             if record.offset in offsets and record.offset not in found:
                 raise Violation(
                     "TX4",
@@ -120,8 +132,19 @@ class TransactionOracle:
 
     def last_offset(self, group: str) -> int:
         """Return the offset of a group's last transaction that is known to be committed."""
-        own = (one for one in reversed(self.transactions) if one.transactional_id == group)
-        return next((one.number for one in own if one.is_committed and one.has_offset), -1)
+        transactions = (
+            transaction
+            for transaction in reversed(self.transactions)
+            if transaction.transactional_id == group
+        )
+        return next(
+            (
+                transaction.number
+                for transaction in transactions
+                if transaction.is_committed and transaction.has_offset
+            ),
+            -1,
+        )
 
     def fetched_offset(self, group: str, offset: int, at_least: int) -> None:
         """Check a group's stable offset."""
@@ -151,19 +174,19 @@ def audit_replica(partition: Partition, disk: SimDisk) -> None:
     starts: dict[int, int] = {}
     aborted = []
     for segment in log.segments:
-        inode, at = disk.files.get(segment.file), 0
-        while inode is not None and at + HEADER_BYTES <= segment.size_bytes:
-            header = Header(inode.data, at)
+        inode, position = disk.files.get(segment.file), 0
+        while inode is not None and position + HEADER_BYTES <= segment.size_bytes:
+            header = Header(inode.data, position)
             if not header.is_control:
                 starts.setdefault(header.producer_id, header.base_offset)
             elif (first := starts.pop(header.producer_id, None)) is not None and records_of(
-                inode.data[at : at + header.size_bytes]
+                inode.data[position : position + header.size_bytes]
             )[0].key == bytes(4):
                 aborted.append((header.producer_id, first, header.base_offset))
-            at += header.size_bytes
-    known = log.transactions
-    found = ({}, []) if known is None else (known.open, known.aborted.overlapping(0, 1 << 62))
-    if found != (starts, aborted):
+            position += header.size_bytes
+    tracked = log.transactions
+    in_memory = ({}, []) if tracked is None else (tracked.open, tracked.aborted.overlapping(0, 1 << 62))
+    if in_memory != (starts, aborted):
         raise Violation(
-            "TX5", f"{log.directory}: open and aborted are {found}, but its batches say {starts, aborted}"
+            "TX5", f"{log.directory}: open and aborted are {in_memory}, but its batches say {starts, aborted}"
         )

@@ -1,8 +1,8 @@
-"""A scripted transactional producer of either protocol version, which also sends requests of ended transactions.
+"""A scripted transactional producer of either protocol version (KIP-890), which also sends stale requests.
 
-In version 2 it repeats every request until it has an answer, and repeats old ones inside later transactions. Version 1
-cannot survive that, so after a lost request the producer starts a new epoch. But like librdkafka it may also abort
-while a Produce is unanswered, and give that batch's sequence to the next one.
+With version 2 it repeats every request until it has an answer, and repeats old ones inside later transactions.
+Version 1 cannot survive that, so after a lost request the producer starts a new epoch. But like librdkafka it may
+also abort while a Produce is unanswered, and give that batch's sequence to the next one.
 """
 
 from typing import Any, Final
@@ -43,6 +43,7 @@ _VERSIONS: Final[dict[type[Message], tuple[int, int]]] = {
     TxnOffsetCommitRequest: (4, 5),
     EndTxnRequest: (4, 5),
 }
+"""The version of each request in transaction protocols 1 and 2."""
 _FATAL: Final = (
     ErrorCode.PRODUCER_FENCED,
     ErrorCode.INVALID_PRODUCER_EPOCH,
@@ -60,12 +61,14 @@ class _EpochLost(Exception):
 
 @attrs.define(eq=False)
 class ScriptedTransactor:
-    """One instance of a transactional id. partitions: the topics and indexes that it writes to."""
+    """One producer instance that uses a transactional id. `script` yields its requests."""
 
     name: str
     transactional_id: str
     protocol: int
+    """The version of the transaction protocol: 1 or 2."""
     partitions: list[tuple[str, int]]
+    """The topic and index of each partition that it writes to."""
     route: BrokerRoute
     shared: SharedState
     oracle: TransactionOracle
@@ -140,7 +143,9 @@ class ScriptedTransactor:
                     "topics": [AddPartitionsToTxnTopic(name=partition[0], partitions=[partition[1]])]
                 }
                 yield from self._call(
-                    AddPartitionsToTxnRequest(**{f"v3_and_below_{name}": one for name, one in fields.items()})
+                    AddPartitionsToTxnRequest(
+                        **{f"v3_and_below_{name}": field for name, field in fields.items()}
+                    )
                 )
             if partition in self._delayed:
                 yield from self._send(self._delayed.pop(partition))

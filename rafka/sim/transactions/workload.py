@@ -1,4 +1,8 @@
-"""The transactions of a run: their topics, producers and read_committed consumers, and the final check."""
+"""The simulator's workload for transactions: transactional producers and read_committed consumers.
+
+Each client is a script: a generator that yields requests and receives the responses. `producer.py` has the
+producers, and `oracle.py` the invariants.
+"""
 
 from collections import deque
 from collections.abc import Callable
@@ -80,10 +84,12 @@ class TransactionClients(WorkloadClients):
             "min.cleanable.dirty.ratio": "0",
             "delete.retention.ms": "300",
         }
-        kept = {"retention.ms": "-1", "retention.bytes": "-1"} | diskless_overrides(self._shared.knobs)
-        wanted = [(BALANCES, 1, compacted), (JOURNAL, len(self._partitions) - 1, kept)]
+        no_retention = {"retention.ms": "-1", "retention.bytes": "-1"} | diskless_overrides(
+            self._shared.knobs
+        )
+        layouts = [(BALANCES, 1, compacted), (JOURNAL, len(self._partitions) - 1, no_retention)]
         if self._shared.knobs.nodes > 1:
-            wanted.insert(0, (_SESSIONS, 1, compacted))
+            layouts.insert(0, (_SESSIONS, 1, compacted))
         topics = [
             CreatableTopic(
                 name=name,
@@ -91,7 +97,7 @@ class TransactionClients(WorkloadClients):
                 replication_factor=-1,
                 configs=[CreatableTopicConfig(name=key, value=text) for key, text in configs.items()],
             )
-            for name, count, configs in wanted
+            for name, count, configs in layouts
         ]
         while not (yield from route.to_leader(JOURNAL, 0)):
             yield from route.ask(CreateTopicsRequest(topics=topics, timeout_ms=1000))
@@ -138,15 +144,15 @@ class TransactionClients(WorkloadClients):
 
     def _audit(self, name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
         until = self._world.time_ns + _PATIENCE_NS
-        contents: dict[tuple[str, int], dict[int, str]] = {one: {} for one in self._partitions}
+        contents: dict[tuple[str, int], dict[int, str]] = {key: {} for key in self._partitions}
         for partition, content in contents.items():
             position, high_watermark = 0, -1
             while position != high_watermark or position <= self._last_acknowledged(partition):
                 start = position
-                found, position, high_watermark = yield from self._fetch(
+                values, position, high_watermark = yield from self._fetch(
                     name, route, partition, position, 1 << 20
                 )
-                content.update(found)
+                content.update(values)
                 if position == start:
                     yield Wait(1000)
                 if self._world.time_ns > until:
@@ -165,32 +171,34 @@ class TransactionClients(WorkloadClients):
 
     def _last_acknowledged(self, partition: tuple[str, int]) -> int:
         key = f"{partition[0]}-{partition[1]}"
-        return max((one.offset for one in self._oracle.records.values() if one.partition == key), default=-1)
+        return max(
+            (record.offset for record in self._oracle.records.values() if record.partition == key), default=-1
+        )
 
     def _fetch(
         self, name: str, route: BrokerRoute, partition: tuple[str, int], start: int, size: int
     ) -> WorkloadSubscript:
         """Fetch and check once; return the values by offset, the next offset, and the high watermark or -1."""
         (topic, index), oracle = partition, self._oracle
-        wanted = FetchTopic(
+        request_topic = FetchTopic(
             topic=topic,
             partitions=[FetchPartition(partition=index, fetch_offset=start, partition_max_bytes=size)],
         )
-        request = FetchRequest(isolation_level=1, max_wait_ms=60, min_bytes=1, topics=[wanted])
+        request = FetchRequest(isolation_level=1, max_wait_ms=60, min_bytes=1, topics=[request_topic])
         response = (yield from route.to_leader(topic, index)) and (yield from route.ask(request, 12))
         if not response or (data := response.responses[0].partitions[0]).error_code:
             yield Wait(RETRY_MS)
             return {}, start, -1
-        key, (found, end) = f"{topic}-{index}", _committed_values(data, bytes(data.records), start)
-        oracle.read(key, found)
+        key, (values, end) = f"{topic}-{index}", _committed_values(data, bytes(data.records), start)
+        oracle.read(key, values)
         if topic == JOURNAL and end > start:
-            oracle.read_all(key, found, range(start, end))
+            oracle.read_all(key, values, range(start, end))
             process = self._shared.process(name)
             for kind in ("invoke", "ok"):
                 oracle.note(process, kind, "seek", [key])
             oracle.note(process, "invoke", "poll", [["poll"]])
-            oracle.note(process, "ok", "poll", [["poll", {key: [list(one) for one in found.items()]}]])
-        return found, end, data.high_watermark
+            oracle.note(process, "ok", "poll", [["poll", {key: [list(pair) for pair in values.items()]}]])
+        return values, end, data.high_watermark
 
     def _check_offset(self, route: BrokerRoute, group: str, *, is_current: bool) -> WorkloadSubscript:
         """Check a group's stable offset, and return whether there was one."""
@@ -219,21 +227,29 @@ class TransactionClients(WorkloadClients):
 
 def _committed_values(data: PartitionData, records: bytes, start: int) -> tuple[dict[int, str], int]:
     """Skip markers and aborted batches as a consumer does; return the values by offset, and the next offset."""
-    aborted, at = [(one.producer_id, one.first_offset) for one in data.aborted_transactions or ()], 0
-    found: dict[int, str] = {}
-    while at + HEADER_BYTES <= len(records) and at + (header := Header(records, at)).size_bytes <= len(
-        records
-    ):
-        begun = [one for one in aborted if one[0] == header.producer_id and one[1] <= header.base_offset]
+    aborted, position = (
+        [
+            (transaction.producer_id, transaction.first_offset)
+            for transaction in data.aborted_transactions or ()
+        ],
+        0,
+    )
+    values: dict[int, str] = {}
+    while position + HEADER_BYTES <= len(records) and position + (
+        header := Header(records, position)
+    ).size_bytes <= len(records):
+        begun = [
+            abort for abort in aborted if abort[0] == header.producer_id and abort[1] <= header.base_offset
+        ]
         if header.is_control:
-            aborted = [one for one in aborted if one not in begun]
+            aborted = [abort for abort in aborted if abort not in begun]
         elif header.count and not begun:
-            found |= {
-                one.offset: (one.value or b"").decode()
-                for one in records_of(records[at : at + header.size_bytes])
+            values |= {
+                record.offset: (record.value or b"").decode()
+                for record in records_of(records[position : position + header.size_bytes])
             }
-        at, start = at + header.size_bytes, header.last_offset + 1
-    return found, start
+        position, start = position + header.size_bytes, header.last_offset + 1
+    return values, start
 
 
 WORKLOAD: Final = Workload(

@@ -1,7 +1,8 @@
-"""The broker of an earlier release, as a machine of today's simulator.
+"""Runs the broker of an earlier release inside today's simulator, to test upgrades.
 
 Its source comes from the git history, and is imported under another package name. Only `core.types` is shared, so
-nothing of today's broker can stand in for it. Events and effects are copied into the classes of the same name.
+nothing of today's broker can stand in for it. A broker takes events and returns effects (I/O requests); both are
+copied between the two releases' classes of the same name.
 """
 
 import re
@@ -51,14 +52,14 @@ def missing_history() -> str | None:
 def _sources(commit: str) -> dict[str, bytes]:
     """Return the release's Python files, by their paths below the package. Raises RafkaError."""
     root = Path(rafka.__path__[0]).parent
-    words = ["git", "archive", f"{commit}:rafka", "core", "net", "sim"]
+    command = ["git", "archive", f"{commit}:rafka", "core", "net", "sim"]
     try:
-        archive = subprocess.run(words, cwd=root, capture_output=True, check=True).stdout  # noqa: S603 – constants
+        archive = subprocess.run(command, cwd=root, capture_output=True, check=True).stdout  # noqa: S603 – constants
     except (OSError, subprocess.CalledProcessError) as error:
         raise RafkaError(f"upgrades need git, and a clone of Rafka that has the commit {commit}") from error
     with tarfile.open(fileobj=BytesIO(archive)) as files:
-        found = {one.name: files.extractfile(one) for one in files if one.name.endswith(".py")}
-        return {"__init__.py": b""} | {name: file.read() for name, file in found.items() if file}
+        members = {member.name: files.extractfile(member) for member in files if member.name.endswith(".py")}
+        return {"__init__.py": b""} | {name: file.read() for name, file in members.items() if file}
 
 
 class _ReleaseImporter(MetaPathFinder, Loader):
@@ -98,14 +99,14 @@ def _released(commit: str, module: str) -> Any:
 
 def _as_released(commit: str, original: object, module: str) -> Any:
     """Return a copy in the release's class, without the fields that are newer."""
-    kind = getattr(_released(commit, module), type(original).__name__)
-    return kind(*[getattr(original, name) for name in kind.__match_args__])
+    released_class = getattr(_released(commit, module), type(original).__name__)
+    return released_class(*[getattr(original, name) for name in released_class.__match_args__])
 
 
 def _settings_of(commit: str, settings: Settings, beyond: Collection[str]) -> Any:
-    """Return the settings that the release knows. beyond: those whose values are outside their valid ranges."""
-    known = _released(commit, "core.config.broker").BROKER_SETTINGS
-    pairs = {name: text for name, text in settings.given.items() if name in known}
+    """Return the settings that the release knows. `beyond` names those whose values are outside their valid ranges."""
+    definitions = _released(commit, "core.config.broker").BROKER_SETTINGS
+    pairs = {name: text for name, text in settings.given.items() if name in definitions}
     valid = {name: text for name, text in pairs.items() if name not in beyond}
     parsed = _released(commit, "core.config.settings").Settings.from_pairs(valid)
     return _released(commit, "sim.world.broker").beyond_bounds(parsed, pairs)
@@ -113,19 +114,21 @@ def _settings_of(commit: str, settings: Settings, beyond: Collection[str]) -> An
 
 def _quorum_of(commit: str, settings: Any, identity: NodeIdentity, today: QuorumConfig) -> Any:
     bootstrap, voters = _released(commit, "core.node.quorum.bootstrap"), _released(commit, "core.raft.voters")
-    known = bootstrap.quorum_config_of(settings, identity.cluster_id, identity.node_id, identity.directory_id)
-    first = [
+    config = bootstrap.quorum_config_of(
+        settings, identity.cluster_id, identity.node_id, identity.directory_id
+    )
+    first_voters = [
         voters.Voter(
-            voters.ReplicaKey(one.key.id, one.key.directory_id),
-            tuple(_as_released(commit, endpoint, "core.raft.voters") for endpoint in one.endpoints),
+            voters.ReplicaKey(voter.key.id, voter.key.directory_id),
+            tuple(_as_released(commit, endpoint, "core.raft.voters") for endpoint in voter.endpoints),
         )
-        for one in today.voters.voters.values()
+        for voter in today.voters.voters.values()
     ]
-    return _released(commit, "core.shape").evolve(known, voters=voters.VoterSet(first))
+    return _released(commit, "core.shape").evolve(config, voters=voters.VoterSet(first_voters))
 
 
 class ReleasedBroker:
-    """A broker of an earlier release, with that release's checks of its invariants. core: its node."""
+    """A broker of an earlier release, with that release's checks of its invariants. `core` is its node."""
 
     def __init__(
         self,
@@ -137,19 +140,22 @@ class ReleasedBroker:
         quorum: QuorumConfig | None,
     ) -> None:
         commit = self._commit = COMMITS[release]
-        own, assembly = _settings_of(commit, settings, beyond), _released(commit, "net.assembly")
+        released_settings, assembly = (
+            _settings_of(commit, settings, beyond),
+            _released(commit, "net.assembly"),
+        )
         self.core = _released(commit, "core.node.node").Node(
-            own,
+            released_settings,
             _as_released(commit, identity, "core.node.node"),
             entropy,
             _released(commit, "net.compression").Compression(),
-            None if quorum is None else _quorum_of(commit, own, identity, quorum),
+            None if quorum is None else _quorum_of(commit, released_settings, identity, quorum),
         )
         self._server = _released(commit, "sim.world.broker").CheckedBroker(
             self.core,
             assembly.protocol_of(self.core.served),
-            assembly.limits_of(own),
-            assembly.peers_of(own, identity.node_id, entropy),
+            assembly.limits_of(released_settings),
+            assembly.peers_of(released_settings, identity.node_id, entropy),
         )
 
     def handle(self, event: Event, now: Now) -> None:
@@ -166,8 +172,10 @@ class ReleasedBroker:
     def drain(self) -> list[Effect]:
         """Return the turn's effects."""
         return [
-            getattr(effects, type(one).__name__)(**{name: getattr(one, name) for name in one.__match_args__})
-            for one in self._server.drain()
+            getattr(effects, type(effect).__name__)(
+                **{name: getattr(effect, name) for name in effect.__match_args__}
+            )
+            for effect in self._server.drain()
         ]
 
     def deadline(self) -> MonoNs | None:

@@ -1,8 +1,8 @@
-"""An operator who upgrades and rolls back in the middle of faults, and the oracle of the way back.
+"""A simulated operator who upgrades and rolls back amid faults, and checks that a rollback stays possible.
 
 All nodes begin with the same earlier release, 0.1.0 or 0.2.0. The operator installs a version on one host after the
-other, and stops or kills its broker; a fault may restart it first. The operator often turns round half-way, tries to
-finalize too early, and in some runs finalizes for good.
+other, and stops or kills its broker; a fault may restart it first. The operator often turns round half-way, tries
+to finalize too early, and in some runs finalizes for good. Finalizing ends the possibility of a rollback.
 """
 
 from collections.abc import Callable
@@ -45,10 +45,11 @@ def is_serving(host: Host) -> bool:
 
 
 class Rollout:
-    """The operator of one run. upgraded: the hosts on which the new version is installed."""
+    """The operator of one run."""
 
     def __init__(self, nemesis: Nemesis, ledger: Ledger, chance: RandomStream, previous: int) -> None:
         self.upgraded: set[Host] = set()
+        """The hosts on which the new version is installed."""
         self._previous = previous
         """The release with which all nodes begin."""
         self._nemesis, self._world, self._ledger, self._chance = nemesis, nemesis.world, ledger, chance
@@ -73,7 +74,7 @@ class Rollout:
         return evolve(identity, created_by=release_in_marker(bytes(marker.data)))
 
     def check(self) -> None:
-        """Check that the way back is open until the operator closes it."""
+        """Check that a rollback is possible for as long as the operator has not asked to finalize."""
         for host in () if self._may_be_final else self._world.hosts:
             self._check_journal(host)
             node = self._new_node(host)
@@ -123,7 +124,9 @@ class Rollout:
             self._is_forward = not self.upgraded
         elif chance.happens(TURNING):
             self._is_forward = not self._is_forward
-        host = chance.one_of(*(one for one in hosts if (one in self.upgraded) != self._is_forward))
+        host = chance.one_of(
+            *(candidate for candidate in hosts if (candidate in self.upgraded) != self._is_forward)
+        )
         self._install(host, is_new=self._is_forward)
         self._restarting = host
         self._restart(host)

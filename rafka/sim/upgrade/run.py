@@ -1,7 +1,7 @@
 """Simulated runs in which the nodes change between an earlier release and this one: see `rollout.py`.
 
-A lone broker has all oracles of its kind of run. Those of a cluster look into today's nodes, so a mixed cluster is
-judged from outside: by what its clients are told, by its metadata, and by the replicas on its disks.
+A single broker gets all the checks of an ordinary run. The checks of a cluster read the internals of today's nodes,
+so a mixed cluster is checked from outside instead: by its responses, its metadata, and the replicas on its disks.
 """
 
 from collections.abc import Iterator
@@ -32,7 +32,7 @@ from rafka.sim.world.process import MS, Boot, CheckedMachine
 
 
 class _TwoReleases(Run):
-    """What both kinds of run add to their base."""
+    """The base of both upgrade runs: it boots either release on a host, and drives the operator."""
 
     _rollout: Rollout | None = None
 
@@ -45,16 +45,16 @@ class _TwoReleases(Run):
         """Return the boot function of the version that is installed on a node's host."""
 
         def boot(entropy: Entropy, _now: Now) -> CheckedMachine:
-            rollout, own = self._rollout, with_journal(identity, settings)
+            rollout, boot_identity = self._rollout, with_journal(identity, settings)
             if rollout is not None:
                 host = self.world.hosts[identity.node_id - 1]
-                own = rollout.identity_of(host, own)
+                boot_identity = rollout.identity_of(host, boot_identity)
                 if host in rollout.upgraded:
-                    node = Node(settings, own, entropy, Compression(), quorum)
-                    peers = peers_of(settings, own.node_id, entropy)
+                    node = Node(settings, boot_identity, entropy, Compression(), quorum)
+                    peers = peers_of(settings, boot_identity.node_id, entropy)
                     return CheckedBroker(node, protocol_of(node.served), limits_of(settings), peers)
             beyond = {*self.knobs.beyond(), "replica.fetch.max.bytes"}
-            return ReleasedBroker(self._previous, settings, beyond, own, entropy, quorum)
+            return ReleasedBroker(self._previous, settings, beyond, boot_identity, entropy, quorum)
 
         return boot
 
@@ -70,9 +70,9 @@ class _TwoReleases(Run):
 
     def _await_health(self) -> None:
         until = self.world.time_ns + SETTLE_MS * MS
-        while wrong := self._unhealthy():
+        while problem := self._unhealthy():
             if self.world.time_ns > until:
-                raise Violation("LV", f"with all nodes healthy and no clients: {wrong}")
+                raise Violation("LV", f"with all nodes healthy and no clients: {problem}")
             self.world.pass_time(STEP_MS)
             self._supervise()
 
@@ -99,7 +99,7 @@ class LoneUpgradeRun(_TwoReleases):
 
 
 class _OutsideLedger(Ledger):
-    """A ledger that lets nothing be lost, and does not look at a disk for each acknowledgement."""
+    """A checker of reads and writes that permits no loss, and does not look at a disk for each acknowledgement."""
 
     def durable_end(self, book: object, wanted: int) -> int:
         del book
@@ -167,10 +167,10 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
     def _await_convergence(self) -> None:
         self._await_health()
         image = self._nodes()[0].image
-        for name, known in self.shared.topics.items():
-            known.partitions = len(image.topics[name].partitions)  # a response may have been lost
-            for one in image.topics[name].partitions:
-                self._compare_disks(key_of(name, one.index), name, one)
+        for name, topic in self.shared.topics.items():
+            topic.partitions = len(image.topics[name].partitions)  # a response may have been lost
+            for partition in image.topics[name].partitions:
+                self._compare_disks(key_of(name, partition.index), name, partition)
 
     def _compare_disks(self, key: str, topic: str, state: Any) -> None:
         first, *others = hosts = [self.world.hosts[number - 1] for number in state.replicas]
@@ -200,13 +200,19 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
         newest, *others = (node.image for node in self._nodes())
         if any(image.offset < newest.offset for image in others):
             yield "the nodes differ in their metadata"
-        yield from (f"broker {one.node_id} is fenced" for one in newest.brokers.values() if not one.is_active)
+        yield from (
+            f"broker {broker.node_id} is fenced" for broker in newest.brokers.values() if not broker.is_active
+        )
         for topic in newest.topics.values():
-            for one in topic.partitions:
-                hosts = [self.world.hosts[number - 1] for number in one.replicas]
-                ends = [log.log_end_offset for log in self._logs(topic.name, one, hosts)]
-                if one.leader < 0 or sorted(one.isr) != sorted(one.replicas) or ends != ends[:1] * len(hosts):
-                    yield f"{key_of(topic.name, one.index)} is not in sync"
+            for partition in topic.partitions:
+                hosts = [self.world.hosts[number - 1] for number in partition.replicas]
+                ends = [log.log_end_offset for log in self._logs(topic.name, partition, hosts)]
+                if (
+                    partition.leader < 0
+                    or sorted(partition.isr) != sorted(partition.replicas)
+                    or ends != ends[:1] * len(hosts)
+                ):
+                    yield f"{key_of(topic.name, partition.index)} is not in sync"
 
     def _has_former_leader(self, key: str) -> bool:
         """Return whether a node takes itself for a partition's leader in an epoch that has ended."""
@@ -216,8 +222,8 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
             for node in self._nodes()
             if (topic := node.image.topic(name)) is not None and int(index) < len(topic.partitions)
         }
-        epoch = max((one.leader_epoch for one in states.values()), default=0)
-        return any(one.leader == number and one.leader_epoch < epoch for number, one in states.items())
+        epoch = max((state.leader_epoch for state in states.values()), default=0)
+        return any(state.leader == number and state.leader_epoch < epoch for number, state in states.items())
 
     def _has_former_coordinator(self, group_id: str) -> bool:
         topics = [topic for node in self._nodes() if (topic := node.image.topic(OFFSETS_TOPIC))]

@@ -1,4 +1,4 @@
-"""Upgrades from an earlier release, and rollbacks to it: see `rollout.py`."""
+"""Registers the simulator's workload of upgrades from an earlier release, and rollbacks to it (`rollout.py`)."""
 
 from typing import Any, Final
 
@@ -10,14 +10,14 @@ UPGRADES: Final = Knob(
     "upgrades", "Whether the nodes change between an earlier release and this one.", default=False
 )
 FAULTS: Final = swarm("net", "proc", "client", "loss", "part", "node", without=("node.blank",))
-"""Disks and clocks are sound: the bugs that earlier releases have with them cannot be mended any more."""
+"""The faults of an upgrade run. Those of disks and clocks are left out: earlier releases cannot be fixed any more."""
 
 
 def _upgrade_run(seed: int, profile: Profile, *arguments: Any) -> Simulation:
     from rafka.sim.upgrade.run import ClusterUpgradeRun, LoneUpgradeRun
 
-    kind = LoneUpgradeRun if profile.knobs.get("nodes", 1) == 1 else ClusterUpgradeRun
-    return kind(seed, profile, *arguments)
+    run_class = LoneUpgradeRun if profile.knobs.get("nodes", 1) == 1 else ClusterUpgradeRun
+    return run_class(seed, profile, *arguments)
 
 
 def _missing_history() -> str | None:

@@ -1,8 +1,9 @@
-"""The promise for sparse logs, where markers, aborted records and compaction leave offsets without a record.
+"""Checks native readers of sparse logs, in which markers, aborted records and compaction leave gaps in the offsets.
 
-NP7  A reader gets only committed records, once and in order, and misses none that compaction must keep.
+    NP7  A reader gets only committed records, once and in order, and misses none that compaction must keep.
 
-A miss may show only later, when another client learns what was at an offset. So readers' passages are kept and audited.
+A miss may show only later, when another client learns what was at an offset. So the range that each reader has
+passed over (a `Passage`) is kept, and is audited at the end.
 """
 
 from collections import defaultdict
@@ -21,7 +22,7 @@ HOT_KEYS: Final = (b"a", b"b", b"c", b"d")
 
 
 class PlacedRecord(NamedTuple):
-    """A record in a log. name: unique in the run."""
+    """A record at its offset in a topic. `name` is its value, which is unique in the run."""
 
     topic: str
     offset: int
@@ -31,22 +32,26 @@ class PlacedRecord(NamedTuple):
 
 @attrs.define(eq=False)
 class SparseTransaction:
-    """placed: its acknowledged records. may_commit: its producer has asked for the commit."""
+    """A transaction that writes to the sparse topics."""
 
     placed: list[PlacedRecord] = attrs.field(factory=list)
+    """Its acknowledged records."""
     may_commit: bool = False
+    """Whether its producer has asked to commit it."""
 
 
 @attrs.define(eq=False)
 class Passage:
-    """One reader's way from `start` to `end`, across any cuts. key: the only one that it has asked for."""
+    """The offsets from `start` to `end` that one reader has passed over, also across reconnections."""
 
     reader: str
     topic: str
     start: int
     end: int
     key: bytes | None = None
+    """The key that the reader has searched for, or None if it reads all records."""
     got: set[int] = attrs.field(factory=set)
+    """The offsets at which the reader was given a record."""
 
 
 class SparseOracle:
@@ -56,25 +61,26 @@ class SparseOracle:
         self._ledger = ledger
         self._committed: dict[str, dict[int, PlacedRecord]] = {topic: {} for topic in SPARSE_TOPICS}
         self._latest: dict[tuple[str, bytes], int] = {}
+        """The highest committed offset of each key, by topic and key."""
         self._by_name: dict[str, PlacedRecord] = {}
         self._undecided: dict[str, SparseTransaction] = {}
-        """By the names of their records."""
+        """The transactions that are not known to be committed, by the names of their records."""
         self._passages: list[Passage] = []
         self.processed: defaultdict[tuple[str, str], set[int]] = defaultdict(set)
         """The offsets that each group has dealt with in each topic."""
 
     def sends(self, transaction: SparseTransaction, names: list[str]) -> None:
-        """Take records before their producer sends them."""
+        """Note the records of a transaction before its producer sends them."""
         self._undecided |= dict.fromkeys(names, transaction)
 
     def commits(self, transaction: SparseTransaction) -> None:
-        """Take a transaction that is known to be committed."""
+        """Note that a transaction is known to be committed."""
         for record in transaction.placed:
             self._undecided.pop(record.name, None)
             self.stored(record)
 
     def stored(self, record: PlacedRecord) -> None:
-        """Take a record that is known to be committed."""
+        """Note a record that is known to be committed, and check it against earlier sightings."""
         topic, offset, key, name = record
         for other in (
             self._committed[topic].setdefault(offset, record),
@@ -85,7 +91,9 @@ class SparseOracle:
         self._latest[topic, key] = max(offset, self._latest.get((topic, key), 0))
 
     def seen(self, record: Record) -> None:
-        """Check a record that any reader has got. One of a transaction makes all its others due."""
+        """Check a record that any reader has got. If it is transactional, its whole transaction counts as
+        committed.
+        """
         self._ledger.count("NP7")
         name = name_in(record)
         if (transaction := self._undecided.get(name)) is not None:
@@ -115,21 +123,29 @@ class SparseOracle:
         return max(self._committed[topic], default=-1) + 1
 
     def missed(self, topic: str, got: Container[int], offsets: range | None = None) -> list[PlacedRecord]:
-        """Return the committed records, perhaps of some offsets, that compaction may not remove and a reader lacks."""
-        known = self._committed[topic]
+        """Return the committed records that are not in `got`, although compaction may not remove them.
+
+        If `offsets` is given, only that range is considered.
+        """
+        committed = self._committed[topic]
         return [
-            known[offset]
-            for offset in (known if offsets is None else offsets)
-            if offset in known
+            committed[offset]
+            for offset in (committed if offsets is None else offsets)
+            if offset in committed
             and offset not in got
-            and (topic == WHOLE or self._latest[topic, known[offset].key] == offset)
+            and (topic == WHOLE or self._latest[topic, committed[offset].key] == offset)
         ]
 
     def audit(self, topic: str) -> None:
         """Check every passage through a topic, which a reader has just read to its end."""
-        hidden = {one[:2] for txn in self._undecided.values() if not txn.may_commit for one in txn.placed}
-        known = self._committed[topic]
-        for passage in (one for one in self._passages if one.topic == topic):
+        hidden = {
+            placed[:2]
+            for transaction in self._undecided.values()
+            if not transaction.may_commit
+            for placed in transaction.placed
+        }
+        committed = self._committed[topic]
+        for passage in (candidate for candidate in self._passages if candidate.topic == topic):
             offsets = range(passage.start, passage.end)
             for record in self.missed(topic, passage.got, offsets):
                 if passage.key in (None, record.key):
@@ -138,11 +154,15 @@ class SparseOracle:
                     )
             for offset in sorted(passage.got):
                 if (topic, offset) in hidden or (
-                    offset in known and passage.key not in (None, known[offset].key)
+                    offset in committed and passage.key not in (None, committed[offset].key)
                 ):
                     raise Violation("NP7", f"{topic}: {passage.reader} has found a wrong record at {offset}")
             passed = [offset for offset in offsets if offset not in passage.got and passage.key is None]
             self._ledger.count(
-                "native: aborted records passed", sum((topic, one) in hidden for one in passed)
+                "native: aborted records passed",
+                sum((topic, passed_offset) in hidden for passed_offset in passed),
             )
-            self._ledger.count("native: compacted records passed", sum(one in known for one in passed))
+            self._ledger.count(
+                "native: compacted records passed",
+                sum(passed_offset in committed for passed_offset in passed),
+            )

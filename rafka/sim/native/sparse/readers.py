@@ -1,4 +1,7 @@
-"""The native clients that read the sparse topics: by IDLE, by FETCH and SEARCH, and in both kinds of group."""
+"""The simulated native clients that read the sparse topics, whose offsets have gaps (`oracle.py`).
+
+They read by subscription (IDLE), by FETCH and SEARCH, and in a consumer group and a share group.
+"""
 
 from typing import Final
 
@@ -20,7 +23,7 @@ SPARSE_SHARE_GROUP: Final = "sparse-workers"
 
 def follow(topic: str, oracle: SparseOracle, actor: NativeActor) -> User:
     """Follow a topic to its end. Now and then begin again, at the same position or at any earlier offset."""
-    shared, chance, place = actor.shared, actor.chance, TopicPartition(topic, 0)
+    shared, chance, partition = actor.shared, actor.chance, TopicPartition(topic, 0)
     position, passage = Position(0), oracle.begin(actor.name, topic, 0)
 
     def has_work() -> bool:
@@ -32,7 +35,7 @@ def follow(topic: str, oracle: SparseOracle, actor: NativeActor) -> User:
             for record in (yield from actor.poll(reader)):
                 oracle.seen(record)
                 oracle.passed(passage, record.offset)
-            position = reader.positions.get(place, position)
+            position = reader.positions.get(partition, position)
             passage.end = max(passage.end, position.offset)
             yield actor.rest(0.2)
         if reader.inbox.missed:
@@ -44,7 +47,7 @@ def follow(topic: str, oracle: SparseOracle, actor: NativeActor) -> User:
             passage = oracle.begin(actor.name, topic, position.offset)
     if actor.is_last:
         # The record that has replaced a missing one may lie beyond all that any client knows of.
-        for record in (yield from actor.result(actor.machine.fetch(place, position, 1 << 20))):
+        for record in (yield from actor.result(actor.machine.fetch(partition, position, 1 << 20))):
             oracle.seen(record)
         oracle.audit(topic)
 
@@ -54,19 +57,19 @@ def browse(oracle: SparseOracle, actor: NativeActor) -> User:
     chance = actor.chance
     while not actor.shared.is_over:
         yield Wait(chance.below(200))
-        place = TopicPartition(chance.one_of(*SPARSE_TOPICS), 0)
-        position = Position(chance.below(oracle.end_of(place.topic) + 1))
+        partition = TopicPartition(chance.one_of(*SPARSE_TOPICS), 0)
+        position = Position(chance.below(oracle.end_of(partition.topic) + 1))
         key = chance.one_of(None, chance.one_of(*HOT_KEYS))
-        passage = oracle.begin(actor.name, place.topic, position.offset, key)
+        passage = oracle.begin(actor.name, partition.topic, position.offset, key)
         if key is not None:
             for offset in (
-                yield from actor.result(actor.machine.search(place, key, None, None, position.offset, 9))
+                yield from actor.result(actor.machine.search(partition, key, None, None, position.offset, 9))
             ):
                 oracle.passed(passage, offset)
             continue
         for _ in range(2):
             for record in (
-                yield from actor.result(actor.machine.fetch(place, position, chance.one_of(1, 20)))
+                yield from actor.result(actor.machine.fetch(partition, position, chance.one_of(1, 20)))
             ):
                 oracle.seen(record)
                 oracle.passed(passage, record.offset)
@@ -99,10 +102,10 @@ def work(oracle: SparseOracle, actor: NativeActor) -> User:
             oracle.seen(record)
             oracle.processed[SPARSE_SHARE_GROUP, record.topic].add(record.offset)
         for topic in SPARSE_TOPICS:
-            if some := {one.offset: one for one in records if one.topic == topic}:
+            if by_offset := {fetched.offset: fetched for fetched in records if fetched.topic == topic}:
                 actor.wake()
                 try:
-                    yield from actor.result(member.settle("ack", list(some.values())))
+                    yield from actor.result(member.settle("ack", list(by_offset.values())))
                 except ClientError as error:
                     if not (isinstance(error, NotHeld) or is_passing(error)):
                         raise

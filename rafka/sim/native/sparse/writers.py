@@ -1,4 +1,7 @@
-"""The writers of the sparse topics: transactions by Kafka's protocol, and native appends between them."""
+"""The simulated writers of the sparse topics, whose offsets have gaps (`oracle.py`).
+
+Transactions are written with Kafka's protocol, and native appends land between them.
+"""
 
 from collections import Counter
 from typing import Any, Final
@@ -42,15 +45,17 @@ def transact(
     while not shared.is_over:
         yield Wait(chance.below(150) + shared.rest_ms)
         request = InitProducerIdRequest(transactional_id=owner, transaction_timeout_ms=1200)
-        begun = (yield from route.to_coordinator(owner, _TRANSACTION)) and (yield from route.ask(request, 5))
-        if not begun or begun.error_code:
+        granted = (yield from route.to_coordinator(owner, _TRANSACTION)) and (
+            yield from route.ask(request, 5)
+        )
+        if not granted or granted.error_code:
             continue
-        producer = {"producer_id": begun.producer_id, "producer_epoch": begun.producer_epoch}
+        producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
         transaction, sequences, is_whole = SparseTransaction(), Counter[str](), True
         for _ in range(chance.one_of(1, 2, 4)):
             topic, pairs = chance.one_of(*SPARSE_TOPICS), _keyed_names(shared, name, chance)
-            oracle.sends(transaction, [one for _, one in pairs])
-            records = [Record(key, one.encode()) for key, one in pairs]
+            oracle.sends(transaction, [record_name for _, record_name in pairs])
+            records = [Record(key, record_name.encode()) for key, record_name in pairs]
             fields: dict[str, Any] = producer | {"base_sequence": sequences[topic], "transactional": True}
             batch = build_batch(
                 records, timestamp=1, codec=shared.knobs.codec, codecs=shared.codecs, **fields
@@ -62,7 +67,7 @@ def transact(
                 is_whole = False
                 break
             transaction.placed += [
-                PlacedRecord(topic, at, *pair) for at, pair in enumerate(pairs, result.base_offset)
+                PlacedRecord(topic, offset, *pair) for offset, pair in enumerate(pairs, result.base_offset)
             ]
             sequences[topic] += len(pairs)
             yield Wait(chance.below(30))
