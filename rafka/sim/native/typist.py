@@ -48,8 +48,8 @@ class NativeTypist:
                 is_served = bool((yield from terminal.hear("* OK")))
         terminal.abandon()
 
-    def _append(self, place: TopicPartition) -> Generator[UserStep, None, bool]:
-        shared, name, key = self._shared, self.client.name, str(place)
+    def _append(self, partition: TopicPartition) -> Generator[UserStep, None, bool]:
+        shared, name, key = self._shared, self.client.name, str(partition)
         values = [shared.value(name) for _ in range(self._chance.one_of(1, 1, 2))]
         self._calls += 1
         process = shared.process(f"{name}.{self._calls}")
@@ -57,7 +57,7 @@ class NativeTypist:
         shared.note(process, "invoke", "send", [["send", key, value] for value in values])
         literals = " ".join(f"{{{len(value) + 1}+}}\r\n{value}\0" for value in values)
         self._terminal.lines.clear()
-        self._terminal.say(f"a1 APPEND {place.topic}/{place.partition} {literals}")
+        self._terminal.say(f"a1 APPEND {partition.topic}/{partition.partition} {literals}")
         answer = yield from self._terminal.hear("a1 ")
         if not answer.startswith("a1 OK "):
             shared.note(process, "info", "send")
@@ -66,6 +66,6 @@ class NativeTypist:
         shared.note(
             process, "ok", "send", [["send", key, list(pair)] for pair in enumerate(values, int(first))]
         )
-        stored = Appended(place.topic, place.partition, int(first), int(last), int(time), digits)
+        stored = Appended(partition.topic, partition.partition, int(first), int(last), int(time), digits)
         self._oracle.acknowledged(stored, values, name)
         return True

@@ -53,7 +53,7 @@ class NativeAppender:
             yield Wait(shared.rest_ms)
         yield actor.machine.writer.flush()
 
-    def _append(self, place: TopicPartition) -> None:
+    def _append(self, partition: TopicPartition) -> None:
         actor, shared, chance = self._actor, self._actor.shared, self._actor.chance
         values = [shared.value(actor.name) for _ in range(chance.one_of(1, 1, 2))]
         padding = bytes(1 + chance.below(shared.knobs.value_bytes))
@@ -63,10 +63,10 @@ class NativeAppender:
         ]
         self._calls += 1
         process = shared.process(f"{actor.name}.{self._calls}")
-        shared.ledger.sends(str(place), values)
-        shared.note(process, "invoke", "send", [["send", str(place), value] for value in values])
-        pending = actor.machine.writer.append(place.topic, records, place.partition)
-        self._open.append(_OpenAppend(str(place), values, process, pending))
+        shared.ledger.sends(str(partition), values)
+        shared.note(process, "invoke", "send", [["send", str(partition), value] for value in values])
+        pending = actor.machine.writer.append(partition.topic, records, partition.partition)
+        self._open.append(_OpenAppend(str(partition), values, process, pending))
 
     def _check(self) -> None:
         done = [append for append in self._open if append.pending.is_done]

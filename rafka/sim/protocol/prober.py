@@ -133,9 +133,9 @@ class Prober:
             }
         return assigned
 
-    def _request(self, api: Api, version: int, invalid_share: float, **known: object) -> Message:
-        known["topic_id"] = self._topic_id
-        return RequestBuilder(api, version, known, self._chance, invalid_share).build()
+    def _request(self, api: Api, version: int, invalid_share: float, **assigned: object) -> Message:
+        assigned["topic_id"] = self._topic_id
+        return RequestBuilder(api, version, assigned, self._chance, invalid_share).build()
 
     def _send(self, api: Api, version: int, request: Message) -> Generator[WorkloadStep, list[Message], Any]:
         """Send a request and check its response; return None if the connection is lost."""

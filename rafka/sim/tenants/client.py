@@ -78,9 +78,9 @@ def tenant_script(
             yield DropConnection()
 
 
-def _next_request(tenant: str, own: Uuid, oracle: TenantOracle, chance: RandomStream) -> Message:
-    text, private = signature(tenant, own), f"{tenant}-{chance.below(3)}"
-    target = chance.one_of(*oracle.owners) if chance.happens(0.3) else own
+def _next_request(tenant: str, own_topic_id: Uuid, oracle: TenantOracle, chance: RandomStream) -> Message:
+    text, private = signature(tenant, own_topic_id), f"{tenant}-{chance.below(3)}"
+    target = chance.one_of(*oracle.owners) if chance.happens(0.3) else own_topic_id
     if oracle.owners[target] == tenant:
         text = signature(tenant, target)
     group = chance.one_of(GROUP, private)
@@ -101,7 +101,11 @@ def _next_request(tenant: str, own: Uuid, oracle: TenantOracle, chance: RandomSt
         *requests,
         creation(private, chance.one_of(1, 2)),
         DeleteTopicsRequest(
-            topics=[DeleteTopicState(name=private) if target == own else DeleteTopicState(topic_id=target)]
+            topics=[
+                DeleteTopicState(name=private)
+                if target == own_topic_id
+                else DeleteTopicState(topic_id=target)
+            ]
         ),
         MetadataRequest(topics=[MetadataRequestTopic(topic_id=target, name=None)]),
         FindCoordinatorRequest(key_type=chance.below(2), coordinator_keys=[private]),

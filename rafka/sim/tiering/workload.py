@@ -286,10 +286,10 @@ class TieringClients(WorkloadClients):
         self._shared.ledger.count("TI3", len(self._world.store.names))
         self._shared.ledger.count("TI6")
 
-    def _bear(self, wrong: Violation, until: int) -> WorkloadSubscript:
+    def _bear(self, violation: Violation, until: int) -> WorkloadSubscript:
         """Pause before another attempt, or raise the violation if the deadline has passed."""
         if self._world.time_ns > until:
-            raise wrong
+            raise violation
         yield Wait(500)
 
     def _unmoved(self, route: BrokerRoute, nodes: list[int]) -> WorkloadSubscript:
