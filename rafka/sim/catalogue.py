@@ -1,4 +1,4 @@
-"""The catalogue of fault kinds and knobs that a profile can name, with their descriptions and ranges.
+"""The catalogue of fault kinds and knobs (parameters of a run) that a profile can name.
 
 The description of a knob is its docstring in `knobs.py`, or comes from its workload.
 """
@@ -19,25 +19,30 @@ from rafka.sim.workloads.table import fault_kinds
 
 @value
 class FaultEntry:
-    """A fault kind. light, heavy: its probability at each decision; profiles: the profiles that enable it."""
+    """A kind of fault, as the catalogue lists it."""
 
     name: str
     text: str
     light: float
+    """Its probability at each decision, at the level "light"."""
     heavy: float
+    """Its probability at each decision, at the level "heavy"."""
     profiles: list[str]
+    """The profiles that enable it."""
 
 
 @value
 class KnobEntry:
-    """A knob. lowest, highest: its range, None for a boolean; drawn: the values that seeds draw, [] if none."""
+    """A knob, as the catalogue lists it."""
 
     name: str
     text: str
     default: object
     lowest: float | None
+    """The lower end of its range. Like `highest`, it is None for a boolean."""
     highest: float | None
     drawn: list[object]
+    """The values that seeds draw for it. It is empty if they draw none."""
 
 
 class _Choices(RandomStream):
@@ -67,17 +72,19 @@ def settable() -> Iterator[KnobEntry]:
             continue
         kind: Any = type(default)
         lowest, highest = (None, None) if kind is bool else map(kind, bounds(name, default))
-        some = drawn.get(name)
-        yield KnobEntry(name, texts[name], default, lowest, highest, some if isinstance(some, list) else [])
+        choices = drawn.get(name)
+        yield KnobEntry(
+            name, texts[name], default, lowest, highest, choices if isinstance(choices, list) else []
+        )
 
 
 def _texts() -> dict[str, str]:
     """Read the docstring of each knob."""
-    (found,) = ast.parse(inspect.getsource(knobs.Knobs)).body
-    assert isinstance(found, ast.ClassDef)
+    (definition,) = ast.parse(inspect.getsource(knobs.Knobs)).body
+    assert isinstance(definition, ast.ClassDef)
     return {
         field.target.id: " ".join(below.value.value.split())
-        for field, below in pairwise(found.body)
+        for field, below in pairwise(definition.body)
         if isinstance(field, ast.AnnAssign)
         and isinstance(field.target, ast.Name)
         and isinstance(below, ast.Expr)

@@ -1,4 +1,7 @@
-"""The type of a profile, the sets of faults that profiles are made of, and the profiles that no workload owns."""
+"""The type of a simulation profile, the sets of faults that profiles are made of, and the general profiles.
+
+The other built-in profiles belong to workloads (`workloads/table.py`).
+"""
 
 from collections.abc import Mapping
 
@@ -17,19 +20,23 @@ SWARM = 3
 
 @value
 class Profile:
-    """A profile. faults: the level of each kind; knobs: fixed values; flush_os: the share of runs with flush=os."""
+    """A named recipe for runs: which faults they may have, which parameters are fixed, and how long they last."""
 
     name: str
     faults: Mapping[str, int]
+    """The level of each kind of fault: off, light, heavy or SWARM."""
     time_ms: int = 10_000
+    """How long faults strike, in simulated time."""
     flush_os: float = 0.15
+    """The share of runs that use flush=os."""
     knobs: Mapping[str, object] = attrs.field(factory=dict)
+    """The knobs (parameters of a run) that are fixed instead of drawn from the seed."""
     is_plain: bool = False
     """Whether knobs are at their defaults instead of drawn."""
 
 
 def swarm(*groups: str, without: tuple[str, ...] = ()) -> dict[str, int]:
-    """Return the levels of a profile in which each seed draws the kinds of some groups."""
+    """Return fault levels by which each seed draws whether to enable each kind in some groups of faults."""
     unknown = {*groups, *without} - {*KINDS, *(kind.group for kind in KINDS.values())}
     assert not unknown, f"there are no faults {sorted(unknown)}"
     kinds = (name for name, kind in KINDS.items() if kind.group in groups)

@@ -1,4 +1,7 @@
-"""The valid range of each knob. Outside it a run is meaningless, or reports violations that are not bugs."""
+"""The valid range of each knob, which is a parameter of a simulated run.
+
+Outside its range a run is meaningless, or reports violations that are not bugs.
+"""
 
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,8 @@
-"""Profiles: which kinds of faults a run may have, how its knobs are drawn, and how long it lasts.
+"""Reads simulation profiles, and draws a seed's faults and knobs (the run's parameters) from one.
 
-The built-in ones are in `fault_profiles.py` and in the workloads of `workloads/table.py`.
-A TOML file may start from one of these:
+A profile says which kinds of faults a run may have, how its knobs are drawn, and how long it lasts. The built-in
+ones are in `fault_profiles.py` and in the workloads of `workloads/table.py`. A TOML file may start from one of
+these:
 
     base = "default"
     time_ms = 20000
@@ -104,11 +105,12 @@ def setup_stream(profile: Profile, chance: RandomStream) -> RandomStream:
 def levels_of(
     profile: Profile, chance: RandomStream, nodes: int = 1, kinds: Mapping[str, Kind] | None = None
 ) -> dict[str, int]:
-    """Draw the level of each kind. One seed in twelve has all kinds off, and one in twelve has all on.
+    """Draw the level of each kind of fault that the profile leaves to the seed.
 
-    kinds: by default those of the world and of all workloads.
+    One seed in twelve has all of these kinds off, and one in twelve has all on. `kinds` defaults to those of the
+    world and of all workloads.
     """
-    mood = chance.below(12)
+    mode = chance.below(12)
     levels = {}
     for name, kind in (kinds or fault_kinds()).items():
         if nodes == 1 and kind.group in CLUSTER:
@@ -116,9 +118,9 @@ def levels_of(
         level = profile.faults.get(name, OFF)
         dice = chance.draw()
         drawn = OFF if dice < 0.5 else LIGHT if dice < 0.85 else HEAVY
-        if mood == 0:
+        if mode == 0:
             drawn = OFF
-        elif mood == 1:
+        elif mode == 1:
             drawn = LIGHT
         levels[name] = drawn if level == SWARM else level
     return levels
@@ -163,12 +165,12 @@ def _read(name: str, table: Mapping[str, object]) -> Profile:
     if faults.get(EVERYWHERE) and others:
         raise ProfileError(f"crash enumeration ({EVERYWHERE}) allows no other faults, such as {others[0]}")
     knobs = _table(table, "knobs")
-    for knob, given in knobs.items():
+    for knob, fixed in knobs.items():
         if knob == "nodes":
             raise ProfileError("a profile cannot set the number of nodes: use --nodes")
-        wrong = knob_error(knob, given)
-        if wrong:
-            raise ProfileError(wrong)
+        problem = knob_error(knob, fixed)
+        if problem:
+            raise ProfileError(problem)
     time_ms, flush_os = table.get("time_ms", base.time_ms), table.get("flush_os", base.flush_os)
     if type(time_ms) is not int or time_ms < 0:
         raise ProfileError(f"time_ms = {time_ms!r} is not a whole number of ms")
@@ -185,7 +187,7 @@ def _read(name: str, table: Mapping[str, object]) -> Profile:
 
 
 def _table(table: Mapping[str, object], name: str) -> dict[str, object]:
-    found = table.get(name, {})
-    if not isinstance(found, dict):
+    section = table.get(name, {})
+    if not isinstance(section, dict):
         raise ProfileError(f"{name} is not a table")
-    return found
+    return section

@@ -33,20 +33,23 @@ def run(  # noqa: PLR0913 – the options of a run
 ) -> Outcome:
     """Run one seed. An exception in the broker becomes a violation. The number of nodes is a knob of the profile.
 
-    only: the keys of the faults that may be injected; time_ms: the length of the chaos phase; clients: the number
-    of producers, and of consumers; history: whether the clients' operations are kept and checked offline at the
-    end; wrap: wraps each boot function, to plant bugs; prepare: called with the run before it starts; kind: the
-    run's factory, None to choose it from the profile.
+    - `only`: the keys of the faults that may be injected, or None for all.
+    - `time_ms`: the length of the phase with faults.
+    - `clients`: the number of producers, and of consumers.
+    - `history`: whether the clients' operations are kept, and checked offline at the end.
+    - `wrap`: wraps each host's boot function, for example to plant bugs.
+    - `prepare`: called with the run before it starts.
+    - `kind`: builds the run; with None, the profile decides.
     """
     was_enabled = gc.isenabled()
     _freeze_modules()
     gc.disable()
     try:
         make = kind or _kind_of(profile)
-        one = make(seed, profile, only, time_ms, clients, keep_trace, history, wrap)
+        simulation = make(seed, profile, only, time_ms, clients, keep_trace, history, wrap)
         if prepare is not None:
-            prepare(one)
-        return judged(one.outcome())
+            prepare(simulation)
+        return judged(simulation.outcome())
     finally:
         gc.collect()  # frees the reference cycles of the previous run
         if was_enabled:

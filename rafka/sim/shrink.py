@@ -55,6 +55,7 @@ FEWER: tuple[Mapping[str, object], ...] = (
     {"readers": 1},
     {"members": 1},
 )
+"""The reductions of the clients that are tried, in order."""
 
 
 class CaseError(RafkaError):
@@ -63,19 +64,19 @@ class CaseError(RafkaError):
 
 @value
 class Case:
-    """A run with fixed knobs and fault levels. The seed determines only the draws during the run.
-
-    time_ms: the length of the chaos phase; faults: kind → "light" or "heavy", others are off; knobs: values that
-    differ from the defaults; only: the keys of the faults that may be injected, None for all; profile: the name of
-    the original profile, for reports.
-    """
+    """A run with fixed knobs (parameters) and fault levels. The seed determines only the draws during the run."""
 
     seed: int
     time_ms: int
+    """The length of the phase with faults."""
     faults: Mapping[str, str] = attrs.field(factory=dict)
+    """The level, "light" or "heavy", of each kind of fault that is enabled."""
     knobs: Mapping[str, object] = attrs.field(factory=dict)
+    """The knobs that differ from their defaults."""
     only: Sequence[str] | None = None
+    """The keys (`kind/entity/count`) of the faults that may be injected, or None for all."""
     profile: str = "default"
+    """The name of the original profile, for reports."""
 
     def run(
         self,
@@ -130,9 +131,9 @@ def case_from(found: object) -> Case:
         if kind not in fault_kinds() or level not in LEVELS:
             raise CaseError(f"there is no kind of fault {kind} that is {level}")
     for name, knob in knobs.items():
-        wrong = knob_error(name, knob)
-        if wrong:
-            raise CaseError(wrong)
+        problem = knob_error(name, knob)
+        if problem:
+            raise CaseError(problem)
     for key in only or ():
         need_key(key)
     return Case(seed, time_ms, faults, knobs, only, str(found.get("profile", "default")))
@@ -156,22 +157,22 @@ def signature(violation: str) -> str:
     """
     error = re.match(r"(\w+) in phase ", violation)
     if error is not None:
-        place = re.search(r"\(([\w/.]+):\d+ (\w+)\)$", violation)
-        return f"{error[1]} at {place[1]} {place[2]}" if place is not None else error[1]
-    name, _, words = violation.partition(":")
+        location = re.search(r"\(([\w/.]+):\d+ (\w+)\)$", violation)
+        return f"{error[1]} at {location[1]} {location[2]}" if location is not None else error[1]
+    name, _, details = violation.partition(":")
     if name == NAME:
         return ":".join(violation.split(":")[:2])
     if name != "LV":
         return name
-    plain = re.sub(r"\[.*\]|'[^']*'|\S*\d\S*", " ", words)
+    plain = re.sub(r"\[.*\]|'[^']*'|\S*\d\S*", " ", details)
     return " ".join([name, *(word for word in re.findall(r"[a-z]+", plain) if word not in PHASES)])
 
 
 def first_parting(one: Sequence[TraceEntry], other: Sequence[TraceEntry]) -> str:
     """Return the first line at which two kept traces differ; "" if they are equal."""
-    for number, (mine, yours) in enumerate(zip(one, other, strict=False)):
-        if mine != yours:
-            return f"line {number}:\n  {line_of(mine)}\n  {line_of(yours)}"
+    for number, (entry, other_entry) in enumerate(zip(one, other, strict=False)):
+        if entry != other_entry:
+            return f"line {number}:\n  {line_of(entry)}\n  {line_of(other_entry)}"
     if len(one) != len(other):
         return f"line {min(len(one), len(other))}: one of the two ends there"
     return ""
@@ -195,13 +196,16 @@ class Runs(Protocol):
 
 @value
 class Shrunk:
-    """The result of a shrink. faults_before: the original fault count; is_minimal: no single fault can be omitted."""
+    """The result of shrinking: the smallest case found, and its outcome."""
 
     case: Case
     outcome: Outcome
     runs: int
+    """The number of runs that shrinking took."""
     faults_before: int
+    """The number of faults in the original case."""
     is_minimal: bool
+    """Whether no single fault can be omitted any more."""
 
 
 ShrinkProgress = Callable[[int, int, str], None]
@@ -232,10 +236,12 @@ class Shrinker:
         self.outcome = outcome
         self.runs = 0
         self.wanted = signature(outcome.violation)
+        """The signature that a smaller case must fail with."""
         self._run = runs
         self._runs_max = runs_max
         self._events_left = events_max
         self._kept = KNOB_RUNS
+        """The runs that are held back for the last steps."""
         self._told = told
         self._step = ""
         self._tried: set[str] = set()
@@ -285,9 +291,9 @@ class Shrinker:
 
     def _take(self, case: Case, outcome: Outcome) -> None:
         """Keep a failing case, without its unused faults and without the time after the violation."""
-        struck = [one.key for one in outcome.decisions]
+        keys = [fault.key for fault in outcome.decisions]
         time_ms = min(case.time_ms, outcome.virtual_ns // MS + 1)
-        self.case = attrs.evolve(case, only=struck, time_ms=time_ms)  # type: ignore[misc]
+        self.case = attrs.evolve(case, only=keys, time_ms=time_ms)  # type: ignore[misc]
         self.outcome = outcome
 
     # ---- the steps -----------------------------------------------------------------------------------
@@ -328,7 +334,7 @@ class Shrinker:
             self._fails(only=faults[size:])
         while size and not self._is_spent:
             faults = self.faults
-            narrowed = [self._without(faults[at : at + size]) for at in range(0, len(faults), size)]
+            narrowed = [self._without(faults[start : start + size]) for start in range(0, len(faults), size)]
             if not any(narrowed):
                 size //= 2
             size = min(size, -(-len(self.faults) // 2))
@@ -367,9 +373,9 @@ class Shrinker:
                 return True
 
     def _without(self, keys: Iterable[str]) -> bool:
-        gone = set(keys)
-        left = [key for key in self.faults if key not in gone]
-        return len(left) < len(self.faults) and self._fails(only=left)
+        omitted = set(keys)
+        remaining = [key for key in self.faults if key not in omitted]
+        return len(remaining) < len(self.faults) and self._fails(only=remaining)
 
 
 def kind_of(key: str) -> str:

@@ -45,13 +45,13 @@ ANOMALIES: Final = frozenset((*OF_LOGS, *OF_GROUPS, *OF_TRANSACTIONS, *OF_OBJECT
 
 
 def known(names: Iterable[str], line: int = 0) -> frozenset[str]:
-    """Validate anomaly names and return them. line: their line in the history.
+    """Validate anomaly names and return them. `line` is their line in the history, for the error message.
 
     Raises HistoryError for an unknown name, since allowing it would have no effect.
     """
-    found = frozenset(names)
-    for name in sorted(found - ANOMALIES):
-        near = get_close_matches(name, sorted(ANOMALIES), n=1)
-        hint = f": is it {near[0]}?" if near else f"; there are {', '.join(sorted(ANOMALIES))}"
+    unique_names = frozenset(names)
+    for name in sorted(unique_names - ANOMALIES):
+        similar = get_close_matches(name, sorted(ANOMALIES), n=1)
+        hint = f": is it {similar[0]}?" if similar else f"; there are {', '.join(sorted(ANOMALIES))}"
         raise HistoryError(line, f"there is no anomaly {name} to be allowed{hint}")
-    return found
+    return unique_names

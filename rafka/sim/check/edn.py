@@ -36,19 +36,19 @@ _BESIDES = ("crash", "debug-topic-partitions")
 
 def read_edn(text: str) -> History:
     """Read a Jepsen history, counting each operation as one line. Raises HistoryError."""
-    found = list(things_in(text))
-    if len(found) == 1 and isinstance(found[0], list):
-        found = found[0]
+    operations = list(things_in(text))
+    if len(operations) == 1 and isinstance(operations[0], list):
+        operations = operations[0]
     reader = Reader()
     invoked = 0
-    for number, one in enumerate(found, 1):
-        if not isinstance(one, dict) or "type" not in one:
-            raise HistoryError(number, f"an operation is a map with a :type, not {one!r}")
-        if one.get("f") in _BESIDES:
+    for number, operation in enumerate(operations, 1):
+        if not isinstance(operation, dict) or "type" not in operation:
+            raise HistoryError(number, f"an operation is a map with a :type, not {operation!r}")
+        if operation.get("f") in _BESIDES:
             continue
-        invoked += one["type"] == "invoke"
-        reader.take(_event(one, invoked), number)
-    return reader.finish(len(found))
+        invoked += operation["type"] == "invoke"
+        reader.take(_event(operation, invoked), number)
+    return reader.finish(len(operations))
 
 
 def things_in(text: str) -> Iterator[Any]:
@@ -70,61 +70,62 @@ def _event(operation: dict[str, Any], invoked: int) -> HistoryEvent:
 
 
 class _Parts:
-    """An EDN tokenizer. next: the lookahead token, "" at the end."""
+    """A parser of EDN values, with one token of lookahead."""
 
     def __init__(self, text: str) -> None:
         self.next = ""
+        """The next token, or "" at the end of the text."""
         self._text = text
         self._at = 0
         self._advance()
 
     def _advance(self) -> str:
-        part = self.next
-        found = _PART.match(self._text, self._at)
-        assert found is not None, "the last alternative takes whatever is left"
-        self.next, self._at = found[1], found.end()
-        return part
+        token = self.next
+        match = _PART.match(self._text, self._at)
+        assert match is not None, "the last alternative takes whatever is left"
+        self.next, self._at = match[1], match.end()
+        return token
 
     def _bad(self, why: str) -> HistoryError:
         return HistoryError(self._text.count("\n", 0, self._at) + 1, f"this is not EDN: {why}")
 
     def thing(self) -> Any:
         """Parse one value, including nested values."""
-        part = self._advance()
-        if part in _CLOSING:
-            return self._collection(part)
-        if part == "#_":
+        token = self._advance()
+        if token in _CLOSING:
+            return self._collection(token)
+        if token == "#_":
             raise self._bad("#_ discards a value, which a history must not do")
-        if part.startswith("#"):
+        if token.startswith("#"):
             return self.thing()
-        if part in ("", '"', "]", ")", "}"):
-            raise self._bad(f"{part or 'its end'} comes too early")
-        if part[0] == '"':
+        if token in ("", '"', "]", ")", "}"):
+            raise self._bad(f"{token or 'its end'} comes too early")
+        if token[0] == '"':
             try:
-                return json.loads(part, strict=False)
+                return json.loads(token, strict=False)
             except ValueError as error:
-                raise self._bad(f"{part} has an escape that is none") from error
-        if part[0] == ":":
-            return part[1:]
-        return _CONSTANTS[part] if part in _CONSTANTS else _number(part)
+                raise self._bad(f"{token} has an escape that is none") from error
+        if token[0] == ":":
+            return token[1:]
+        return _CONSTANTS[token] if token in _CONSTANTS else _number(token)
 
     def _collection(self, opening: str) -> Any:
-        things = []
+        elements = []
         while self.next != _CLOSING[opening]:
-            things.append(self.thing())
+            elements.append(self.thing())
         self._advance()
         if opening != "{":
-            return things
-        if len(things) % 2:
+            return elements
+        if len(elements) % 2:
             raise self._bad("a map has a key without a value")
-        return {str(key): value for key, value in zip(things[::2], things[1::2], strict=True)}
+        return {str(key): value for key, value in zip(elements[::2], elements[1::2], strict=True)}
 
 
 def _number(part: str) -> int | float | str:
     """Parse a number; a symbol is returned as its name."""
-    for kind in (int, float):
+    for number_type in (int, float):
         try:
-            return kind(part.removesuffix("N" if kind is int else "M"))
+            return number_type(part.removesuffix("N" if number_type is int else "M"))
         except ValueError:
             continue
     return part

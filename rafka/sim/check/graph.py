@@ -1,9 +1,12 @@
-"""Finds cycles in large graphs of ints: candidate regions, components, and a shortest cycle of a given kind.
+"""Finds cycles in the dependency graph of a history's transactions, as the isolation checker needs.
+
+Nodes are ints. An edge from a to b has one or more of the types WW, WR, RW, PROCESS and REALTIME, stored as a bit
+mask. The node at which an edge ends is called its head. An RW edge is also called an anti-dependency.
 
 A history's graph is nearly acyclic, and most edges go forward in time. Nodes are therefore first ordered so that an
 edge goes backward only if it is part of a cycle. Every cycle lies within an interval that backward edges cover.
-Strongly connected components are computed only in those intervals (iterative Tarjan, over adjacency in two flat lists),
-and cycles are classified by breadth-first search within components.
+Strongly connected components are computed only in those intervals (iterative Tarjan, over adjacency in two flat
+lists), and cycles are classified by breadth-first search within components.
 """
 
 from collections.abc import Iterable, Sequence
@@ -38,12 +41,13 @@ def untangled(
 ) -> tuple[list[int], list[tuple[int, int]]]:
     """Order nodes consistently with real time, so that only edges of cycles go backward.
 
-    begins, ends: distinct instants by node. An edge may start or end at -1, no node. Return the order and its backward
-    edges; both are empty if there is no cycle, even with real-time edges.
+    `begins` and `ends` hold each node's instants, which are all distinct. Edge i goes from `sources[i]` to
+    `targets[i]`; either may be -1, for no node. Return the order and its backward edges. Both are empty if there is
+    no cycle, even with real-time edges.
 
-    Nodes are ordered by their end, each after its predecessors. A predecessor that ends later is moved forward if it
-    has begun, since delaying it would delay its successors. Edges between nodes that do not overlap always go forward,
-    so only the others are examined.
+    Nodes are ordered by their end, each after its predecessors. A predecessor that ends later is moved forward if
+    it has begun, since delaying it would delay its successors. Edges between nodes that do not overlap always go
+    forward, so only the others are examined.
     """
     # Node -1 indexes a sentinel that begins after, and ends before, every other node.
     begin, end = [*begins, FOREVER], [*ends, -1]
@@ -51,13 +55,13 @@ def untangled(
     if True not in overlaps:
         return [], []
     # Incoming edges form linked lists in flat arrays, which avoids a list object for each node.
-    last: dict[int, int] = {}
-    earlier: list[int] = []
+    last_edge: dict[int, int] = {}
+    previous_edge: list[int] = []
     waits_for = list(compress(sources, overlaps))
     late: dict[int, None] = {}
     for number, (source, target) in enumerate(zip(waits_for, compress(targets, overlaps), strict=True)):
-        earlier.append(last.get(target, -1))
-        last[target] = number
+        previous_edge.append(last_edge.get(target, -1))
+        last_edge[target] = number
         if end[source] > end[target]:
             late[target] = None
     early: dict[int, int] = {}
@@ -66,17 +70,17 @@ def untangled(
         if root in early:
             continue
         limit = end[root]
-        node, path = root, {root: last[root]}
+        node, path = root, {root: last_edge[root]}
         while path:
             edge = path[node]
             while edge >= 0:
                 other = waits_for[edge]
-                edge = earlier[edge]
+                edge = previous_edge[edge]
                 if end[other] < limit or other in early or other == node:
                     continue
                 if other not in path and begin[other] < limit:
                     path[node] = edge
-                    path[other] = last.get(other, -1)
+                    path[other] = last_edge.get(other, -1)
                     node = other
                     break
                 back.append((other, node))
@@ -92,14 +96,14 @@ def untangled(
 
 
 def stretches(back: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
-    """Return the disjoint, ascending intervals [first, last] that backward edges cover. back: (source, target)."""
-    found: list[tuple[int, int]] = []
+    """Return the disjoint, ascending intervals [first, last] that the backward edges (source, target) cover."""
+    intervals: list[tuple[int, int]] = []
     for first, last in sorted((first, last) for last, first in back):
-        if found and first <= found[-1][1]:
-            found[-1] = found[-1][0], max(found[-1][1], last)
+        if intervals and first <= intervals[-1][1]:
+            intervals[-1] = intervals[-1][0], max(intervals[-1][1], last)
         else:
-            found.append((first, last))
-    return found
+            intervals.append((first, last))
+    return intervals
 
 
 def components(count: int, sources: Sequence[int], targets: Sequence[int]) -> list[list[int]]:
@@ -108,9 +112,9 @@ def components(count: int, sources: Sequence[int], targets: Sequence[int]) -> li
     index = [0] * count
     low = [0] * count
     on_stack = bytearray(count)
-    at = starts[:-1]
+    next_edge = starts[:-1]
     stack: list[int] = []
-    found: list[list[int]] = []
+    result: list[list[int]] = []
     clock = 0
     for root in range(count):
         if index[root]:
@@ -123,16 +127,16 @@ def components(count: int, sources: Sequence[int], targets: Sequence[int]) -> li
                 index[node] = low[node] = clock
                 stack.append(node)
                 on_stack[node] = 1
-            place, end, child = at[node], starts[node + 1], -1
-            while place < end:
-                head = heads[place]
-                place += 1
+            edge, end, child = next_edge[node], starts[node + 1], -1
+            while edge < end:
+                head = heads[edge]
+                edge += 1
                 if not index[head]:
                     child = head
                     break
                 if on_stack[head] and index[head] < low[node]:
                     low[node] = index[head]
-            at[node] = place
+            next_edge[node] = edge
             if child >= 0:
                 path.append(child)
                 continue
@@ -148,8 +152,8 @@ def components(count: int, sources: Sequence[int], targets: Sequence[int]) -> li
                 for member in members:
                     on_stack[member] = 0
                 if len(members) > 1:
-                    found.append(members)
-    return found
+                    result.append(members)
+    return result
 
 
 def adjacency(count: int, sources: Sequence[int], targets: Sequence[int]) -> tuple[list[int], list[int]]:
@@ -169,18 +173,19 @@ def adjacency(count: int, sources: Sequence[int], targets: Sequence[int]) -> tup
 
 @attrs.frozen
 class CycleKind:
-    """A class of cycles. first, rest: masks of the edge types allowed for the first edge and for the others.
-
-    anti: the number of RW edges (2: two or more); apart: no two RW edges are adjacent; also: a mask of edge types of
-    which the cycle must contain one.
-    """
+    """A class of cycles, such as G1c, described by the edges that they may and must have."""
 
     name: str
     first: int
+    """A mask of the edge types allowed for the first edge."""
     rest: int
+    """A mask of the edge types allowed for the other edges."""
     anti: int = 0
+    """The number of RW edges. 2 stands for two or more."""
     apart: bool = False
+    """Whether no two RW edges may be adjacent."""
     also: int = 0
+    """A mask of edge types of which the cycle must contain one, or 0."""
 
 
 def with_variants(kinds: Sequence[CycleKind]) -> list[CycleKind]:
@@ -221,9 +226,9 @@ STATES: Final = 16
 def find_cycle(
     kind: CycleKind, edges: DependencyGraph, visits: int = VISITS, starts: Iterable[int] | None = None
 ) -> Cycle | None:
-    """Find a shortest cycle of a kind; None if there is none or `visits` edges were visited without finding one.
+    """Find a shortest cycle of a kind. Return None if there is none, or none within `visits` visited edges.
 
-    starts: the nodes to search from; by default all.
+    The search begins at the nodes in `starts`, by default at all.
     """
     best: Cycle | None = None
     for start in edges if starts is None else starts:
@@ -244,7 +249,7 @@ def search_from(kind: CycleKind, edges: DependencyGraph, start: int, visits: int
     A search state packs a node and the flags of the path to it into one int.
     """
     root = start * STATES
-    came: dict[int, tuple[int, int]] = {}
+    came_from: dict[int, tuple[int, int]] = {}
     queue = [root]
     visited = 0
     for state in queue:
@@ -258,14 +263,14 @@ def search_from(kind: CycleKind, edges: DependencyGraph, start: int, visits: int
                 continue
             for bit in BITS_OF[mask & allowed]:
                 flags = follow(kind, state % STATES, bit)
-                after = head * STATES + flags
-                if flags < 0 or after in came:
+                next_state = head * STATES + flags
+                if flags < 0 or next_state in came_from:
                     continue
-                came[after] = state, bit
+                came_from[next_state] = state, bit
                 if head != start:
-                    queue.append(after)
+                    queue.append(next_state)
                 elif flags // ANTI == kind.anti and (flags & ALSO or not kind.also):
-                    cycle = walk_back(came, root, after)
+                    cycle = walk_back(came_from, root, next_state)
                     if len({node for node, _ in cycle}) == len(cycle):
                         return cycle, visited
     return None, visited
@@ -307,7 +312,7 @@ def any_kind_of(cycle: Cycle) -> str:
 def some_cycle(edges: DependencyGraph) -> Cycle:
     """Find a shortest cycle of any kind through the first node of a component."""
     start = next(iter(edges))
-    came: dict[int, tuple[int, int]] = {}
+    came_from: dict[int, tuple[int, int]] = {}
     queue = [start]
     for node in queue:
         for head, mask in edges.get(node, {}).items():
@@ -315,10 +320,10 @@ def some_cycle(edges: DependencyGraph) -> Cycle:
             if head == start:
                 cycle = [(node, bit)]
                 while node != start:
-                    node, bit = came[node]  # noqa: PLW2901 – the queue is done with
+                    node, bit = came_from[node]  # noqa: PLW2901 – the queue is done with
                     cycle.append((node, bit))
                 return cycle[::-1]
-            if head not in came:
-                came[head] = node, bit
+            if head not in came_from:
+                came_from[head] = node, bit
                 queue.append(head)
     raise ValueError("these nodes are not strongly connected")

@@ -1,7 +1,11 @@
-"""Checks that committed offsets persist and that a client's watermarks never decrease.
+"""Checks in a history that committed offsets persist, and that a client's watermarks never decrease.
 
-Beyond Jepsen: `commit-regress`, `unwritten-commit`, `commit-ahead`, `double-processing`, `watermark-regress`.
-All are cheap, and are skipped if the history has no such operations.
+Jepsen's Kafka test lacks these anomalies: `commit-regress`, `unwritten-commit`, `commit-ahead`,
+`double-processing`, `watermark-regress`. All checks are cheap, and are skipped if the history has no such
+operations.
+
+As in `history.py`, a key is the number of a partition, an op the number of an operation, and a segment the records
+of one key that one poll returned. Line numbers serve as time. Anomalies are added to `found`.
 """
 
 from bisect import bisect_left
@@ -11,6 +15,7 @@ from rafka.sim.check.orders import Orders, excused
 from rafka.sim.check.report import Findings
 
 GroupKey = tuple[str, int]
+"""A group's id and a partition's number."""
 
 
 def check_groups(history: History, orders: Orders, found: Findings) -> None:
@@ -22,9 +27,10 @@ def check_groups(history: History, orders: Orders, found: Findings) -> None:
     reads: dict[GroupKey, list[Commit]] = {}
     for row in history.committed:
         reads.setdefault((row.group, row.key), []).append(row)
-    telling = {row.op for row in history.commits}
+    committing_ops = {row.op for row in history.commits}
     in_doubt = bool(reads) and any(
-        history.outcome[op] == INFO and f == "txn" and op not in telling for op, f in enumerate(history.f)
+        history.outcome[op] == INFO and f == "txn" and op not in committing_ops
+        for op, f in enumerate(history.f)
     )
     for group_key, rows in reads.items():
         check_committed(history, writes.get(group_key, []), rows, found, in_doubt=in_doubt)
@@ -41,15 +47,15 @@ def check_committed(
     """Check the reads of one group's offset for one key against the commits.
 
     A read may return the value of any commit that began before the read ended, unless another commit lies entirely
-    between the two. Initially there is no offset. in_doubt: an indeterminate transaction may have committed unrecorded
-    offsets.
+    between the two. Initially there is no offset. `in_doubt` means that a transaction with an unknown outcome may
+    have committed offsets that the history does not record.
     """
-    sure = sorted(
+    acknowledged = sorted(
         (history.end[row.op], history.begin[row.op]) for row in writes if history.outcome[row.op] == OK
     )
-    ends = [end for end, _ in sure]
+    ends = [end for end, _ in acknowledged]
     newest = [0]
-    for _, begin in sure:
+    for _, begin in acknowledged:
         newest.append(max(newest[-1], begin))
     by_offset: dict[int, list[int]] = {}
     for row in writes:
@@ -59,16 +65,16 @@ def check_committed(
         overwritten = newest[bisect_left(ends, begin)]
         ops = [op for op in by_offset.get(read.offset, ()) if history.begin[op] < end]
         fresh = any(history.end[op] >= overwritten for op in ops)
-        told = read.group, history.keys[read.key], "none" if read.offset == UNKNOWN else read.offset
+        details = read.group, history.keys[read.key], "none" if read.offset == UNKNOWN else read.offset
         if fresh or (read.offset == UNKNOWN and overwritten == 0):
             continue
         if ops or read.offset == UNKNOWN:
             later = next(row.op for row in writes if history.begin[row.op] == overwritten)
-            words = "the offset of {} for {} was read as {}, which a later commit had replaced"
-            found.add("commit-regress", [*ops[:1], later, read.op], words, *told)
+            template = "the offset of {} for {} was read as {}, which a later commit had replaced"
+            found.add("commit-regress", [*ops[:1], later, read.op], template, *details)
         elif not in_doubt:
-            words = "the offset of {} for {} was read as {}, which no client had committed"
-            found.add("unwritten-commit", [read.op], words, *told)
+            template = "the offset of {} for {} was read as {}, which no client had committed"
+            found.add("unwritten-commit", [read.op], template, *details)
 
 
 def check_ahead(
@@ -91,11 +97,11 @@ def check_ahead(
                     blind[group].append((history.begin[op], NEVER))
     for (group, key), rows in writes.items():
         polled: list[tuple[int, int]] = []
-        for segment, of in enumerate(history.s_key):
+        for segment, segment_key in enumerate(history.s_key):
             op = history.s_op[segment]
-            if of == key and history.process[op] in members[group] and history.s_offsets[segment]:
-                told = history.begin[op] if history.end[op] == NEVER else history.end[op]
-                polled.append((told, max(history.s_offsets[segment])))
+            if segment_key == key and history.process[op] in members[group] and history.s_offsets[segment]:
+                known_from = history.begin[op] if history.end[op] == NEVER else history.end[op]
+                polled.append((known_from, max(history.s_offsets[segment])))
         polled += blind[group]
         polled.sort()
         lines = [line for line, _ in polled]
@@ -108,15 +114,15 @@ def check_ahead(
         elsewhere = seeks_of(history, key, members[group])
         for row in rows:
             # A transaction polls and commits in one operation; its polled records may be unknown.
-            by = 1 + (history.end if history.segments[row.op] else history.begin)[row.op]
-            reached = highest[bisect_left(lines, by)]
+            deadline = 1 + (history.end if history.segments[row.op] else history.begin)[row.op]
+            reached = highest[bisect_left(lines, deadline)]
             last = bisect_left(offsets, row.offset) - 1
             if reached != UNKNOWN and last >= 0 and offsets[last] > reached:
-                if any(sought < by <= read for sought, read in elsewhere):
+                if any(sought < deadline <= read for sought, read in elsewhere):
                     continue
-                words = "{} committed {} for {}, but had read up to {} only, and there is a record at {}"
-                told_words = group, row.offset, history.keys[key], reached, offsets[last]
-                found.add("commit-ahead", [row.op], words, *told_words)
+                template = "{} committed {} for {}, but had read up to {} only, and there is a record at {}"
+                details = group, row.offset, history.keys[key], reached, offsets[last]
+                found.add("commit-ahead", [row.op], template, *details)
 
 
 def seeks_of(history: History, key: int, members: set[int]) -> list[tuple[int, int]]:
@@ -130,15 +136,15 @@ def seeks_of(history: History, key: int, members: set[int]) -> list[tuple[int, i
     if not seeks:
         return []
     reads: dict[int, list[int]] = {row.process: [] for row in seeks}
-    for op, of, offsets in zip(history.s_op, history.s_key, history.s_offsets, strict=True):
-        if of == key and offsets and history.process[op] in reads:
+    for op, segment_key, offsets in zip(history.s_op, history.s_key, history.s_offsets, strict=True):
+        if segment_key == key and offsets and history.process[op] in reads:
             reads[history.process[op]].append(op)
-    found = []
+    seek_lines = []
     for row in seeks:
         ops = reads[row.process]
-        place = bisect_left(ops, row.line, key=history.begin.__getitem__)
-        found.append((row.line, history.end[ops[place]] if place < len(ops) else NEVER))
-    return found
+        index = bisect_left(ops, row.line, key=history.begin.__getitem__)
+        seek_lines.append((row.line, history.end[ops[index]] if index < len(ops) else NEVER))
+    return seek_lines
 
 
 def check_double(history: History, found: Findings) -> None:
@@ -156,21 +162,23 @@ def check_double(history: History, found: Findings) -> None:
     done: dict[GroupKey, dict[int, int]] = {}
     pending: dict[int, dict[int, set[int]]] = {}
     for op, segments in enumerate(history.segments):
-        mine = pending.setdefault(history.process[op], {})
+        polled = pending.setdefault(history.process[op], {})
         for segment in segments:
-            mine.setdefault(history.s_key[segment], set()).update(history.s_offsets[segment])
+            polled.setdefault(history.s_key[segment], set()).update(history.s_offsets[segment])
         if history.f[op] != "txn":
             continue
         if history.outcome[op] == OK:
             for row in commits.get(op, ()):
                 before = done.setdefault((row.group, row.key), {})
-                for offset in sorted(o for o in mine.get(row.key, ()) if o < row.offset):
+                for offset in sorted(
+                    polled_offset for polled_offset in polled.get(row.key, ()) if polled_offset < row.offset
+                ):
                     if offset in before:
-                        words = "the record at {} of {} was processed by two committed transactions of {}"
-                        told = offset, history.keys[row.key], row.group
-                        found.add("double-processing", [before[offset], op], words, *told)
+                        template = "the record at {} of {} was processed by two committed transactions of {}"
+                        details = offset, history.keys[row.key], row.group
+                        found.add("double-processing", [before[offset], op], template, *details)
                     before[offset] = op
-        mine.clear()
+        polled.clear()
 
 
 def check_watermarks(history: History, found: Findings) -> None:
@@ -184,22 +192,24 @@ def check_watermarks(history: History, found: Findings) -> None:
         process = history.process[op]
         for segment in segments:
             if history.s_offsets[segment] and history.outcome[op] != INFO:
-                at = process, history.s_key[segment]
-                read[at] = max(read.get(at, (UNKNOWN, op)), (max(history.s_offsets[segment]), op))
+                process_key = process, history.s_key[segment]
+                read[process_key] = max(
+                    read.get(process_key, (UNKNOWN, op)), (max(history.s_offsets[segment]), op)
+                )
         for row in by_op.get(op, ()):
-            at = process, row.key
-            before = last.get(at, row)
+            process_key = process, row.key
+            before = last.get(process_key, row)
             for name in ("start", "stable", "high"):
                 now, was = getattr(row, name), getattr(before, name)
                 if UNKNOWN < now < was:
-                    words = "process {} saw the {} offset of {} go back from {} to {}"
-                    told = process, name, history.keys[row.key], was, now
-                    found.add("watermark-regress", [before.op, op], words, *told)
-            top, reader = read.get(at, (UNKNOWN, op))
+                    template = "process {} saw the {} offset of {} go back from {} to {}"
+                    details = process, name, history.keys[row.key], was, now
+                    found.add("watermark-regress", [before.op, op], template, *details)
+            top, reader = read.get(process_key, (UNKNOWN, op))
             if UNKNOWN < row.high <= top:
-                words = "process {} was told the high watermark {} of {}, but had read offset {}"
+                template = "process {} was told the high watermark {} of {}, but had read offset {}"
                 found.add(
-                    "watermark-regress", [reader, op], words, process, row.high, history.keys[row.key], top
+                    "watermark-regress", [reader, op], template, process, row.high, history.keys[row.key], top
                 )
             kept = [now if now != UNKNOWN else was for now, was in zip(row[2:], before[2:], strict=True)]
-            last[at] = Watermarks(op, row.key, *kept)
+            last[process_key] = Watermarks(op, row.key, *kept)

@@ -1,9 +1,12 @@
-"""A history: the invocations and completions of clients, in order, as columns of ints.
+"""A history: the operations that clients invoked and completed, in order, stored as columns of ints.
 
 The written form is JSON lines, one per invocation or completion, shaped as the operations of `jepsen.tests.kafka`;
-docs/internals/history.md specifies it. The lines are in event order: a line number
-serves as the instant, and `time` is only checked against it. Everything is interned here, once: a partition
-is an int `key`, a sent value an int `vid`. A checker then walks parallel lists and hashes no strings.
+docs/internals/history.md specifies it. The lines are in event order: a line number serves as the instant, and
+`time` is only checked against it. A process is a client with at most one operation in progress, and `f` is the name
+of an operation, such as "send" or "poll".
+
+Everything is interned here, once: a partition is an int `key`, and a sent value an int `vid`. A checker then walks
+parallel lists and hashes no strings.
 """
 
 from collections.abc import Sequence
@@ -32,7 +35,7 @@ Frozen = int | str | float | bool | None | tuple["Frozen", ...]
 
 
 class HistoryError(RafkaError):
-    """A history that cannot be checked. line: from 1, or 0 for the whole history; why: the error."""
+    """A history that cannot be checked. `line` counts from 1, or is 0 if the error concerns the whole history."""
 
     def __init__(self, line: int, why: str) -> None:
         super().__init__(f"line {line}: {why}" if line else why)
@@ -41,10 +44,10 @@ class HistoryError(RafkaError):
 
 
 class Assignment(NamedTuple):
-    """From this line on the process reads these keys. how: assign, subscribe, rebalance or seek.
+    """A change, from this line on, of the keys that a process reads.
 
-    After an assign or subscribe, retained keys keep their position. After a rebalance any position is allowed. A seek
-    affects only these keys.
+    `how` is "assign", "subscribe", "rebalance" or "seek". After an assign or subscribe, retained keys keep their
+    position. After a rebalance any position is allowed. A seek affects only these keys.
     """
 
     line: int
@@ -73,19 +76,23 @@ class Watermarks(NamedTuple):
 
 
 class Call(NamedTuple):
-    """An operation on an object. asked: its argument; told: its result, None without one."""
+    """An operation on an object, such as a register or a queue."""
 
     op: int
     f: str
     asked: Frozen
+    """Its argument."""
     told: Frozen
+    """Its result, or None if it has none."""
 
 
 class History:
-    """The columns. Lists of one group have one length and are indexed by the number named in its comment.
+    """A whole history, as groups of parallel lists. The comment above a group names its index:
 
-    op: an invocation with its completion, numbered by invocation; vid: a value of a key, sent or only read;
-    segment: the records of one key that one poll micro-operation returned, in order.
+    - op: an invocation with its completion, numbered in order of invocation;
+    - key: a partition, or a list that transactions append to;
+    - vid: a value of a key, which was sent or only read (lists with the prefix `v_`);
+    - segment: the records of one key that one poll returned, in order (lists with the prefix `s_`).
     """
 
     def __init__(self) -> None:
@@ -101,7 +108,9 @@ class History:
         self.f: list[str] = []
         self.outcome: list[int] = []
         self.begin: list[int] = []
+        """The line of the invocation."""
         self.end: list[int] = []
+        """The line of the completion, or NEVER if the outcome is unknown."""
         self.began_ns: list[int] = []
         self.ended_ns: list[int] = []
         self.producer: list[int] = []
@@ -118,7 +127,9 @@ class History:
         self.v_key: list[int] = []
         self.v_value: list[Scalar] = []
         self.v_op: list[int] = []
+        """The op that sent the value, or UNKNOWN."""
         self.v_offset: list[int] = []
+        """The offset at which its send was acknowledged, or UNKNOWN."""
         self.v_seq: list[int] = []
         self.early: list[int] = []
         """The vids that were read before they were sent, or were never sent."""
@@ -147,9 +158,9 @@ class History:
 
     def key(self, name: str) -> int:
         """Intern the name of a partition or object."""
-        found = self.key_of.get(name)
-        if found is None:
-            found = self.key_of[name] = len(self.keys)
+        number = self.key_of.get(name)
+        if number is None:
+            number = self.key_of[name] = len(self.keys)
             self.keys.append(name)
             self.vids.append({})
-        return found
+        return number

@@ -1,4 +1,8 @@
-"""Choose the checkers that fit a history, run them, and give their verdict."""
+"""Chooses the checkers that fit a history of client operations, runs them, and formats their verdict.
+
+A model says what the operations act on: Kafka logs, isolated transactions, or objects such as registers.
+`history.py` defines ops, keys, vids and segments. Checkers add their anomalies to `found`.
+"""
 
 from collections.abc import Iterable
 from typing import Any, Final
@@ -28,8 +32,8 @@ def judge(
 ) -> Findings:
     """Check a history against `model`, or an inferred one. Raises HistoryError if the model does not apply.
 
-    isolation: a name of transactions.ISOLATIONS; allow: anomalies that are no violation here; budget: of the search
-    for a linear order, in states.
+    `isolation` is a name in `transactions.ISOLATIONS`. `allow` names anomalies that are no violation here. `budget`
+    limits the states that the search for a linearization may visit.
     """
     found = Findings(known(history.allow, line=1) | known(allow))
     model = model or model_of(history)
@@ -113,9 +117,9 @@ def check_own_order(history: History, orders: Orders, found: Findings) -> None:
                 continue
             last[key] = vid
             if before is not None and orders.index[vid] <= orders.index[before]:
-                words = "{!r}, then {!r} was written to {}, which has them reversed"
-                told = history.v_value[before], history.v_value[vid], history.keys[key]
-                found.add("int-nonmonotonic-send", [op], words, *told)
+                template = "{!r}, then {!r} was written to {}, which has them reversed"
+                details = history.v_value[before], history.v_value[vid], history.keys[key]
+                found.add("int-nonmonotonic-send", [op], template, *details)
 
 
 def check_intermediate(history: History, found: Findings) -> None:
@@ -130,9 +134,9 @@ def check_intermediate(history: History, found: Findings) -> None:
             continue
         writer = history.v_op[vids[-1]]
         if writer not in (reader, UNKNOWN):
-            words = "{} was read up to {!r}, which was not the last that its transaction appended"
-            told = history.keys[history.s_key[segment]], history.v_value[vids[-1]]
-            found.add("G1b", [reader, writer], words, *told)
+            template = "{} was read up to {!r}, which was not the last that its transaction appended"
+            details = history.keys[history.s_key[segment]], history.v_value[vids[-1]]
+            found.add("G1b", [reader, writer], template, *details)
 
 
 def as_data(history: History, model: str, found: Findings) -> dict[str, Any]:
@@ -145,15 +149,15 @@ def as_data(history: History, model: str, found: Findings) -> dict[str, Any]:
         "unknown": found.unknown,
         "anomalies": [
             {
-                "name": each.name,
-                "allowed": each.allowed,
-                "count": each.count,
+                "name": finding.name,
+                "allowed": finding.allowed,
+                "count": finding.count,
                 "cases": [
                     {"words": case.words, "operations": [op_as_data(history, op) for op in case.ops]}
-                    for case in each.cases
+                    for case in finding.cases
                 ],
             }
-            for each in found.found
+            for finding in found.found
         ],
     }
 
@@ -178,11 +182,11 @@ def as_lines(history: History, model: str, found: Findings) -> list[str]:
         None: f"unknown: {'; '.join(found.unknown)}; judged as {model} ({stats})",
     }[found.valid]
     lines = [verdict]
-    for each in found.found:
-        lines += ["", f"{each.name}, {each.count} case(s)" + (", allowed" if each.allowed else "")]
-        for case in each.cases[: 1 if each.allowed else None]:
+    for finding in found.found:
+        lines += ["", f"{finding.name}, {finding.count} case(s)" + (", allowed" if finding.allowed else "")]
+        for case in finding.cases[: 1 if finding.allowed else None]:
             lines.append(f"  {case.words}")
             lines += [f"    {say_op(history, op)}" for op in case.ops]
-        if each.count > len(each.cases):
-            lines.append(f"  … and {each.count - len(each.cases)} more")
+        if finding.count > len(finding.cases):
+            lines.append(f"  … and {finding.count - len(finding.cases)} more")
     return lines

@@ -30,28 +30,32 @@ bitmap of the indeterminate calls, which need never take effect.
 
 @attrs.define(eq=False)
 class Operations:
-    """The calls on one object that may have had an effect, by number, in order of invocation."""
+    """The calls on one object that may have had an effect, as parallel lists in order of invocation."""
 
     model: Model
     ops: list[int]
+    """Each call's op in the history."""
     begin: list[int]
     end: list[int]
     f: list[str]
     asked: list[Any]
+    """Each call's argument."""
     told: list[Any]
+    """Each call's result, or UNTOLD if it is unknown."""
 
 
 @attrs.define(eq=False)
 class Answer:
-    """The result of a search. linearizable: None if the budget was spent.
-
-    order: the longest linearization found; stuck: the call that could not follow it; states: the pairs visited.
-    """
+    """The result of a search for a linearization."""
 
     linearizable: bool | None
+    """None if the budget was spent before the question was decided."""
     order: list[int]
+    """The longest linearization found, as call numbers."""
     stuck: int | None = None
+    """The call that could not follow `order`."""
     states: int = 0
+    """The number of (linearized calls, state) pairs visited."""
 
 
 def check_objects(history: History, model: Model, found: Findings, budget: int = BUDGET) -> None:
@@ -78,15 +82,15 @@ def gather(history: History, model: Model, calls: Sequence[Call]) -> Operations:
         if outcome == FAIL or (outcome == INFO and call.f in model.reads):
             continue
         try:
-            told = call.told if outcome == OK or call.f not in model.reads else None
-            asked, answer = prepared(model, call.f, call.asked, told)
+            result = call.told if outcome == OK or call.f not in model.reads else None
+            argument, answer = prepared(model, call.f, call.asked, result)
         except ValueError as error:
             raise HistoryError(history.begin[call.op], str(error)) from None
         gathered.ops.append(call.op)
         gathered.begin.append(history.begin[call.op])
         gathered.end.append(history.end[call.op])
         gathered.f.append(call.f)
-        gathered.asked.append(asked)
+        gathered.asked.append(argument)
         gathered.told.append(answer if outcome == OK else UNTOLD)
     return gathered
 
@@ -101,17 +105,17 @@ def search(operations: Operations, budget: int = BUDGET) -> Answer:
 
 def witnesses(operations: Operations) -> list[list[int]]:
     """Return likely linearizations: by completion, and for streams by returned tail, with reads after appends."""
-    known = [i for i, end in enumerate(operations.end) if end != NEVER]
-    orders = [sorted(known, key=operations.end.__getitem__)]
+    completed = [i for i, end in enumerate(operations.end) if end != NEVER]
+    orders = [sorted(completed, key=operations.end.__getitem__)]
     if operations.model.name == "stream":
-        place = {}
-        for i in known:
-            told = operations.told[i]
-            tail = told[0] if operations.f[i] == "read" else told
+        sort_keys = {}
+        for i in completed:
+            result = operations.told[i]
+            tail = result[0] if operations.f[i] == "read" else result
             if type(tail) is not int:
                 return orders
-            place[i] = tail, operations.f[i] != "append", operations.end[i]
-        orders.append(sorted(known, key=place.__getitem__))
+            sort_keys[i] = tail, operations.f[i] != "append", operations.end[i]
+        orders.append(sorted(completed, key=sort_keys.__getitem__))
     return orders
 
 
@@ -161,43 +165,45 @@ class Search:
 
     def run(self) -> Answer:
         """Search until a linearization is found, all orders are exhausted, or the budget is spent."""
-        o, step, succ, call = self._o, self._o.model.step, self._next, self._call
-        left = sum(end != NEVER for end in o.end)
-        state, done, node = o.model.start, (0, 0, 0), succ[0]
+        operations, step, succ, call = self._o, self._o.model.step, self._next, self._call
+        remaining = sum(end != NEVER for end in operations.end)
+        state, linearized, node = operations.model.start, (0, 0, 0), succ[0]
         entered: set[tuple[CallSet, Any]] = set()
         stack: list[tuple[int, CallSet, Any]] = []
         best: list[int] = []
-        same = 0  # the length of the common prefix of `best` and the stack
+        common = 0  # the length of the common prefix of `best` and the stack
         stuck: int | None = None
-        while left:
+        while remaining:
             i = call[node]
             if i >= 0:
-                after = step(state, o.f[i], o.asked[i], o.told[i])
-                pair = (self._with(done, i), after)
+                after = step(state, operations.f[i], operations.asked[i], operations.told[i])
+                pair = (self._with(linearized, i), after)
                 if after is not IMPOSSIBLE and pair not in entered:
                     if len(entered) >= self._budget:
                         return Answer(linearizable=None, order=best, states=len(entered))
                     entered.add(pair)
-                    stack.append((node, done, state))
-                    done, state = pair
-                    left -= o.end[i] != NEVER
+                    stack.append((node, linearized, state))
+                    linearized, state = pair
+                    remaining -= operations.end[i] != NEVER
                     self._lift(node, i)
                     node = succ[0]
                 else:
                     node = succ[node]
                 continue
             if len(stack) > len(best) or stuck is None:
-                best[same:] = [call[each] for each, _, _ in stack[same:]]
-                same, stuck = len(stack), self._returns[node]
+                best[common:] = [call[list_node] for list_node, _, _ in stack[common:]]
+                common, stuck = len(stack), self._returns[node]
             if not stack:
                 return Answer(linearizable=False, order=best, stuck=stuck, states=len(entered))
-            node, done, state = stack.pop()
-            same = min(same, len(stack))
+            node, linearized, state = stack.pop()
+            common = min(common, len(stack))
             i = call[node]
-            left += o.end[i] != NEVER
+            remaining += operations.end[i] != NEVER
             self._unlift(node, i)
             node = succ[node]
-        return Answer(linearizable=True, order=[call[each] for each, _, _ in stack], states=len(entered))
+        return Answer(
+            linearizable=True, order=[call[list_node] for list_node, _, _ in stack], states=len(entered)
+        )
 
     def _with(self, done: CallSet, i: int) -> CallSet:
         """Add a call to a set."""
@@ -211,16 +217,16 @@ class Search:
     def _lift(self, node: int, i: int) -> None:
         """Take a call and its completion out of the list."""
         succ, prev = self._next, self._previous
-        for each in (node, self._return[i]):
-            succ[prev[each]] = succ[each]
-            prev[succ[each]] = prev[each]
+        for list_node in (node, self._return[i]):
+            succ[prev[list_node]] = succ[list_node]
+            prev[succ[list_node]] = prev[list_node]
 
     def _unlift(self, node: int, i: int) -> None:
         """Relink a call and its completion."""
         succ, prev = self._next, self._previous
-        for each in (self._return[i], node):
-            succ[prev[each]] = each
-            prev[succ[each]] = each
+        for list_node in (self._return[i], node):
+            succ[prev[list_node]] = list_node
+            prev[succ[list_node]] = list_node
 
 
 def explain(operations: Operations, answer: Answer, label: str, found: Findings) -> None:
@@ -229,10 +235,12 @@ def explain(operations: Operations, answer: Answer, label: str, found: Findings)
     for i in answer.order:
         state = operations.model.step(state, operations.f[i], operations.asked[i], operations.told[i])
     stuck = answer.stuck if answer.stuck is not None and answer.stuck >= 0 else 0
-    told = operations.told[stuck]
-    words = (
+    result = operations.told[stuck]
+    template = (
         "{}: no order explains all answers; {} of {} can be ordered, which leaves {!r}, and then {} cannot be"
     )
-    what = f"{operations.f[stuck]} {operations.asked[stuck]!r} → {told!r}"
+    stuck_call = f"{operations.f[stuck]} {operations.asked[stuck]!r} → {result!r}"
     ops = [operations.ops[i] for i in [*answer.order[-3:], stuck]]
-    found.add("not-linearizable", ops, words, label, len(answer.order), len(operations.ops), state, what)
+    found.add(
+        "not-linearizable", ops, template, label, len(answer.order), len(operations.ops), state, stuck_call
+    )

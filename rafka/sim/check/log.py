@@ -1,8 +1,12 @@
-"""The log checker: every anomaly of `jepsen.tests.kafka`, and further guarantees of a log.
+"""Checks a history of sends and polls for every anomaly of `jepsen.tests.kafka`, and for some more.
 
 Anomaly names and the rules for allowing them are Jepsen's; additions are marked "beyond Jepsen". The first pass
-(orders.py) finds the value at every offset, and the second checks sends and polls against that. Records are compared as
-slices; only slices that differ are examined record by record.
+(orders.py) finds the value at every offset, and the second checks sends and polls against that. Records are
+compared as slices; only slices that differ are examined record by record.
+
+As in `history.py`, an op is the number of an operation, a key that of a partition, and a vid that of a value. A
+segment is the records of one key that one poll returned. A record's index is its position among the known records
+of its log, which skips offsets without one. Anomalies are added to `found`.
 """
 
 from collections.abc import Sequence
@@ -56,19 +60,19 @@ def check_duplicates(history: History, orders: Orders, found: Findings, key: int
     """Find the values of a key that are at more than one offset."""
     held = {(vid, offset) for offset, vid in zip(orders.offsets[key], orders.vids[key], strict=True)}
     held.update((vid, offset) for offset, vids in orders.conflicts.get(key, {}).items() for vid in vids)
-    at: dict[int, list[int]] = {}
+    offsets_by_vid: dict[int, list[int]] = {}
     for vid, offset in sorted(held):
-        at.setdefault(vid, []).append(offset)
-    twice = {vid: offsets for vid, offsets in at.items() if len(offsets) > 1}
-    read_by: dict[int, list[int]] = {vid: [] for vid in twice}
+        offsets_by_vid.setdefault(vid, []).append(offset)
+    duplicated = {vid: offsets for vid, offsets in offsets_by_vid.items() if len(offsets) > 1}
+    read_by: dict[int, list[int]] = {vid: [] for vid in duplicated}
     for segment, vids in enumerate(history.s_vids):
-        for vid in twice.keys() & set(vids) if history.s_key[segment] == key else ():
+        for vid in duplicated.keys() & set(vids) if history.s_key[segment] == key else ():
             read_by[vid].append(history.s_op[segment])
-    for vid, offsets in twice.items():
+    for vid, offsets in duplicated.items():
         ops = [op for op in (history.v_op[vid], *read_by[vid][:KEPT]) if op != UNKNOWN]
         where = " and ".join(map(str, offsets))
-        words = "{!r} is at offsets {} of {}"
-        found.add("duplicate", ops, words, history.v_value[vid], where, history.keys[key])
+        template = "{!r} is at offsets {} of {}"
+        found.add("duplicate", ops, template, history.v_value[vid], where, history.keys[key])
 
 
 def check_existence(history: History, orders: Orders, found: Findings) -> None:
@@ -83,19 +87,19 @@ def check_existence(history: History, orders: Orders, found: Findings) -> None:
             say_key(history, vid),
         )
     for vid in history.early:
-        writer, told = history.v_op[vid], (history.v_value[vid], say_key(history, vid))
+        writer, details = history.v_op[vid], (history.v_value[vid], say_key(history, vid))
         ops = [orders.first_reader[vid], *([] if writer == UNKNOWN else [writer])]
-        words = "no client sent it" if writer == UNKNOWN else "not yet sent"
-        found.add("unwritten-read", ops, "{!r} was read from {}, but {}", *told, words)
+        text = "no client sent it" if writer == UNKNOWN else "not yet sent"
+        found.add("unwritten-read", ops, "{!r} was read from {}, but {}", *details, text)
     if history.lists:
         return
     for op in [op for op in dict.fromkeys(history.s_op) if history.sends[op]]:
         for segment in history.segments[op]:
-            own = set(history.s_vids[segment]).intersection(history.sends[op])
-            if own:
-                vid = min(own)
-                words = "{!r} was read from {} by the operation that sent it"
-                found.add("precommitted-read", [op], words, history.v_value[vid], say_key(history, vid))
+            own_vids = set(history.s_vids[segment]).intersection(history.sends[op])
+            if own_vids:
+                vid = min(own_vids)
+                text = "{!r} was read from {} by the operation that sent it"
+                found.add("precommitted-read", [op], text, history.v_value[vid], say_key(history, vid))
 
 
 class Polls:
@@ -159,39 +163,39 @@ class Polls:
                     del cursor[key]
 
     def _op(self, op: int, segments: range, cursor: dict[int, tuple[int, int]]) -> None:
-        history, place = self.history, self.orders.place
+        history, index_of = self.history, self.orders.place
         ok = history.outcome[op] == OK
-        moved = history.rebalanced.get(op, frozenset()) if history.rebalanced else frozenset()
-        inner: dict[int, int] = {}
+        rebalanced_keys = history.rebalanced.get(op, frozenset()) if history.rebalanced else frozenset()
+        last_in_op: dict[int, int] = {}
         for segment in segments:
             offsets = history.s_offsets[segment]
             if not offsets:
                 continue
             key = history.s_key[segment]
-            free = moved is None or key in moved
-            first = place[key][offsets[0]]
+            is_rebalanced = rebalanced_keys is None or key in rebalanced_keys
+            first = index_of[key][offsets[0]]
             last = top = first + len(offsets) - 1
             if self.orders.starts[segment] == UNKNOWN:
-                places = list(map(place[key].__getitem__, offsets))
-                last, top = places[-1], max(places)
-                if not free:
-                    self._steps(op, key, places)
-            if not free:
-                before = inner.get(key)
+                indexes = list(map(index_of[key].__getitem__, offsets))
+                last, top = indexes[-1], max(indexes)
+                if not is_rebalanced:
+                    self._steps(op, key, indexes)
+            if not is_rebalanced:
+                before = last_in_op.get(key)
                 if before is not None:
                     if first != before + 1:
                         self._steps(op, key, [before, first])
                 elif key in cursor and first != cursor[key][0] + 1:
                     self._jump(op, key, cursor[key], first)
-            inner[key] = last
+            last_in_op[key] = last
             if ok and (key not in self.bounds or self.bounds[key][0] < top):
                 self.bounds[key] = top, op
         if ok:
-            for key, last in inner.items():
+            for key, last in last_in_op.items():
                 cursor[key] = last, op
-        if moved is None:
+        if rebalanced_keys is None:
             cursor.clear()
-        for key in moved or ():
+        for key in rebalanced_keys or ():
             cursor.pop(key, None)
 
     def _steps(self, op: int, key: int, places: Sequence[int]) -> None:
@@ -205,29 +209,29 @@ class Polls:
     def _jump(self, op: int, key: int, was: tuple[int, int], after: int) -> None:
         """Report a skip or rewind between two ops of a process."""
         before, last_op = was
-        free = self.history.process[op] in self._subscribed and not self.history.knows_rebalances
+        may_jump = self.history.process[op] in self._subscribed and not self.history.knows_rebalances
         if after > before + 1:
-            self._skip("poll-skip", (last_op, op), key, before, after, allowed=free)
+            self._skip("poll-skip", (last_op, op), key, before, after, allowed=may_jump)
         else:
-            self._back("nonmonotonic-poll", (last_op, op), key, before, after, allowed=free)
+            self._back("nonmonotonic-poll", (last_op, op), key, before, after, allowed=may_jump)
 
     def _skip(
         self, name: str, ops: tuple[int, ...], key: int, before: int, after: int, *, allowed: bool = False
     ) -> None:
         offsets = self.orders.offsets[key]
-        over = offsets[before + 1 : after]
-        if not excused(self.history, key, over):
-            words = "reading {} went from offset {} to {}, over {} known record(s) from offset {} on"
-            told = self.history.keys[key], offsets[before], offsets[after], len(over), over[0]
-            self.found.add(name, ops, words, *told, allowed=allowed)
+        skipped = offsets[before + 1 : after]
+        if not excused(self.history, key, skipped):
+            template = "reading {} went from offset {} to {}, over {} known record(s) from offset {} on"
+            details = self.history.keys[key], offsets[before], offsets[after], len(skipped), skipped[0]
+            self.found.add(name, ops, template, *details, allowed=allowed)
 
     def _back(
         self, name: str, ops: tuple[int, ...], key: int, before: int, after: int, *, allowed: bool = False
     ) -> None:
         offsets = self.orders.offsets[key]
-        words = "reading {} went from offset {} back to {}"
+        template = "reading {} went from offset {} back to {}"
         self.found.add(
-            name, ops, words, self.history.keys[key], offsets[before], offsets[after], allowed=allowed
+            name, ops, template, self.history.keys[key], offsets[before], offsets[after], allowed=allowed
         )
 
 
@@ -246,39 +250,46 @@ def check_loss(history: History, orders: Orders, found: Findings, bounds: dict[i
             if excused(history, key, [history.v_offset[vid]]):
                 continue
             lost.add(vid)
-            words = "{!r} at offset {} of {} was never read, though offset {} was"
-            what = history.v_value[vid], history.v_offset[vid], history.keys[key], orders.offsets[key][bound]
-            found.add("lost-write", [history.v_op[vid], reader], words, *what)
+            template = "{!r} at offset {} of {} was never read, though offset {} was"
+            loss_details = (
+                history.v_value[vid],
+                history.v_offset[vid],
+                history.keys[key],
+                orders.offsets[key][bound],
+            )
+            found.add("lost-write", [history.v_op[vid], reader], template, *loss_details)
     for vid in sorted(unseen - lost):
-        op, at = history.v_op[vid], [history.v_offset[vid]]
-        told = history.v_value[vid], say_key(history, vid)
-        if excused(history, history.v_key[vid], at):
+        op, offsets = history.v_op[vid], [history.v_offset[vid]]
+        details = history.v_value[vid], say_key(history, vid)
+        if excused(history, history.v_key[vid], offsets):
             continue
         if history.outcome[op] == OK:
-            found.add("unseen", [op], "{!r} was acknowledged by {} and not read until the end", *told)
+            found.add("unseen", [op], "{!r} was acknowledged by {} and not read until the end", *details)
         elif history.outcome[op] == INFO and history.f[op] == "txn" and orders.happened[op]:
-            words = "{!r} to {} was not read until the end, but other writes of its transaction were"
-            found.add("torn-transaction", [op], words, *told)
+            template = "{!r} to {} was not read until the end, but other writes of its transaction were"
+            found.add("torn-transaction", [op], template, *details)
 
 
 def check_holes(history: History, orders: Orders, found: Findings) -> None:
     """Find, beyond Jepsen, `hole`: a consumer skipped an offset of a dense log that has no known record."""
     keys = range(len(history.keys)) if history.dense is None else sorted(history.dense)
-    gappy = {key for key in keys if (o := orders.offsets[key]) and o[-1] - o[0] >= len(o)}
-    if not gappy:
+    keys_with_gaps = {key for key in keys if (o := orders.offsets[key]) and o[-1] - o[0] >= len(o)}
+    if not keys_with_gaps:
         return
-    told: set[tuple[int, int]] = set()
+    reported: set[tuple[int, int]] = set()
     for segment, key in enumerate(history.s_key):
         offsets = history.s_offsets[segment]
-        if key not in gappy or not offsets or offsets[-1] - offsets[0] == len(offsets) - 1:
+        if key not in keys_with_gaps or not offsets or offsets[-1] - offsets[0] == len(offsets) - 1:
             continue
         for before, after in pairwise(offsets):
-            known = orders.place[key]
-            over = list(islice((o for o in range(before + 1, after) if o not in known), HOLE))
-            if over and (key, over[0]) not in told and not excused(history, key, over):
-                told.add((key, over[0]))
-                words = "offset {} of {} holds nothing: a consumer went from {} to {}"
-                found.add("hole", [history.s_op[segment]], words, over[0], history.keys[key], before, after)
+            known_offsets = orders.place[key]
+            skipped = list(islice((o for o in range(before + 1, after) if o not in known_offsets), HOLE))
+            if skipped and (key, skipped[0]) not in reported and not excused(history, key, skipped):
+                reported.add((key, skipped[0]))
+                template = "offset {} of {} holds nothing: a consumer went from {} to {}"
+                found.add(
+                    "hole", [history.s_op[segment]], template, skipped[0], history.keys[key], before, after
+                )
 
 
 def check_sends(history: History, orders: Orders, found: Findings) -> None:
@@ -286,36 +297,38 @@ def check_sends(history: History, orders: Orders, found: Findings) -> None:
 
     A send of unknown outcome may be carried out after the process went on, unless an idempotent producer orders it.
     """
-    index, of = orders.index, history.v_key
+    index, key_of = orders.index, history.v_key
     last: dict[int, dict[int, int]] = {}
-    for op, (vids, process, sure) in enumerate(
+    for op, (vids, process, has_happened) in enumerate(
         zip(history.sends, history.process, orders.happened, strict=True)
     ):
-        if not vids or not sure:
+        if not vids or not has_happened:
             continue
-        mine = last.get(process)
-        if mine is None:
-            mine = last[process] = {}
+        last_by_key = last.get(process)
+        if last_by_key is None:
+            last_by_key = last[process] = {}
         firsts = vids
         if len(vids) > 1:
-            keys = set(map(of.__getitem__, vids))
-            places = list(map(index.__getitem__, vids))
-            if len(keys) > 1 or places != list(range(places[0], places[0] + len(places))):
+            keys = set(map(key_of.__getitem__, vids))
+            indexes = list(map(index.__getitem__, vids))
+            if len(keys) > 1 or indexes != list(range(indexes[0], indexes[0] + len(indexes))):
                 check_within(history, orders, found, op)
-            firsts = vids[:1] if len(keys) == 1 else list({of[vid]: vid for vid in reversed(vids)}.values())
+            firsts = (
+                vids[:1] if len(keys) == 1 else list({key_of[vid]: vid for vid in reversed(vids)}.values())
+            )
         for first in firsts:
-            before = mine.get(of[first])
+            before = last_by_key.get(key_of[first])
             if before is not None and UNKNOWN != index[first] <= index[before]:
                 other = history.v_op[before]
-                loose = history.outcome[other] == INFO and not same_producer(history, other, op)
-                words = "process {} sent {!r} to {} after {!r}, which is at a higher offset"
-                told = process, history.v_value[first], say_key(history, first), history.v_value[before]
-                found.add("nonmonotonic-send", [other, op], words, *told, allowed=loose)
+                may_be_late = history.outcome[other] == INFO and not same_producer(history, other, op)
+                template = "process {} sent {!r} to {} after {!r}, which is at a higher offset"
+                details = process, history.v_value[first], say_key(history, first), history.v_value[before]
+                found.add("nonmonotonic-send", [other, op], template, *details, allowed=may_be_late)
         if len(firsts) == 1:
-            mine[of[firsts[0]]] = vids[-1]
+            last_by_key[key_of[firsts[0]]] = vids[-1]
         else:
             for vid in vids:
-                mine[of[vid]] = vid
+                last_by_key[key_of[vid]] = vid
 
 
 def same_producer(history: History, one: int, other: int) -> bool:
@@ -327,22 +340,22 @@ def check_within(history: History, orders: Orders, found: Findings, op: int) -> 
     """Check the order of one op's sends to each key."""
     before: dict[int, int] = {}
     for vid in history.sends[op]:
-        key, place = history.v_key[vid], orders.index[vid]
+        key, index = history.v_key[vid], orders.index[vid]
         last = before.get(key)
         before[key] = vid
-        if last is None or place == UNKNOWN or orders.index[last] == UNKNOWN:
+        if last is None or index == UNKNOWN or orders.index[last] == UNKNOWN:
             continue
-        told = history.v_value[last], history.v_value[vid], history.keys[key]
-        if place <= orders.index[last]:
+        details = history.v_value[last], history.v_value[vid], history.keys[key]
+        if index <= orders.index[last]:
             found.add(
                 "int-nonmonotonic-send",
                 [op],
                 "{!r}, then {!r} was sent to {}, which has them reversed",
-                *told,
+                *details,
             )
-        elif place > orders.index[last] + 1:
-            words = "between {!r} and {!r} of one operation, {} has other records"
-            found.add("int-send-skip", [op], words, *told, allowed=True)
+        elif index > orders.index[last] + 1:
+            template = "between {!r} and {!r} of one operation, {} has other records"
+            found.add("int-send-skip", [op], template, *details, allowed=True)
 
 
 def check_realtime(history: History, orders: Orders, found: Findings) -> None:
@@ -378,5 +391,5 @@ def check_realtime(history: History, orders: Orders, found: Findings) -> None:
                 other = op
             witness = best if history.process[best] != history.process[op] else other
             if witness is not None and ends_of_acked[witness] < history.begin[op]:
-                words = "a record that was sent to {} after another was acknowledged is at a lower offset"
-                found.add("realtime-order", [witness, op], words, history.keys[key])
+                template = "a record that was sent to {} after another was acknowledged is at a lower offset"
+                found.add("realtime-order", [witness, op], template, history.keys[key])

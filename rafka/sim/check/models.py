@@ -1,8 +1,9 @@
 """The sequential models of the linearizability checker.
 
-A model is a start state and a step: state × operation → next state, or IMPOSSIBLE if the result cannot occur in that
-state. States are hashable and small, since millions are cached. An operation with an unknown result (UNTOLD) must be
-legal in every state: it takes effect if it can, and is otherwise a no-op.
+A model is a start state and a step function. A step takes a state, the operation's name `f`, its argument `asked`
+and its result `told`. It returns the next state, or IMPOSSIBLE if the result cannot occur in that state. States are
+hashable and small, since millions are cached. An operation with an unknown result (UNTOLD) must be legal in every
+state: it takes effect if it can, and is otherwise a no-op.
 """
 
 import json
@@ -24,11 +25,13 @@ ModelStep = Callable[[ModelState, str, Any, Any], ModelState]
 
 @value
 class Model:
-    """A sequential object. functions: the operations that it has; reads: those that change nothing."""
+    """The sequential specification of one type of object."""
 
     name: str
     functions: frozenset[str]
+    """The names of its operations."""
     reads: frozenset[str]
+    """The names of the operations that change nothing."""
     start: ModelState
     step: ModelStep
 

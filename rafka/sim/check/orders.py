@@ -1,8 +1,12 @@
-"""The version order of every log: the value at each offset, as the history proves it.
+"""Works out the version order of every log in a history: the value at each offset, as the history proves it.
 
-A poll counts regardless of its operation's outcome, since consumers may only ever see committed records. A send counts
-if it is known to have taken effect. This module reports no anomalies, but keeps different values at one offset as
-conflicts. Most work is done by bulk operations on slices, dicts and sets.
+A poll counts regardless of its operation's outcome, since consumers may only ever see committed records. A send
+counts if it is known to have taken effect. This module reports no anomalies, but keeps different values at one
+offset as conflicts; a key with conflicts is called torn. Most work is done by bulk operations on slices, dicts and
+sets.
+
+As in `history.py`, an op is the number of an operation, a key that of a partition, and a vid that of a value. A
+segment is the records of one key that one poll returned.
 """
 
 from functools import cached_property
@@ -32,7 +36,10 @@ class Orders:
         self.conflicts: dict[int, dict[int, list[int]]] = {}
         """By key: offsets with more than one value, and those values."""
         self.logs, self.sent = logs_as_sent(history, self.happened)
-        """sent: by vid, the acknowledged offset or UNKNOWN. Only a read can place a vid at a second offset."""
+        """`logs` maps offset to vid, by key. `sent` holds each vid's acknowledged offset, or UNKNOWN.
+
+        Only a read can place a vid at a second offset.
+        """
         self.is_as_sent = True
         """Whether the sends alone determine the logs."""
         self._history = history
@@ -83,11 +90,11 @@ class Orders:
         """By vid: its (first) index in its log, or UNKNOWN."""
         index = [UNKNOWN] * len(self._history.v_key)
         for key, vids in enumerate(self.vids):
-            for place, vid in enumerate(vids):
-                index[vid] = place
+            for position, vid in enumerate(vids):
+                index[vid] = position
             if key in self.doubled:
-                for place in range(len(vids) - 1, -1, -1):
-                    index[vids[place]] = place
+                for position in range(len(vids) - 1, -1, -1):
+                    index[vids[position]] = position
         return index
 
     @cached_property
@@ -108,10 +115,12 @@ class Orders:
 
     @cached_property
     def after(self) -> list[int]:
-        """By vid: the next in its log, or UNKNOWN; then, by key, the first of the log. Without `doubled` logs.
+        """By vid: the next vid in its log, or UNKNOWN. These entries are followed by each key's first vid.
 
-        Iterating by vid follows time and has good memory locality, so it is several times faster than iterating log by
-        log. It suffices for logs without gaps.
+        The logs in `doubled` have only UNKNOWN.
+
+        Iterating by vid follows time and has good memory locality, so it is several times faster than iterating log
+        by log. It suffices for logs without gaps.
         """
         logs = self.logs
         after = [UNKNOWN] * len(self._history.v_key)
@@ -125,7 +134,10 @@ class Orders:
             after = list(map(dict.get, map(logs.__getitem__, self._history.v_key), nexts, repeat(UNKNOWN)))
             # An UNKNOWN offset (-1) would otherwise be followed by offset 0.
             if UNKNOWN in self.sent:
-                after = [UNKNOWN if at == UNKNOWN else vid for vid, at in zip(after, self.sent, strict=True)]
+                after = [
+                    UNKNOWN if offset == UNKNOWN else vid
+                    for vid, offset in zip(after, self.sent, strict=True)
+                ]
         else:
             for key, vids in enumerate(self.vids):
                 for vid, following in () if key in self.doubled else pairwise(vids):
@@ -141,13 +153,13 @@ def order_logs(history: History) -> Orders:
     logs = orders.logs
     torn = torn_as_sent(history, logs, orders.sent)
     # Most polls return acknowledged records; only the others add to the order.
-    if telling := news(history, orders, torn):
+    if new_segments := news(history, orders, torn):
         before = [log.copy() for log in logs]
-        for segment in telling:
+        for segment in new_segments:
             log = logs[history.s_key[segment]]
             log.update(zip(history.s_offsets[segment], history.s_vids[segment], strict=True))
         torn.update(key for key, log in enumerate(logs) if not before[key].items() <= log.items())
-        for segment in telling:
+        for segment in new_segments:
             log = logs[history.s_key[segment]]
             if list(map(log.__getitem__, history.s_offsets[segment])) != history.s_vids[segment]:
                 torn.add(history.s_key[segment])
@@ -158,21 +170,21 @@ def order_logs(history: History) -> Orders:
 
 def news(history: History, orders: Orders, torn: set[int]) -> list[int]:
     """Return the segments with information that the sends lack."""
-    sent, telling = orders.sent, []
+    sent, new_segments = orders.sent, []
     if len(orders.seen) < MANY_READ * len(history.s_vids):
         for segment, (offsets, vids) in enumerate(zip(history.s_offsets, history.s_vids, strict=True)):
             if len(vids) == 1:
                 if sent[vids[0]] != offsets[0]:
-                    telling.append(segment)
+                    new_segments.append(segment)
             elif list(map(sent.__getitem__, vids)) != offsets:
-                telling.append(segment)
+                new_segments.append(segment)
     else:
         for segment, (start, vids) in enumerate(zip(orders.starts, history.s_vids, strict=True)):
             if start == UNKNOWN and list(map(sent.__getitem__, vids)) != history.s_offsets[segment]:
-                telling.append(segment)
+                new_segments.append(segment)
     if torn:
-        telling = sorted({*telling, *(s for s, key in enumerate(history.s_key) if key in torn)})
-    return telling
+        new_segments = sorted({*new_segments, *(s for s, key in enumerate(history.s_key) if key in torn)})
+    return new_segments
 
 
 def have_happened(history: History, seen_ok: set[int]) -> list[bool]:
@@ -214,11 +226,11 @@ def torn_as_sent(history: History, logs: list[dict[int, int]], sent: list[int]) 
 def conflicts_of(history: History, key: int, happened: list[bool]) -> dict[int, list[int]]:
     """Return the offsets of a key at which several values were observed."""
     held: dict[int, dict[int, None]] = {}
-    for vid, of in enumerate(history.v_key):
-        if of == key and history.v_offset[vid] != UNKNOWN and happened[history.v_op[vid]]:
+    for vid, other_key in enumerate(history.v_key):
+        if other_key == key and history.v_offset[vid] != UNKNOWN and happened[history.v_op[vid]]:
             held.setdefault(history.v_offset[vid], {})[vid] = None
-    for segment, of in enumerate(history.s_key):
-        if of == key:
+    for segment, other_key in enumerate(history.s_key):
+        if other_key == key:
             for offset, vid in zip(history.s_offsets[segment], history.s_vids[segment], strict=True):
                 held.setdefault(offset, {})[vid] = None
     return {offset: list(vids) for offset, vids in sorted(held.items()) if len(vids) > 1}
@@ -235,4 +247,6 @@ def failed_and_read(history: History, orders: Orders) -> list[int]:
 def excused(history: History, key: int, offsets: list[int]) -> bool:
     """Whether all these offsets lie in declared holes."""
     ranges = history.holes.get(key)
-    return ranges is not None and all(any(first <= o <= last for first, last in ranges) for o in offsets)
+    return ranges is not None and all(
+        any(first <= offset <= last for first, last in ranges) for offset in offsets
+    )

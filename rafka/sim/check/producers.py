@@ -1,7 +1,11 @@
-"""Idempotent producers: per log, offset order is the order of epochs and, within one, of sequences.
+"""Checks idempotent producers in a history: in a log, their records are ordered by epoch and then by sequence.
 
-Beyond Jepsen, since a history may record producer ids: `sequence-order`, `fenced-ack`. Source: KIP-98 (sequences count
-up per producer and partition, and after 2^31 - 1 comes 0), KIP-360 and KIP-890 (fencing by epoch).
+A history may record producer ids, which allows two anomalies that Jepsen's Kafka test lacks: `sequence-order` and
+`fenced-ack`. An op is the number of an operation, a key that of a partition, and a vid that of a value
+(`history.py`).
+
+Source: KIP-98 (sequences count up per producer and partition, and after 2^31 - 1 comes 0), KIP-360 and KIP-890
+(fencing by epoch).
 """
 
 from typing import Final
@@ -35,14 +39,14 @@ def check_key(history: History, key: int, vids: list[int], found: Findings) -> N
         if before is None:
             continue
         other = history.v_op[before]
-        epoch, was = history.epoch[op], history.epoch[other]
-        if epoch < was:
-            words = "{} has a record of producer {} of epoch {} after one of epoch {}"
-            found.add("fenced-ack", [other, op], words, history.keys[key], producer, epoch, was)
-        elif epoch == was and not follows(history.v_seq[before], history.v_seq[vid]):
-            words = "{} has sequence {} of producer {} after sequence {}"
-            told = history.keys[key], history.v_seq[vid], producer, history.v_seq[before]
-            found.add("sequence-order", [other, op], words, *told)
+        epoch, previous_epoch = history.epoch[op], history.epoch[other]
+        if epoch < previous_epoch:
+            template = "{} has a record of producer {} of epoch {} after one of epoch {}"
+            found.add("fenced-ack", [other, op], template, history.keys[key], producer, epoch, previous_epoch)
+        elif epoch == previous_epoch and not follows(history.v_seq[before], history.v_seq[vid]):
+            template = "{} has sequence {} of producer {} after sequence {}"
+            details = history.keys[key], history.v_seq[vid], producer, history.v_seq[before]
+            found.add("sequence-order", [other, op], template, *details)
 
 
 def follows(before: int, after: int) -> bool:
@@ -79,7 +83,7 @@ def check_fencing(history: History, found: Findings) -> None:
                 and newest != UNKNOWN
                 and history.epoch[op] < history.epoch[newest]
             ):
-                words = "producer {} committed with epoch {} after epoch {} had been at work"
+                template = "producer {} committed with epoch {} after epoch {} had been at work"
                 found.add(
-                    "fenced-ack", [newest, op], words, producer, history.epoch[op], history.epoch[newest]
+                    "fenced-ack", [newest, op], template, producer, history.epoch[op], history.epoch[newest]
                 )

@@ -1,7 +1,10 @@
-"""A strict history parser: impossible or uncheckable input is refused with its line number.
+"""A strict parser of histories: impossible or uncheckable input is refused with its line number.
 
-The input is JSON lines (`read`) or decoded events. The recorder does the opposite and collects events as lines. Nothing
-here performs I/O.
+The input is JSON lines (`read`) or decoded events (`taken`), and the result is a `History`; `history.py` defines
+its ops, keys, vids and segments. As in Jepsen, the value of a send, poll or transaction is a list of
+micro-operations ("mops"), such as `["send", key, value]`.
+
+`Recorder` does the opposite, and collects events as lines. Nothing here performs I/O.
 """
 
 import json
@@ -66,7 +69,7 @@ def taken(events: Iterable[HistoryEvent]) -> History:
 def freeze(thing: Any) -> Frozen:
     """Make JSON hashable."""
     if isinstance(thing, list):
-        return tuple(freeze(each) for each in thing)
+        return tuple(freeze(element) for element in thing)
     if isinstance(thing, dict):
         return tuple((name, freeze(thing[name])) for name in sorted(thing))
     return thing  # type: ignore[no-any-return]
@@ -91,7 +94,7 @@ class Reader:
         """Within a list transaction: key → whether the whole list is known, and its known suffix."""
 
     def take(self, event: HistoryEvent, line: int) -> None:
-        """Take the next event. line: its number, greater than the last one's. Raises HistoryError."""
+        """Parse the next event. Its `line` must be greater than that of the last one. Raises HistoryError."""
         self._line = line
         if not isinstance(event, dict):
             raise HistoryError(line, f"an object is expected, not {event!r}")
@@ -117,7 +120,7 @@ class Reader:
             raise HistoryError(line, f"unknown type {kind!r}: invoke, ok, fail and info are known")
 
     def finish(self, lines: int) -> History:
-        """Return the finished history. lines: the number of input lines."""
+        """Return the finished history. `lines` is the number of input lines."""
         history = self.history
         history.lines = lines
         for op in list(self._asked):
@@ -141,8 +144,8 @@ class Reader:
             raise self._bad("the header belongs on the first line")
         if event["history"] != VERSION:
             raise self._bad(f"history version {event['history']!r} is not known; this reads {VERSION}")
-        if strange := sorted(event.keys() - HEADER):
-            raise self._bad(f"the header has no {strange[0]!r}")
+        if unknown := sorted(event.keys() - HEADER):
+            raise self._bad(f"the header has no {unknown[0]!r}")
         self.history.allow = frozenset(self._names(event.get("allow", [])))
         self.history.knows_rebalances = bool(event.get("rebalances", False))
         dense = event.get("dense", False)
@@ -152,9 +155,9 @@ class Reader:
             self._dense = self._names(dense)
 
     def _names(self, value: Any) -> list[str]:
-        if not isinstance(value, list) or not all(type(each) in (str, int) for each in value):
+        if not isinstance(value, list) or not all(type(name) in (str, int) for name in value):
             raise self._bad(f"a list of names is expected, not {value!r}")
-        return [str(each) for each in value]
+        return [str(name) for name in value]
 
     def _clock(self, time: Any) -> int:
         """Validate and return a line's time in ns, or UNKNOWN. Times never decrease; all lines have one, or none."""
@@ -178,10 +181,10 @@ class Reader:
         if f == "hole":
             for name, ranges in self._map(event.get("value")).items():
                 rows = self.history.holes.setdefault(self.history.key(name), [])
-                for each in ranges if isinstance(ranges, list) else [ranges]:
-                    if not (isinstance(each, list) and len(each) == 2 and all(type(n) is int for n in each)):
-                        raise self._bad(f"a hole is [first, last], not {each!r}")
-                    rows.append((each[0], each[1]))
+                for hole in ranges if isinstance(ranges, list) else [ranges]:
+                    if not (isinstance(hole, list) and len(hole) == 2 and all(type(n) is int for n in hole)):
+                        raise self._bad(f"a hole is [first, last], not {hole!r}")
+                    rows.append((hole[0], hole[1]))
 
     def _map(self, value: Any) -> dict[str, Any]:
         if not isinstance(value, dict):
@@ -263,6 +266,7 @@ class Reader:
         return vid
 
     def _number(self, key: int, value: Scalar, op: int, sequence: int) -> int:
+        """Give a new value of a key its vid."""
         history = self.history
         vid = history.vids[key][value] = len(history.v_key)
         history.v_key.append(key)
@@ -324,40 +328,44 @@ class Reader:
             self._watermarks(op, event["watermarks"])
 
     def _told(self, event: HistoryEvent, op: int, value: Any) -> None:
+        """Store the result of an operation on an object."""
         history = self.history
         if history.outcome[op] != OK:
             return
         calls = history.calls.get(str(event.get("key", "")), [])
-        for place in range(len(calls) - 1, -1, -1):
-            if calls[place].op == op:
-                calls[place] = calls[place]._replace(told=freeze(value))
+        for index in range(len(calls) - 1, -1, -1):
+            if calls[index].op == op:
+                calls[index] = calls[index]._replace(told=freeze(value))
                 return
         raise self._bad(f"the completion names another key than the invocation on line {history.begin[op]}")
 
     def _mops(self, op: int, mops: Any) -> None:
+        """Parse the micro-operations of a completion, and check its sends against those of the invocation."""
         history = self.history
         if not isinstance(mops, list):
             raise self._bad(f"a list of micro-operations is expected, not {mops!r}")
-        vids, first, place = history.sends[op], len(history.s_op), 0
+        vids, first, send_index = history.sends[op], len(history.s_op), 0
         self._view = {}
         for mop in mops:
             kind, key, value, sequence = self._send(mop)
             if kind in ("send", "append"):
-                if place == len(vids) or vids[place] != history.vids[key].get(value):
+                if send_index == len(vids) or vids[send_index] != history.vids[key].get(value):
                     raise self._bad(
                         f"{value!r} to {history.keys[key]} differs from the send on line {history.begin[op]}"
                     )
-                self._acked(vids[place], mop[2], sequence)
+                self._acked(vids[send_index], mop[2], sequence)
                 if kind == "append":
                     whole, values = self._view.get(key, (False, []))
                     self._view[key] = whole, [*values, value]
-                place += 1
+                send_index += 1
             elif kind == "commit":
                 self._commit_mop(op, mop)
             else:
-                self._read_mop(op, kind, mop, vids[place:])
-        if place != len(vids) and history.outcome[op] == OK:
-            raise self._bad(f"{len(vids)} value(s) were sent on line {history.begin[op]}, {place} are here")
+                self._read_mop(op, kind, mop, vids[send_index:])
+        if send_index != len(vids) and history.outcome[op] == OK:
+            raise self._bad(
+                f"{len(vids)} value(s) were sent on line {history.begin[op]}, {send_index} are here"
+            )
         history.segments[op] = range(first, len(history.s_op))
 
     def _acked(self, vid: int, told: Any, sequence: int) -> None:
@@ -369,7 +377,7 @@ class Reader:
             self.history.v_offset[vid] = told[0]
 
     def _read_mop(self, op: int, kind: str, mop: list[Any], later: Sequence[int]) -> None:
-        """Parse a read. later: the vids that its operation sends afterwards."""
+        """Parse a read. `later` holds the vids that its operation sends afterwards."""
         if kind == "poll":
             self._logs = True
             if len(mop) == 2:
@@ -385,8 +393,8 @@ class Reader:
         values = mop[2] or []
         if mop[2] is not None or self.history.outcome[op] == OK:
             key = self.history.key(str(mop[1]))
-            whole, known = self._view.get(key, (False, []))
-            if (values if whole else values[len(values) - len(known) :]) != known:
+            whole, known_values = self._view.get(key, (False, []))
+            if (values if whole else values[len(values) - len(known_values) :]) != known_values:
                 self.history.internal.append((op, key))
             self._view[key] = True, values
             self._segment(op, str(mop[1]), list(range(len(values))), values)
@@ -405,18 +413,18 @@ class Reader:
     def _segment(self, op: int, name: str, offsets: list[int], values: list[Scalar]) -> None:
         history = self.history
         key = history.key(name)
-        known = history.vids[key]
+        vid_of = history.vids[key]
         if not set(map(type, values)) <= {int, str}:
             raise self._bad(f"a value of {name} is neither a number nor a string")
-        vids: list[int] = list(map(known.get, values))  # type: ignore[arg-type]
+        vids: list[int] = list(map(vid_of.get, values))  # type: ignore[arg-type]
         if None in vids:
-            for place, value in enumerate(values):
-                if vids[place] is None:
-                    found = known.get(value)
-                    if found is None:
-                        found = self._number(key, value, UNKNOWN, UNKNOWN)
-                        history.early.append(found)
-                    vids[place] = found
+            for index, value in enumerate(values):
+                if vids[index] is None:
+                    vid = vid_of.get(value)
+                    if vid is None:
+                        vid = self._number(key, value, UNKNOWN, UNKNOWN)
+                        history.early.append(vid)
+                    vids[index] = vid
         history.s_op.append(op)
         history.s_key.append(key)
         history.s_offsets.append(offsets)
@@ -456,8 +464,8 @@ class Reader:
             rows.append(Commit(op, group, self.history.key(name), UNKNOWN if offset is None else offset))
 
     def _watermarks(self, op: int, value: Any) -> None:
-        for name, told in self._map(value).items():
-            marks = self._map(told)
+        for name, reported in self._map(value).items():
+            marks = self._map(reported)
             row = [marks.get(each, UNKNOWN) for each in ("start", "stable", "high")]
             if any(type(each) is not int for each in row) or marks.keys() - {"start", "stable", "high"}:
                 raise self._bad(f"watermarks are start, stable and high, each an offset, not {marks!r}")
@@ -480,10 +488,10 @@ class Reader:
         self._assignments.append((self._line, self.history.process[op], "seek", names))
 
     def _rebalance_log(self, value: Any, op: int) -> None:
-        if not isinstance(value, list) or not all(isinstance(each, dict) for each in value):
+        if not isinstance(value, list) or not all(isinstance(entry, dict) for entry in value):
             raise self._bad('a rebalance log is a list of {"keys": [key, …]}')
         keys = frozenset(
-            self.history.key(name) for each in value for name in self._names(each.get("keys", []))
+            self.history.key(name) for entry in value for name in self._names(entry.get("keys", []))
         )
         self.history.rebalanced[op] = keys
         names = [self.history.keys[key] for key in keys]
@@ -510,13 +518,13 @@ def topic_of(name: str) -> str:
 
 
 class Recorder:
-    """Collects events as they happen. header: the fields of the first line besides `history`."""
+    """Collects a history's events as they happen. `header` holds further fields for its first line."""
 
     def __init__(self, **header: Any) -> None:
         self.events: list[HistoryEvent] = [{"history": VERSION, **header}]
 
     def note(self, process: int | str, kind: str, f: str, value: Any = None, **fields: Any) -> None:
-        """Record one event. kind: `invoke`, `ok`, `fail` or `info`; fields: such as `time` and `producer`."""
+        """Record one event. `kind` is "invoke", "ok", "fail" or "info"; `fields` may add `time` or `producer`."""
         self.events.append({"process": process, "type": kind, "f": f, "value": value, **fields})
 
     def lines(self) -> Iterator[str]:

@@ -1,6 +1,7 @@
-"""A checker's report: anomalies by name, the operations that prove them, and a verdict.
+"""The report of the history checkers: anomalies by name, the operations that prove them, and a verdict.
 
-A check may find millions of cases; only a few of each anomaly are described.
+A check may find millions of cases; only a few of each anomaly are described. An op is the number of an operation,
+and a vid that of a value (`history.py`).
 """
 
 from collections.abc import Iterable, Sequence
@@ -19,24 +20,29 @@ SHOWN: Final = 120
 
 @value
 class Occurrence:
-    """One occurrence. words: a sentence; ops: the operations that prove it, in the order of the sentence."""
+    """One case of an anomaly."""
 
     words: str
+    """A sentence that describes it."""
     ops: tuple[int, ...]
+    """The operations that prove it, in the order of the sentence."""
 
 
 @attrs.define(eq=False)
 class Finding:
-    """An anomaly. allowed: it is not a violation; count: all occurrences; cases: the described occurrences."""
+    """All cases of one anomaly."""
 
     name: str
     allowed: bool
+    """Whether the anomaly is permitted here, and so is no violation."""
     count: int = 0
+    """The number of all cases."""
     cases: list[Occurrence] = attrs.field(factory=list)
+    """The first KEPT cases."""
 
 
 class Findings:
-    """Collects anomalies. allow: names that are no violation here."""
+    """Collects the anomalies of one history. `allow` names those that are no violation here."""
 
     def __init__(self, allow: Iterable[str] = ()) -> None:
         self.allow = frozenset(allow)
@@ -47,7 +53,7 @@ class Findings:
         self._found: dict[tuple[str, bool], Finding] = {}
 
     def add(self, name: str, ops: Sequence[int], words: str, *args: object, allowed: bool = False) -> None:
-        """Add one case. words: a format string for args, evaluated only if the case is kept."""
+        """Add one case. `words` is a format string for `args`, which is evaluated only if the case is kept."""
         allowed |= name in self.allow
         finding = self._found.get((name, allowed))
         if finding is None:
@@ -59,7 +65,7 @@ class Findings:
     @property
     def found(self) -> list[Finding]:
         """All anomalies, violations first, each part by name."""
-        return sorted(self._found.values(), key=lambda each: (each.allowed, each.name))
+        return sorted(self._found.values(), key=lambda finding: (finding.allowed, finding.name))
 
     @property
     def violations(self) -> list[str]:
@@ -75,9 +81,9 @@ class Findings:
 def say_op(history: History, op: int) -> str:
     """Describe an operation in one line: lines, process, values and outcome."""
     end = "…" if history.end[op] == NEVER else str(history.end[op])
-    what = say_call(history, op) or f"{history.f[op]}: {say_value(history, op)}"
+    description = say_call(history, op) or f"{history.f[op]}: {say_value(history, op)}"
     outcome = OUTCOMES[history.outcome[op]]
-    return f"lines {history.begin[op]}–{end}: process {history.process[op]} {what} ({outcome})"
+    return f"lines {history.begin[op]}–{end}: process {history.process[op]} {description} ({outcome})"
 
 
 def say_call(history: History, op: int) -> str:
@@ -85,9 +91,9 @@ def say_call(history: History, op: int) -> str:
     for name, calls in history.calls.items():
         for call in calls:
             if call.op == op:
-                asked = "" if call.asked is None else f" {call.asked!r}"
-                told = "" if call.told is None and history.outcome[op] != OK else f" → {call.told!r}"
-                return f"{call.f}{asked}{told}" + (f" of {name}" if name else "")
+                argument = "" if call.asked is None else f" {call.asked!r}"
+                result = "" if call.told is None and history.outcome[op] != OK else f" → {call.told!r}"
+                return f"{call.f}{argument}{result}" + (f" of {name}" if name else "")
     return ""
 
 
@@ -96,8 +102,8 @@ def say_value(history: History, op: int) -> str:
     parts = []
     for vid in history.sends[op]:
         offset = history.v_offset[vid]
-        at = "" if offset == UNKNOWN else f" at {offset}"
-        parts.append(f"sent {history.v_value[vid]!r} to {say_key(history, vid)}{at}")
+        offset_text = "" if offset == UNKNOWN else f" at {offset}"
+        parts.append(f"sent {history.v_value[vid]!r} to {say_key(history, vid)}{offset_text}")
     parts += [say_segment(history, segment) for segment in history.segments[op]]
     parts += [
         f"{row.group} at {row.offset} of {history.keys[row.key]}" for row in history.commits if row.op == op

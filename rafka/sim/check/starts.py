@@ -1,8 +1,9 @@
 """Selects the start nodes of a cycle search in a graph too large to search from every node.
 
-For cycles without RW edges, the strongly connected components of the allowed edges suffice. For non-adjacent RW edges,
-the components are over pairs (node, whether the last edge was RW). A cycle with one RW edge needs a return path without
-any; this reachability is computed for many nodes at once, with one bit each.
+The graph holds dependencies between transactions (`graph.py`); an RW edge means that a transaction overwrote what
+another had read. For cycles without RW edges, the strongly connected components of the allowed edges suffice. For
+non-adjacent RW edges, the components are over pairs (node, whether the last edge was RW). A cycle with one RW edge
+needs a return path without any; this reachability is computed for many nodes at once, with one bit each.
 """
 
 from collections.abc import Iterator
@@ -24,8 +25,8 @@ def starts_of(kind: CycleKind, edges: DependencyGraph) -> list[int]:
         starts = _apart(kind, edges)
     else:
         return list(edges)
-    found = set(starts)
-    return [node for node in edges if node in found]
+    start_set = set(starts)
+    return [node for node in edges if node in start_set]
 
 
 def _within(kind: CycleKind, edges: DependencyGraph) -> Iterator[int]:
@@ -59,13 +60,13 @@ def _parts(steps: list[tuple[int, int, int]]) -> Iterator[list[tuple[int, int, i
         number.setdefault(a, len(number))
         number.setdefault(b, len(number))
     sources, targets = [number[a] for a, _, _ in steps], [number[b] for _, b, _ in steps]
-    of = {
+    component_of = {
         node: part for part, nodes in enumerate(components(len(number), sources, targets)) for node in nodes
     }
     parts: dict[int, list[tuple[int, int, int]]] = {}
     for step, source, target in zip(steps, sources, targets, strict=True):
-        part = of.get(source, -1)
-        if part >= 0 and part == of.get(target, -1):
+        part = component_of.get(source, -1)
+        if part >= 0 and part == component_of.get(target, -1):
             parts.setdefault(part, []).append(step)
     yield from parts.values()
 
@@ -73,42 +74,42 @@ def _parts(steps: list[tuple[int, int, int]]) -> Iterator[list[tuple[int, int, i
 def _with_way_back(kind: CycleKind, edges: DependencyGraph) -> Iterator[int]:
     """Yield the nodes with an RW edge and a return path without RW edges."""
     order = _from_the_end(kind, edges)
-    wanted = [node for node in edges if any(mask & RW for mask in edges[node].values())]
+    candidates = [node for node in edges if any(mask & RW for mask in edges[node].values())]
     if order is None:  # there are cycles without RW, which are worse
-        yield from wanted
+        yield from candidates
         return
-    for first in range(0, len(wanted), TOGETHER):
-        bits = {node: 1 << place for place, node in enumerate(wanted[first : first + TOGETHER])}
-        leads: dict[int, int] = {}
-        """By node: the reachable wanted nodes. `marked`: those reachable through an edge of `also`."""
+    for first in range(0, len(candidates), TOGETHER):
+        bits = {node: 1 << index for index, node in enumerate(candidates[first : first + TOGETHER])}
+        reachable: dict[int, int] = {}
+        """By node: the reachable candidates, as bits. `marked` has those reachable through an edge of `also`."""
         marked: dict[int, int] = {}
         for node in order:
-            here, there = bits.get(node, 0), 0
+            any_path, marked_path = bits.get(node, 0), 0
             for head, mask in edges.get(node, {}).items():
                 if mask & kind.rest:
-                    here |= leads[head]
-                    there |= leads[head] if mask & kind.also else marked[head]
-            leads[node], marked[node] = here, there
-        ways = marked if kind.also else leads
+                    any_path |= reachable[head]
+                    marked_path |= reachable[head] if mask & kind.also else marked[head]
+            reachable[node], marked[node] = any_path, marked_path
+        returns = marked if kind.also else reachable
         for node, bit in bits.items():
-            if any(mask & RW and ways[head] & bit for head, mask in edges[node].items()):
+            if any(mask & RW and returns[head] & bit for head, mask in edges[node].items()):
                 yield node
 
 
 def _from_the_end(kind: CycleKind, edges: DependencyGraph) -> list[int] | None:
     """Return a reverse topological order of the graph without RW edges; None if it has a cycle."""
-    into: dict[int, list[int]] = {node: [] for node in edges}
-    left = dict.fromkeys(edges, 0)
+    predecessors: dict[int, list[int]] = {node: [] for node in edges}
+    out_degree = dict.fromkeys(edges, 0)
     for node, heads in edges.items():
         for head, mask in heads.items():
             if mask & kind.rest:
-                into.setdefault(head, []).append(node)
-                left[node] += 1
-            into.setdefault(head, [])
-    order = [node for node in into if not left.get(node)]
+                predecessors.setdefault(head, []).append(node)
+                out_degree[node] += 1
+            predecessors.setdefault(head, [])
+    order = [node for node in predecessors if not out_degree.get(node)]
     for node in order:
-        for before in into[node]:
-            left[before] -= 1
-            if not left[before]:
+        for before in predecessors[node]:
+            out_degree[before] -= 1
+            if not out_degree[before]:
                 order.append(before)
-    return order if len(order) == len(into) else None
+    return order if len(order) == len(predecessors) else None

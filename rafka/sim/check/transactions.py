@@ -1,9 +1,14 @@
-"""The isolation checker: dependencies between transactions and their cycles, as in Elle.
+"""The isolation checker: it finds cycles in the dependencies between a history's transactions, as Elle does.
 
-Offsets are the version order, so dependencies are known and not guessed: ww from each writer of a log to the next, wr
-from a writer to each reader whose highest read is its value, rw from a reader to the writer of the value after its
-highest read. Lists that are read whole work alike, an index standing for an offset. Process order and real time are
-part of the graph too, but only where cycles can be (graph.py).
+Offsets are the version order, so dependencies are known and not guessed:
+
+- ww (write-write) from each writer of a log to the next;
+- wr (write-read) from a writer to each reader whose highest read is its value;
+- rw (read-write) from a reader to the writer of the value after its highest read.
+
+Lists that are read whole work alike, an index standing for an offset. Process order and real time are part of the
+graph too, but only where cycles can be (graph.py). G0, G1c and so on are Adya's names for classes of cycles.
+`history.py` defines ops, keys, vids and segments.
 
 In a log, polls promise no snapshot, and writes of transactions may interleave: only G1c without ww counts there.
 """
@@ -164,10 +169,10 @@ def highest_reads(history: History, orders: Orders) -> tuple[list[int], list[int
         highest: dict[int, int] = {}
         keys = len(history.keys)
         for op, segment in zip(readers, segments, strict=True):
-            place = op * keys + history.s_key[segment]
-            other = highest.setdefault(place, segment)
+            op_and_key = op * keys + history.s_key[segment]
+            other = highest.setdefault(op_and_key, segment)
             if other != segment and top_of(history, segment) > top_of(history, other):
-                highest[place] = segment
+                highest[op_and_key] = segment
         segments = list(highest.values())
         readers = list(map(history.s_op.__getitem__, segments))
     return readers, segments
@@ -187,9 +192,9 @@ def read_edges_by_place(
     before, after = [], []
     for segment in segments:
         key, top = history.s_key[segment], top_of(history, segment)
-        place = UNKNOWN if top == UNKNOWN else orders.place[key][top]
-        before.append(writers[key][place])
-        after.append(writers[key][place + 1])
+        index = UNKNOWN if top == UNKNOWN else orders.place[key][top]
+        before.append(writers[key][index])
+        after.append(writers[key][index + 1])
     edges.add(before, readers, WR)
     edges.add(readers, after, RW)
 
@@ -203,7 +208,7 @@ def unordered_edges(
 ) -> None:
     """Add rw edges from the readers of a list's longest version to the writers of its unread appends.
 
-    reads: reader, key and segment.
+    `reads` holds the reader, the key and the segment of each read.
     """
     for op, key, segment in reads:
         ops = unread.get(key)
@@ -230,8 +235,8 @@ def every_read_edge(history: History, orders: Orders, edges: Dependencies) -> No
     early = set(history.early)
     for op, vids in zip(history.s_op, history.s_vids, strict=True):
         if orders.happened[op]:
-            known = vids if early.isdisjoint(vids) else [vid for vid in vids if vid not in early]
-            writers = list(dict.fromkeys(map(writer, known)))
+            sent_before = vids if early.isdisjoint(vids) else [vid for vid in vids if vid not in early]
+            writers = list(dict.fromkeys(map(writer, sent_before)))
             edges.add(writers, [op] * len(writers), WR)
 
 
@@ -253,17 +258,17 @@ def name_cycles(
     if not back:
         return
     positions = [0] * len(by_position)
-    for place, op in enumerate(by_position):
-        positions[op] = place
+    for index, op in enumerate(by_position):
+        positions[op] = index
     spans = stretches((positions[source], positions[target]) for source, target in back)
     ops_of = [by_position[first : last + 1] for first, last in spans]
     stretch = {op: number for number, ops in enumerate(ops_of) for op in ops}
     graphs: list[DependencyGraph] = [{} for _ in spans]
-    for place in [place for place, source in enumerate(edges.sources) if source in stretch]:
-        source, target = edges.sources[place], edges.targets[place]
+    for index in [index for index, source in enumerate(edges.sources) if source in stretch]:
+        source, target = edges.sources[index], edges.targets[index]
         if source != target and stretch.get(target) == stretch[source]:
             heads = graphs[stretch[source]].setdefault(source, {})
-            heads[target] = heads.get(target, 0) | edges.kinds[place]
+            heads[target] = heads.get(target, 0) | edges.kinds[index]
     timely = any(kind.also for kind in kinds)
     for graph, ops in zip(graphs, ops_of, strict=True):
         if timely:
@@ -301,7 +306,7 @@ def add_time(history: History, graph: DependencyGraph, ops: list[int]) -> None:
 
 def components_of(graph: DependencyGraph, ops: list[int]) -> list[list[int]]:
     """Return the strongly connected components of an interval."""
-    number = {op: place for place, op in enumerate(ops)}
+    number = {op: index for index, op in enumerate(ops)}
     sources, targets = [], []
     for source, heads in graph.items():
         sources += [number[source]] * len(heads)
@@ -353,10 +358,10 @@ def add_cycle(history: History, cycle: Cycle, name: str, found: Findings, forbid
 
 def say_cycle(history: History, cycle: Cycle) -> str:
     """Describe a cycle."""
-    names = [f"T{place}" for place in range(1, len(cycle) + 1)]
+    names = [f"T{number}" for number in range(1, len(cycle) + 1)]
     steps = [
         f"{name} {WORDS[bit]} {after}"
         for (name, after), (_, bit) in zip(pairwise([*names, names[0]]), cycle, strict=True)
     ]
-    said = [f"{name} = {say_op(history, op)}" for name, (op, _) in zip(names, cycle, strict=True)]
-    return "; ".join(["but ".join([", ".join(steps[:-1]) + ", ", steps[-1]]), *said])
+    legend = [f"{name} = {say_op(history, op)}" for name, (op, _) in zip(names, cycle, strict=True)]
+    return "; ".join(["but ".join([", ".join(steps[:-1]) + ", ", steps[-1]]), *legend])

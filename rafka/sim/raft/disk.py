@@ -25,7 +25,7 @@ RaftDiskEffect = AppendLog | TruncateLog | ResetLog | SaveSnapshot | DeleteBefor
 
 
 class RaftDisk:
-    """The durable state and the pending operations."""
+    """A replica's durable state, and the operations that wait for a sync."""
 
     __slots__ = (
         "batches",
@@ -48,10 +48,13 @@ class RaftDisk:
         self.end_offset = 0
         """The durable log end offset."""
         self.elections: deque[SaveElection] = deque()
+        """The writes of the election file that are not durable yet."""
         self.logs: deque[RaftDiskEffect] = deque()
+        """The operations on the log and the snapshot that are not durable yet."""
         self.election_flight = 0
         """The number of `elections` that the running sync covers; 0: no sync is running."""
         self.log_flight = 0
+        """The number of `logs` that the running sync covers, or 0 if none is running."""
 
     def stored(self) -> PersistentState:
         """Return the state that a restart recovers."""
@@ -96,13 +99,13 @@ class RaftDisk:
             batches.clear()
             self.end_offset = effect.start_offset
         elif type(effect) is DeleteBefore:
-            gone = 0
-            while gone < len(batches) and batches[gone].end_offset <= effect.start_offset:
-                gone += 1
-            del batches[:gone]
+            deleted = 0
+            while deleted < len(batches) and batches[deleted].end_offset <= effect.start_offset:
+                deleted += 1
+            del batches[:deleted]
 
     def crash(self, draw: Callable[[], float], torn: float) -> None:
-        """Drop a random suffix of the pending operations. torn: the probability of a partial write."""
+        """Drop a random suffix of the pending operations. `torn` is the probability of a partial write."""
         kept = int(draw() * (len(self.elections) + 1))
         for _ in range(kept):
             self.election = self.elections.popleft().election

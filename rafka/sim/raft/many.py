@@ -24,6 +24,7 @@ class RaftTotals:
     """The number of runs in which each kind of fault occurred."""
     checked: Counter[str] = attrs.field(factory=Counter)
     failed: list[tuple[int, str]] = attrs.field(factory=list)
+    """The seed and the violation of each failed run."""
 
     def add(self, outcome: RaftOutcome) -> None:
         """Count one run."""

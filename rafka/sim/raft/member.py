@@ -1,4 +1,7 @@
-"""One node of the Raft simulation: its replica, disk, clock and state machine, which is a hash chain."""
+"""One node of the Raft simulation: its replica, disk, clock and state machine.
+
+The state machine is a running hash of all applied batches, called the chain. Equal chains mean equal logs.
+"""
 
 from struct import Struct
 
@@ -13,7 +16,7 @@ _state = Struct(">QQ")
 
 
 def step(chain: int, batch: RaftBatch) -> int:
-    """Chain one batch to everything before it: the same chain means the same log."""
+    """Return the chain after one more batch."""
     kind, content = batch.kind, batch.content
     number = 0
     if kind == DATA:
@@ -21,7 +24,9 @@ def step(chain: int, batch: RaftBatch) -> int:
     elif kind == LEADER_CHANGE:
         number = content.leader_id
     elif kind == VOTERS:
-        number = sum((key.id * 251 + key.directory_id[0]) << 3 * at for at, key in enumerate(content.keys))
+        number = sum(
+            (key.id * 251 + key.directory_id[0]) << 3 * index for index, key in enumerate(content.keys)
+        )
     mixed = chain * 1_000_003 ^ batch.end_offset << 34 ^ batch.epoch << 14 ^ kind << 10 ^ number
     return (mixed ^ mixed >> 29) & MASK
 
@@ -38,7 +43,7 @@ def decode(data: bytes) -> tuple[int, int]:
 
 
 class RaftHost:
-    """A node. raft: None while it is down. Clock: its own nanoseconds are now * rate + offset."""
+    """A simulated node. Its own clock shows `now * rate + offset_ns`, where `now` is the simulation's time."""
 
     __slots__ = (
         "applied_chain",
@@ -68,10 +73,12 @@ class RaftHost:
         self.rate = rate
         self.offset_ns = 0
         self.raft: Raft | None = None
+        """The running replica, or None while the node is down."""
         self.directories = 0
         """The number of replaced disks."""
         self.key = self._key()
         self.life = 0
+        """The number of times that the node has started."""
         self.led_since = 0
         """The local time at which the node became leader or last changed the voters."""
         self.timer_at = NEVER

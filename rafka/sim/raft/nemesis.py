@@ -1,7 +1,11 @@
-"""Faults of the Raft simulation beyond single packets: crashes, pauses, clock jumps, disk loss, partitions, churn.
+"""Injects the faults of the Raft simulation that go beyond single packets.
 
-Most faults occur at random times; `state` faults hit a node that has just become candidate or leader. The nemesis stays
-within Raft's fault model: a majority of every voter set in any log keeps its disks, so no committed record may be lost.
+These are crashes, pauses, clock jumps, disk loss, network partitions and changes of the voters (churn). Most faults
+occur at random times. A `state` fault hits a node that has just become candidate or leader, and a `site` fault hits
+messages of one type from senders in one role.
+
+The faults stay within Raft's fault model: a majority of every voter set in any log keeps its disks, so no committed
+record may be lost.
 """
 
 from typing import Any
@@ -46,6 +50,7 @@ TIMED = (
     "churn",
     "transfer",
 )
+"""The kinds of fault that strike at random times. Each is the name of a method of `RaftNemesis`."""
 SECOND = 1_000_000_000
 
 
@@ -75,14 +80,14 @@ class RaftNemesis:
 
     def strike(self, what: tuple[str, int]) -> None:
         """Inject a scheduled fault."""
-        kind, thing = what
+        kind, member_id = what
         if kind == "heal":
             self.world.blocked = dict.fromkeys(self.world.blocked, 0)
             return
         if self.is_over:
             return
         if kind == "state":
-            self.at_state(thing)
+            self.at_state(member_id)
             return
         self.again(kind)
         getattr(self, kind)()
@@ -106,10 +111,10 @@ class RaftNemesis:
         """Crash, isolate or pause a node that has just become candidate or leader."""
         member = self.world.members[member_id]
         self.world.hit("state")
-        what = self.draw()
-        if what < 0.4:
+        variant = self.draw()
+        if variant < 0.4:
             self.world.crash(member)
-        elif what < 0.7:
+        elif variant < 0.7:
             self.cut_off(member.id, self.span())
         else:
             member.paused_until = self.world.now + self.span()
@@ -167,15 +172,15 @@ class RaftNemesis:
 
     def sets(self) -> list[VoterSet]:
         """Return every voter set that a node uses, or would use after a restart."""
-        found = []
+        voter_sets = []
         for member in self.world.members.values():
             if member.raft is not None:
-                found += [voters for _, voters in member.raft.log.voters.entries]
+                voter_sets += [voters for _, voters in member.raft.log.voters.entries]
             else:
                 disk = member.disk
-                found += [batch.content for batch in disk.batches if batch.kind == VOTERS]
-                found.append(disk.voters if disk.snapshot is None else disk.snapshot.voters)
-        return [voters for voters in found if len(voters)]
+                voter_sets += [batch.content for batch in disk.batches if batch.kind == VOTERS]
+                voter_sets.append(disk.voters if disk.snapshot is None else disk.snapshot.voters)
+        return [voters for voters in voter_sets if len(voters)]
 
     # ---- the network -----------------------------------------------------------------------------------
 
@@ -197,7 +202,9 @@ class RaftNemesis:
     def cut_off(self, member_id: int, span_ns: int) -> None:
         """Isolate a node for `span_ns`."""
         others = [other for other in self.world.members if other != member_id]
-        self.block([(member_id, o) for o in others] + [(o, member_id) for o in others], span_ns)
+        self.block(
+            [(member_id, other) for other in others] + [(other, member_id) for other in others], span_ns
+        )
 
     def one_way(self) -> None:
         """Block either the incoming or the outgoing packets of one node."""
@@ -252,11 +259,11 @@ class RaftNemesis:
         self.world.ticket += 1
         ticket, local = self.world.ticket, leader.local(self.world.now)
         lost = [key for key in voters.keys if not self.is_intact(key)]
-        ready = [one for one in self.world.members.values() if one.id not in voters.voters]
+        non_voters = [member for member in self.world.members.values() if member.id not in voters.voters]
         if lost and self.draw() < 0.7:
             raft.remove_voter(lost[0], ticket, local)
-        elif ready and (len(voters) < 3 or self.draw() < 0.5):
-            one = ready[int(self.draw() * len(ready))]
+        elif non_voters and (len(voters) < 3 or self.draw() < 0.5):
+            one = non_voters[int(self.draw() * len(non_voters))]
             raft.add_voter(Voter(one.key), ticket, local)
         elif len(voters) > 1 and not lost:
             raft.remove_voter(voters.keys[int(self.draw() * len(voters))], ticket, local)
@@ -268,9 +275,9 @@ class RaftNemesis:
     # ---- the liveness phase ------------------------------------------------------------------------------
 
     def heal(self) -> list[Any]:
-        """End all faults for the liveness phase. A core with a majority runs; other nodes may stay down.
+        """End all faults for the liveness phase, and return the core: the nodes that run from now on.
 
-        Returns the members of the core.
+        The core has a majority of every voter set. The other nodes stay down.
         """
         world = self.world
         self.is_over = True

@@ -1,4 +1,4 @@
-"""The invariants of a Raft quorum, checked incrementally after every event.
+"""The invariants of a Raft quorum, checked incrementally after every event of the Raft simulation.
 
     RA1   an epoch has at most one leader
     RA2   offset and epoch identify the same log prefix in every log
@@ -16,7 +16,8 @@
     J     a read sees every write that was acknowledged before it began; an acknowledged write is in the history
     LV    once faults stop, a leader is elected and commits
 
-The oracle sees all state and influences no replica. Source: Kafka's RaftEventSimulationTest; SandTable.
+Logs are compared by their chain, a running hash of all batches up to an offset. The oracle sees all state and
+influences no replica. Source: Kafka's RaftEventSimulationTest; SandTable.
 """
 
 from collections import Counter
@@ -32,7 +33,7 @@ from rafka.sim.raft.member import RaftHost, decode, step
 
 
 class RaftViolation(Exception):
-    """An invariant violation. invariant: its id; text: the details."""
+    """A broken invariant. `invariant` is its code, such as "RA1"."""
 
     def __init__(self, invariant: str, text: str) -> None:
         super().__init__(f"{invariant}: {text}")
@@ -89,15 +90,15 @@ class RaftOracle:
             self._leads(member, epoch)
 
     def _leads(self, member: RaftHost, epoch: int) -> None:
-        known = self.leaders.setdefault(epoch, (member.id, member.life))
-        if known[0] != member.id:
-            raise RaftViolation("RA1", f"{known[0]} and {member.id} lead epoch {epoch}")
-        if known[1] != member.life:
+        first_leader = self.leaders.setdefault(epoch, (member.id, member.life))
+        if first_leader[0] != member.id:
+            raise RaftViolation("RA1", f"{first_leader[0]} and {member.id} lead epoch {epoch}")
+        if first_leader[1] != member.life:
             raise RaftViolation("RA13", f"{member.id} leads epoch {epoch} again after a restart")
         committed = self.committed
         role = member.raft.role if member.raft is not None else None
-        has_it = isinstance(role, Leader) and role.start_offset >= committed
-        if not has_it or member.chains.get(committed) != self.history[committed]:
+        has_committed = isinstance(role, Leader) and role.start_offset >= committed
+        if not has_committed or member.chains.get(committed) != self.history[committed]:
             raise RaftViolation(
                 "RA3", f"{member.id} leads epoch {epoch} without the committed records below {committed}"
             )
@@ -135,14 +136,17 @@ class RaftOracle:
                 )
         elif batch.kind == VOTERS:
             former = raft.log.voters_at(batch.base_offset)
-            at = max(
+            previous_change = max(
                 (offset for offset, _ in raft.log.voters.entries if offset < batch.base_offset),
                 default=NO_OFFSET,
             )
-            is_first = batch.base_offset == role.start_offset + 1 and at == NO_OFFSET
-            if not is_first and (at >= self.committed or role.high_watermark <= role.start_offset):
+            is_first = batch.base_offset == role.start_offset + 1 and previous_change == NO_OFFSET
+            if not is_first and (
+                previous_change >= self.committed or role.high_watermark <= role.start_offset
+            ):
                 raise RaftViolation(
-                    "RA11", f"{member.id} changes voters at {batch.base_offset}; {at} is not committed"
+                    "RA11",
+                    f"{member.id} changes voters at {batch.base_offset}; {previous_change} is not committed",
                 )
             if not former.overlaps(batch.content):
                 raise RaftViolation("RA11", f"majorities of {former} and {batch.content} need not meet")
@@ -173,8 +177,8 @@ class RaftOracle:
             raise RaftViolation(
                 "RA12", f"{member.id} begins its log at {start_offset}, its snapshot is {snapshot}"
             )
-        kept = member.disk.snapshot
-        if kept is None or kept.id.end_offset < start_offset:
+        durable = member.disk.snapshot
+        if durable is None or durable.id.end_offset < start_offset:
             raise RaftViolation(
                 "RA12", f"{member.id} begins its log at {start_offset} before its snapshot is durable"
             )
@@ -191,7 +195,7 @@ class RaftOracle:
             )
         if decode(snapshot.data) != (end_offset, self.history[end_offset]):
             raise RaftViolation("RA12", f"{member.id}'s snapshot of {end_offset} holds something else")
-        voters = [voters for at, voters in self.sets if at <= end_offset]
+        voters = [voters for set_end, voters in self.sets if set_end <= end_offset]
         if voters and voters[-1] != snapshot.voters:
             raise RaftViolation(
                 "RA11", f"{member.id}'s snapshot of {end_offset} names {snapshot.voters}: {voters[-1]}"
@@ -257,15 +261,15 @@ class RaftOracle:
             raise RaftViolation(
                 "RA10", f"{member.id} commits {reached} before its first record of epoch {raft.epoch}"
             )
-        have = 0
+        durable_on = 0
         for key in raft.voters.keys:
             if key == member.key:
-                have += member.disk.end_offset >= reached
+                durable_on += member.disk.end_offset >= reached
             else:
-                have += self.acked.get((key, raft.epoch), -1) >= reached
-        if have < raft.voters.majority:
+                durable_on += self.acked.get((key, raft.epoch), -1) >= reached
+        if durable_on < raft.voters.majority:
             raise RaftViolation(
-                "RA8", f"{member.id} commits {reached}, which {have} of {raft.voters} have durably"
+                "RA8", f"{member.id} commits {reached}, which {durable_on} of {raft.voters} have durably"
             )
         self.checked["RA8"] += 1
 
@@ -278,7 +282,7 @@ class RaftOracle:
         needed = raft.voters.majority - role.is_voter
         if member.led_since >= since or needed <= 0:
             return
-        heard = sum(one.fetched_at >= since for one in role.voters.values())
+        heard = sum(progress.fetched_at >= since for progress in role.voters.values())
         if heard < needed:
             raise RaftViolation("LV", f"{member.id} leads epoch {raft.epoch} on, though no majority fetches")
 
@@ -351,8 +355,11 @@ class RaftOracle:
             raise RaftViolation(
                 "RA7", f"{member.id} counts {end_offset} of {message.sender}, which never said so"
             )
-        chain, own = self.acks.get((progress.key, raft.epoch, end_offset)), member.chains.get(end_offset)
-        if chain is not None and own is not None and chain != own:
+        chain, leader_chain = (
+            self.acks.get((progress.key, raft.epoch, end_offset)),
+            member.chains.get(end_offset),
+        )
+        if chain is not None and leader_chain is not None and chain != leader_chain:
             raise RaftViolation(
                 "RA7", f"{member.id} counts {end_offset} of {message.sender}, whose log is another"
             )
@@ -382,7 +389,7 @@ class RaftOracle:
         self.checked["J"] += 1
 
     def read_done(self, offset: int, before: int) -> None:
-        """Check a completed read. before: the acknowledged offset when the read began."""
+        """Check a completed read. `before` is the highest offset that was acknowledged when the read began."""
         if offset < before:
             raise RaftViolation("J", f"a read sees {offset}, and {before} was acknowledged before it began")
         self.checked["J"] += 1

@@ -1,4 +1,8 @@
-"""One Raft simulation: a chaos phase, a liveness phase, and the result."""
+"""Runs one seed of the Raft simulation, which tests the Raft replicas alone, without brokers.
+
+In the chaos phase faults strike. In the liveness phase they end, and the core, a majority of nodes that stay up,
+must elect a leader and commit. Knobs are the run's parameters, drawn from the seed.
+"""
 
 import gc
 import time
@@ -26,11 +30,12 @@ CLOCK_MAX = 3_000
 
 @value
 class RaftOutcome:
-    """The result of a run. violation: "" if all invariants held."""
+    """The result of one run of the Raft simulation."""
 
     seed: int
     knobs: RaftKnobs
     violation: str
+    """The broken invariant with its details, or "" if all held."""
     events: int
     virtual_ns: int
     cpu_s: float
@@ -43,6 +48,7 @@ class RaftOutcome:
     settled_ns: int
     """The time from the end of the faults to the first commit; -1: never."""
     said: list[str]
+    """The readable event log, if the run was asked to keep one."""
 
     @property
     def is_ok(self) -> bool:
@@ -57,7 +63,7 @@ def run(
     fixed: Mapping[str, Any] | None = None,
     tells: bool = False,
 ) -> RaftOutcome:
-    """Run one seed. fixed: knob overrides; tells: keep a readable event log."""
+    """Run one seed. `fixed` overrides drawn knobs, and `tells` keeps a readable event log."""
     knobs = draw_knobs(RandomStream(seed, "knobs"), dict(fixed or {}))
     chaos_ns = TIMEOUTS * knobs.settings.election_timeout_ns if time_ms is None else time_ms * MS
     world = RaftWorld(seed, knobs)
@@ -71,12 +77,12 @@ def run(
         until_ns = min(chaos_ns, CLOCK_MAX * MS) if time_ms is None else chaos_ns
         world.run(until_ns, events_max=EVENTS_PER_MS * (until_ns // MS + 10))
         settled = settle(world, nemesis)
-    except RaftViolation as broken:
-        violation = str(broken)
+    except RaftViolation as raft_violation:
+        violation = str(raft_violation)
     except Exception as error:  # noqa: BLE001 – whatever a planted bug does, the run has found it
         frame = traceback.extract_tb(error.__traceback__)[-1]
-        place = f"{frame.filename.rpartition('/')[2]}:{frame.lineno} {frame.name}"
-        violation = f"{type(error).__name__}: {error} ({place})"
+        location = f"{frame.filename.rpartition('/')[2]}:{frame.lineno} {frame.name}"
+        violation = f"{type(error).__name__}: {error} ({location})"
     finally:
         gc.enable()
     return RaftOutcome(

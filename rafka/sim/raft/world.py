@@ -1,8 +1,11 @@
-"""The Raft world: replicas, their disks and clocks, and a network of packets, in virtual time, from one seed.
+"""The world of the Raft simulation: replicas, their disks and clocks, and a network, in virtual time.
 
-Packets are dropped, delayed, duplicated and reordered. TCP would hide that, so the same Raft messages meet more faults
-in less time. The order of events is the order of (time, number). A crash may come between any two effects of a turn.
-After each event the oracle checks the changed state.
+Everything follows from one seed. Packets are dropped, delayed, duplicated and reordered. TCP would hide that, so
+the same Raft messages meet more faults in less time. Events are ordered by their time, and then by the order in
+which they were scheduled.
+
+A turn is a replica's reaction to one event. It produces effects, such as messages and disk writes, and a crash may
+come between any two of them. After each event `oracle.py` checks the changed state.
 
 Only this file moves time. Other faults are in `nemesis.py`.
 """
@@ -42,7 +45,7 @@ CHECK_EVERY = 64
 
 
 class RaftWorld:
-    """One run. now: virtual nanoseconds; fired: the count of each kind of fault."""
+    """The nodes, the clients and the event queue of one run."""
 
     def __init__(self, seed: int, knobs: RaftKnobs) -> None:
         self.seed = seed
@@ -53,12 +56,15 @@ class RaftWorld:
         self.client_draw = chance.fork("clients").draw
         self.chance = chance
         self.now = 0
+        """The virtual time in nanoseconds."""
         self.queue: list[tuple[int, int, int, int, Any]] = []
+        """A heap of events: time, sequence number, kind, node id and payload."""
         self.number = 0
         self.events = 0
         self.trace = seed & MASK
         self.oracle = RaftOracle()
         self.fired: dict[str, int] = {}
+        """How often each kind of fault has struck."""
         self.blocked: dict[int, int] = {}
         """Sender → a bitmap of the nodes that its packets do not reach."""
         self.faults = dict(knobs.faults)
@@ -84,7 +90,7 @@ class RaftWorld:
             rate = 1.0 + (2 * chance.draw() - 1) * knobs.clock_spread
             self.members[member_id] = RaftHost(member_id, RaftDisk(NO_VOTERS), rate)
             self.blocked[member_id] = 0
-        first = VoterSet(Voter(self.members[one].key) for one in ids[: knobs.voters])
+        first = VoterSet(Voter(self.members[voter_id].key) for voter_id in ids[: knobs.voters])
         for member_id in ids[: knobs.voters]:
             self.members[member_id].disk = RaftDisk(first)
         for member_id in ids:
@@ -101,27 +107,27 @@ class RaftWorld:
     def run(self, until_ns: int, events_max: int = 1 << 60) -> None:
         """Process events until `until_ns`. Reaching `events_max` is a liveness violation."""
         queue, members = self.queue, self.members
-        left = events_max
-        while queue and queue[0][0] <= until_ns and left > 0:
-            when, number, kind, member_id, thing = heappop(queue)
+        events_left = events_max
+        while queue and queue[0][0] <= until_ns and events_left > 0:
+            when, number, kind, member_id, payload = heappop(queue)
             self.now = when
-            left -= 1
+            events_left -= 1
             self.events += 1
             self.trace = (self.trace * 1_000_003 ^ when ^ kind << 8 ^ member_id) & MASK
             if kind == MESSAGE:
                 member = members[member_id]
                 if member.raft is not None:
                     if member.paused_until > when:
-                        heappush(queue, (member.paused_until, number, kind, member_id, thing))
+                        heappush(queue, (member.paused_until, number, kind, member_id, payload))
                     else:
-                        self.deliver(member, thing)
+                        self.deliver(member, payload)
             elif kind == CLIENT:
                 self.client()
             elif kind == STRIKE:
-                self.strike(thing)
+                self.strike(payload)
             else:
-                self.local_event(members[member_id], kind, thing, number)
-        if left <= 0:
+                self.local_event(members[member_id], kind, payload, number)
+        if events_left <= 0:
             raise RaftViolation(
                 "LV", f"{events_max} events came before virtual time {until_ns / 1e9:.3f} s: it spins"
             )
@@ -242,12 +248,12 @@ class RaftWorld:
             return False
         hits[0] += 1
         self.hit("site")
-        what = self.site_draw()
-        if what < 0.4:
+        variant = self.site_draw()
+        if variant < 0.4:
             return True
         delay = int(self.site_draw() * 3 * self.knobs.settings.election_timeout_ns)
         self.at(delay, MESSAGE, message.to, message)
-        if what > 0.7:
+        if variant > 0.7:
             self.crash(member)
         return True
 
@@ -308,15 +314,15 @@ class RaftWorld:
 
     def leader(self) -> RaftHost | None:
         """Return the running leader with the highest epoch, if any."""
-        found = None
+        newest = None
         for member in self.members.values():
             if (
                 member.raft is not None
                 and isinstance(member.raft.role, Leader)
-                and (found is None or member.epoch > found.epoch)
+                and (newest is None or member.epoch > newest.epoch)
             ):
-                found = member
-        return found
+                newest = member
+        return newest
 
     # ---- clients ---------------------------------------------------------------------------------------
 
@@ -324,18 +330,18 @@ class RaftWorld:
         """Send a client's write or read to the leader or a random node, and schedule the next."""
         draw = self.client_draw
         self.at(int(self.knobs.propose_ns * 2 * draw()) + 1, CLIENT, 0)
-        pick, what = draw(), draw()
+        pick, variant = draw(), draw()
         members = self.members
         for member in members.values():
             if member.role == "leader" and member.raft is not None and member.paused_until < self.now:
                 self.oracle.leads_on(member, member.raft, member.local(self.now))
         target = members[int(pick * 1000) % len(members) + 1] if pick < 0.2 else self.leader()
-        if what < 0.15 and pick > 0.4:  # many reads go to the stalest leader
+        if variant < 0.15 and pick > 0.4:  # many reads go to the stalest leader
             leaders = [member for member in members.values() if member.role == "leader" and member.raft]
             target = min(leaders, key=lambda member: member.epoch) if leaders else None
         if target is None or target.raft is None or target.paused_until > self.now:
             return
-        self.ask(target, is_read=what < 0.15)
+        self.ask(target, is_read=variant < 0.15)
 
     def ask(self, member: RaftHost, *, is_read: bool) -> int:
         """Send a client's request to one node and return its ticket."""
@@ -354,14 +360,14 @@ class RaftWorld:
 
     def answered(self, effect: TicketResolved) -> None:
         """Complete a client's request."""
-        what, thing = self.waiting.pop(effect.ticket, ("", 0))
+        kind, detail = self.waiting.pop(effect.ticket, ("", 0))
         if effect.error is not ErrorCode.NONE:
             return
-        if what == "write":
+        if kind == "write":
             self.committed_writes += 1
-            self.oracle.write_done(thing)
-        elif what == "read":
-            self.oracle.read_done(effect.offset, thing)
+            self.oracle.write_done(detail)
+        elif kind == "read":
+            self.oracle.read_done(effect.offset, detail)
 
 
 # ---- effects ---------------------------------------------------------------------------------------------

@@ -1,12 +1,13 @@
-"""Continues a recorded node in the simulator from any turn of a replay, with new clients and seeded faults.
+"""Forks a flight recording: continues a real node in the simulator, with new clients and seeded faults.
 
-The machine is the replayed one, in its state after that turn. Its simulated disk holds all that the recording shows
-of the real disk: every write, whether it was synced (so that a power loss tears the same data), and every read.
+A recording holds all that a node's logic (its machine) was given, turn by turn of the event loop. A replay rebuilds
+the machine from that, and a fork can start after any turn. Its simulated disk holds all that the recording shows of
+the real disk: every write, whether it was synced (so that a power loss tears the same data), and every read.
 Pending disk operations are resubmitted, connections are lost, and the clocks continue.
 
 The recording lacks older bytes that the node never read. If a file has such bytes, the fork needs the node's data
 directory or a copy of it, which still holds them because logs are append-only. If the recording starts with a
-frozen machine, the list of files comes from that machine; see inventory.py.
+frozen machine (a snapshot of its state), the list of files comes from that machine; see inventory.py.
 
 The clients are those of `rafka sim`, with their own topics and groups. All data that was durable at the fork must
 survive to the end.
@@ -110,7 +111,7 @@ class RecordedHostState:
             self.conns.pop(event.conn, None)
         elif isinstance(event, Listening):
             self.port = self.port or event.port
-            self.listens = [one for one in self.listens if one.token != event.token]
+            self.listens = [listen for listen in self.listens if listen.token != event.token]
         elif hasattr(event, "token"):
             self._answered(event)
 
@@ -123,9 +124,9 @@ class RecordedHostState:
             return
         while queue:
             effect = queue.popleft()
-            is_it = effect.token == event.token
-            self._do(effect, event if is_it else None)
-            if is_it:
+            is_answered = effect.token == event.token
+            self._do(effect, event if is_answered else None)
+            if is_answered:
                 break
         if not queue:
             del self._asked[event.file]
@@ -147,9 +148,9 @@ class RecordedHostState:
                 self._known(effect.file, effect.position, sum(map(len, effect.buffers)))
 
     def _perform(self, effect: DiskEffect, answer: Event | None) -> None:
-        found = self.disk.perform(effect)
+        completion = self.disk.perform(effect)
         if answer is None and effect.token:
-            self.early[effect.token] = found
+            self.early[effect.token] = completion
 
     # ---- data from before the recording --------------------------------------------------------------
 
@@ -189,13 +190,16 @@ class RecordedHostState:
         self._known(effect.file, effect.position, len(data))
 
     def _known(self, file: str, position: int, length: int) -> None:
+        """Remove a range of a file from the unknown ones."""
         inode = self.disk.files.get(file)
         spans = self.unknown.get(inode) if inode is not None else None
         if inode is None or spans is None:
             return
-        left = [part for start, stop in spans for part in _without(start, stop, position, position + length)]
-        if left:
-            self.unknown[inode] = left
+        remaining = [
+            part for start, stop in spans for part in _without(start, stop, position, position + length)
+        ]
+        if remaining:
+            self.unknown[inode] = remaining
         else:
             del self.unknown[inode]
 
@@ -288,14 +292,14 @@ def fork_at(turns: Iterable[tuple[RecordedTurn, list[Effect]]], replay: Replay, 
             f"in turn {replay.turn} the node is about to stop: fork an earlier turn with --until"
         )
     _need_alone(replay.broker.core)
-    owed = (
+    unexplained = (
         set(replay.broker.core.out.owners)
-        - {e.token for e in (*shadow.pending, *shadow.listens)}
+        - {effect.token for effect in (*shadow.pending, *shadow.listens)}
         - shadow.early.keys()
     )
-    if owed:
+    if unexplained:
         raise RecordingError(
-            f"turn {replay.turn} waits for {len(owed)} operations that were begun before the recording: fork a "
+            f"turn {replay.turn} waits for {len(unexplained)} operations that were begun before the recording: fork a "
             "later turn with --until"
         )
     shadow.complete(data_dir)
@@ -308,11 +312,11 @@ def _need_alone(node: Node) -> None:
         raise RecordingError(
             "simulated clients have no logins for this node: it can be replayed, but not forked"
         )
-    own, quorum = node.identity.node_id, node.quorum
+    node_id, quorum = node.identity.node_id, node.quorum
     needs_voters = quorum.has_peers and not quorum.is_alone
-    if needs_voters or any(broker != own for broker in node.image.brokers):
+    if needs_voters or any(broker != node_id for broker in node.image.brokers):
         raise RecordingError(
-            f"node {own} belongs to a cluster, and the others are not in its recording: it can be replayed, but not "
+            f"node {node_id} belongs to a cluster, and the others are not in its recording: it can be replayed, but not "
             "forked"
         )
 
@@ -392,7 +396,7 @@ class ForkedRun(Run):
     def _may_have_given_up(self) -> bool:
         """Also count logs that the real disk took offline before the fork."""
         node = self._node
-        if node is not None and any(one.log.is_offline for one in node.partitions):
+        if node is not None and any(partition.log.is_offline for partition in node.partitions):
             return True
         return super()._may_have_given_up()
 
@@ -405,7 +409,7 @@ class ForkedRun(Run):
         super()._verify()
         self._phase = "compare"
         disk, ledger, node = self.world.disk, self.ledger, self._node
-        for name, (length, kept) in self._kept.items():
+        for name, (length, digest) in self._kept.items():
             directory = name.partition("/")[0]
             inode = disk.files.get(name)
             if inode is None or _is_rewritten(node, directory):
@@ -413,15 +417,15 @@ class ForkedRun(Run):
             if ledger.may_be_damaged(directory) or ledger.allows(LYING_DISK, when=ledger.lies):
                 continue
             ledger.count("logs of the node kept")
-            if _sum(inode.data, length) != kept:
+            if _sum(inode.data, length) != digest:
                 raise Violation(
                     "LO1", f"{name}: some of the {length} bytes that were durable at the fork are lost"
                 )
 
 
 def _logs(disk: SimDisk) -> list[tuple[str, Inode]]:
-    found = ((name, inode) for name, inode in sorted(disk.files.items()) if inode is not None)
-    return [(name, inode) for name, inode in found if "/" in name and name.endswith(".log")]
+    files = ((name, inode) for name, inode in sorted(disk.files.items()) if inode is not None)
+    return [(name, inode) for name, inode in files if "/" in name and name.endswith(".log")]
 
 
 def _sum(content: bytearray, length: int | None = None) -> bytes:

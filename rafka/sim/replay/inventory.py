@@ -1,8 +1,8 @@
-"""Lists a node's files from its machine's state, for a recording whose start has been deleted.
+"""Lists a node's files from a snapshot of its in-memory state, for a recording whose start has been deleted.
 
-A log only appends to its files, and the machine knows their lengths. The data directory, or a copy of it, therefore
+A log only appends to its files, and the node knows their lengths. The data directory, or a copy of it, therefore
 still holds those bytes, even if the files have grown. Files that are replaced whole are small and are regenerated
-from the machine's state. Newer versions of the rest (the directory's identity, election state, snapshots) are
+from the node's state. Newer versions of the rest (the directory's identity, election state, snapshots) are
 harmless; snapshots of later offsets are omitted.
 """
 
@@ -57,11 +57,11 @@ def _small(log: Log) -> Iterator[tuple[str, FileContent]]:
 def _others(log: Log, path: Path) -> Iterator[tuple[str, FileContent]]:
     if not path.is_dir():
         return
-    for found in sorted(path.iterdir()):
-        name = found.name
+    for file in sorted(path.iterdir()):
+        name = file.name
         offset = base_offset_of(name, SNAPSHOT)
         if name.endswith(CHECKPOINT):
             snapshot = snapshot_named(name)
             offset = None if snapshot is None else snapshot.end_offset
         if name in (IDENTITY, ELECTION) or (offset is not None and offset <= log.log_end_offset):
-            yield f"{log.directory}/{name}", found.stat().st_size
+            yield f"{log.directory}/{name}", file.stat().st_size

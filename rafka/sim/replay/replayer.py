@@ -4,9 +4,12 @@
     replay = Replay(chain)
     for turn, effects in replay.turns(): …     # each turn is compared with the recording, and checked
 
-A life is one process of the node. If its first segments are gone, or the recording has a gap, the replay continues
-from the next frozen machine. A replay can fail in two ways: `Diverged`, an effect that differs from the recorded
-one (the code has changed or is nondeterministic), and `Violated`, a broken invariant or an exception.
+The machine is the node's logic, without I/O. In a turn it handles some events, such as received bytes, and returns
+effects, such as writes and sends. A life is one process of the node. If its first segments are gone, or the
+recording has a gap, the replay continues from the next frozen machine, which is a snapshot of the machine's state.
+
+A replay can fail in two ways: `Diverged`, an effect that differs from the recorded one (the code has changed or is
+nondeterministic), and `Violated`, a broken invariant or an exception.
 """
 
 import shlex
@@ -57,7 +60,7 @@ Draw = int | bytes
 
 
 class ReplayFailure(RafkaError):
-    """A failure that a replay has found. turn: its turn; words: its description."""
+    """A failure that a replay has found in the turn `turn`. `words` describes it."""
 
     def __init__(self, turn: int, words: str) -> None:
         super().__init__(f"turn {turn}: {words}")
@@ -85,10 +88,11 @@ class RecordingSegment:
 
 @value
 class Chain:
-    """The remaining segments of one life, in order; at least one. unreadable: the error that excludes later ones."""
+    """The segments of one life that can still be read, in order. There is at least one."""
 
     segments: list[RecordingSegment]
     unreadable: str = ""
+    """The error that excludes later segments, or ""."""
     cipher: RecordingCipher | None = None
 
     @property
@@ -98,7 +102,10 @@ class Chain:
 
 
 def life_in(directory: str, life: int | None = None, key: str | None = None) -> Chain:
-    """Find one life in a recording, the last by default. key: its key file, if it has one. Raises: RecordingError."""
+    """Find one life in a recording, the last by default. Raises: RecordingError.
+
+    `key` is the path of the key file, which only an encrypted recording needs.
+    """
     files = _files_in(directory)
     segments = files.get(max(files) if life is None else life)
     if segments is None:
@@ -106,7 +113,7 @@ def life_in(directory: str, life: int | None = None, key: str | None = None) -> 
     if _is_readable(segments):
         chain = _chained(segments)
         return _unlocked(chain, key or abspath(directory) + KEY_SUFFIX) if chain.header.secrets else chain  # noqa: PTH100 – as the recorder does
-    others = [str(other) for other, them in sorted(files.items()) if _is_readable(them)]
+    others = [str(other) for other, other_segments in sorted(files.items()) if _is_readable(other_segments)]
     hint = f"; readable: --life {' or '.join(others)}" if others else ""
     raise RecordingError(f"{segments[0]}{hint}")
 
@@ -147,17 +154,17 @@ def _files_in(directory: str) -> dict[int, list[RecordingSegment | RecordingErro
 
 
 def _is_readable(segments: Sequence[RecordingSegment | RecordingError]) -> bool:
-    return any(isinstance(one, RecordingSegment) for one in segments)
+    return any(isinstance(segment, RecordingSegment) for segment in segments)
 
 
 def _chained(segments: Sequence[RecordingSegment | RecordingError]) -> Chain:
     """Return the first run of readable segments. Unreadable ones before it count as deleted."""
     readable: list[RecordingSegment] = []
-    for one in segments:
-        if isinstance(one, RecordingSegment):
-            readable.append(one)
+    for segment in segments:
+        if isinstance(segment, RecordingSegment):
+            readable.append(segment)
         elif readable:
-            return Chain(readable, str(one))
+            return Chain(readable, str(segment))
     return Chain(readable)
 
 
@@ -173,11 +180,13 @@ def _opened(path: Path) -> RecordingSegment:
 
 
 class ReplayEntropy:
-    """Replays recorded draws. `draws`: those of one turn; successor: the entropy that takes over after a fork."""
+    """A source of randomness that returns the recorded draws."""
 
     def __init__(self) -> None:
         self.draws: deque[Draw] = deque()
+        """The draws of the current turn that are still unused."""
         self.successor: Entropy | None = None
+        """The source that takes over after a fork into the simulator, or None."""
 
     def below(self, bound: int) -> int:
         """Return the recorded draw."""
@@ -205,23 +214,24 @@ class ReplayEntropy:
 
 @attrs.define(eq=False)
 class Replay:
-    """Re-executes a life. checks: whether invariants are on. Its fields report the progress.
-
-    ending: how the recording ends, once it has: "stopped", "torn", "raised".
-    """
+    """Re-executes one life of a node. Its fields report the progress."""
 
     chain: Chain
     checks: bool = True
+    """Whether the broker's invariants are checked after each turn."""
     first: int = 0
+    """The number of the first replayed turn."""
     turn: int = 0
+    """The number of the latest replayed turn."""
     events: int = 0
     effects: int = 0
     wall_ms: int = 0
     ending: str = ""
+    """How the recording ends, once it has: "stopped", "torn" or "raised"."""
     unfinished: int = 0
     """Events of a last turn that the recording does not finish."""
     thawed: int = 0
-    """The turn before which the machine was last made from a frozen one; 0: never."""
+    """The turn before which the machine was last restored from a snapshot, or 0 if it never was."""
     gaps: list[tuple[int, int]] = attrs.field(factory=list)
     """First and last turn of each stretch that was not recorded."""
     broker: CheckedBroker = attrs.field(init=False)
@@ -229,6 +239,7 @@ class Replay:
     _damage: str = attrs.field(default="", init=False)
     """The error for the damaged rest of the current segment."""
     _lent: dict[ConnId, memoryview] = attrs.field(factory=dict)
+    """The buffer that the machine has lent to each connection, for received bytes to be read into."""
     _hash: "blake2b" = attrs.field(factory=lambda: blake2b(digest_size=16))
 
     @property
@@ -239,9 +250,9 @@ class Replay:
     def turns(
         self, *, until_turn: int | None = None, until_ms: int | None = None
     ) -> Iterator[tuple[RecordedTurn, list[Effect]]]:
-        """Replay turns up to the end, or up to the last turn within the bounds. until_ms: a wall time.
+        """Replay turns up to the end, or up to the last turn within the bounds. `until_ms` is a wall-clock time.
 
-        Raises: ReplayFailure; RecordingError if no turn is within the bounds, or for damage after all turns before
+        Raises: ReplayFailure; RecordingError if no turn is within the bounds, or for damage, after all turns before
         it.
         """
         for segment in self.chain.segments:
@@ -285,8 +296,8 @@ class Replay:
             self.ending = "until"
             return
         if self._damage:
-            way = f", and --until {self.turn} replays the earlier turns" if self.turn else ""
-            raise RecordingError(f"{segment.path} {self._damage}{way}")
+            hint = f", and --until {self.turn} replays the earlier turns" if self.turn else ""
+            raise RecordingError(f"{segment.path} {self._damage}{hint}")
         self.unfinished = entries.rest
         if entries.ended:
             self.ending = "stopped"
@@ -360,14 +371,14 @@ class Replay:
         self.events += len(turn.events)
         try:
             effects = self._taken(turn)
-        except Diverged as found:
-            raise Diverged(turn.number, f"it {found.words}") from None
+        except Diverged as diverged:
+            raise Diverged(turn.number, f"it {diverged.words}") from None
         except Exception as error:
-            words = f"{type(error).__name__}: {error}"
+            description = f"{type(error).__name__}: {error}"
             self.ending = "raised"
-            same = turn.raised == words
+            is_same = turn.raised == description
             raise Violated(
-                turn.number, f"the machine raises {words}{'' if same else _unlike(turn)}"
+                turn.number, f"the machine raises {description}{'' if is_same else _unlike(turn)}"
             ) from error
         self._compare(turn, effects)
         if self.checks:
@@ -442,7 +453,7 @@ def _checked(server: Server[KafkaProtocol], node: Node) -> CheckedBroker:
 
 def _lent_by(server: Server[KafkaProtocol]) -> dict[ConnId, memoryview]:
     """Find the buffers that were being filled when a machine was frozen."""
-    frames = {conn: one.session.frames.lent for conn, one in server._connections.items()}  # noqa: SLF001 – frozen state
+    frames = {conn: connection.session.frames.lent for conn, connection in server._connections.items()}  # noqa: SLF001 – frozen state
     lent = {conn: buffer for conn, buffer in frames.items() if buffer is not None}
     return lent | (server.peers.lent() if server.peers is not None else {})
 
@@ -458,10 +469,10 @@ def _difference(turn: RecordedTurn, sums: Sequence[int], effects: Sequence[Effec
     )
     if index == len(sums):
         return f"{len(sums)} effects, and {len(turn.sums)} when it was recorded"
-    words = clipped(effect_text(effects[index]))
+    description = clipped(effect_text(effects[index]))
     if index == len(turn.sums):
-        return f"there were {index} effects when it was recorded, and here is one more: {words}"
-    return f"effect {index + 1} of {len(turn.sums)} is another one: {words}"
+        return f"there were {index} effects when it was recorded, and here is one more: {description}"
+    return f"effect {index + 1} of {len(turn.sums)} is another one: {description}"
 
 
 def instant(wall_ms: int) -> str:

@@ -1,7 +1,10 @@
-"""Tells which promises a run has checked to the end, and whether a sweep has checked fewer than a recorded one.
+"""Tells which invariants a run has checked to the end, and whether a sweep has checked fewer than a recorded one.
+
+A promise is an invariant, named by a code such as LO1. A sweep is a set of runs with many seeds. An allowance is a
+named exception to some promises (`oracles/allowances.py`).
 
 A promise is *checked to the end* in a run if the run ended without a violation, made at least one check of the
-promise, and used no lasting allowance that weakens it (`oracles/allowances.py`).
+promise, and used no lasting allowance that weakens it.
 """
 
 import json

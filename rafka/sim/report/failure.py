@@ -1,13 +1,15 @@
-"""Writes the report folder of a failure.
+"""Writes the report folder of a failed simulation.
 
-README.md           the violation, the command that replays it, and the injected faults
-faults.json         the shrunk case: rafka sim --seed N --only faults.json
-test_seed_N.py      a test that fails until the bug is fixed
-timeline.html       the timeline of all events
-trace.txt           the last lines of the trace before the violation
-history.jsonl       the clients' operations, for rafka check
+    README.md           the violation, the command that replays it, and the injected faults
+    faults.json         the shrunk case: rafka sim --seed N --only faults.json
+    test_seed_N.py      a test that fails until the bug is fixed
+    timeline.html       the timeline of all events
+    trace.txt           the last lines of the trace before the violation
+    history.jsonl       the clients' operations, for rafka check
 
-The folder of a forked recording has no case and no test, because the recording replays it.
+A case is a seed with fixed parameters and faults, and shrinking has reduced it to what the failure needs
+(`shrink.py`). A fork is a simulation that continues a real node's recording. Its folder has no case and no test,
+because the recording replays it.
 """
 
 import json
@@ -37,10 +39,12 @@ SEEN = (
 
 @value
 class PlantedBug:
-    """A planted bug. words: its description; command: the command that plants and finds it again."""
+    """A bug that was put into the broker on purpose, to see whether the simulator finds it."""
 
     words: str
+    """Its description."""
     command: str
+    """The command that plants and finds it again."""
 
 
 def confirm(case: Case, outcome: Outcome, *, wrap: Wrap | None = None) -> str:
@@ -49,10 +53,10 @@ def confirm(case: Case, outcome: Outcome, *, wrap: Wrap | None = None) -> str:
     if again.trace_hash == outcome.trace_hash and again.violation == outcome.violation:
         return ""
     third = case.run(keep_trace=True, wrap=wrap)
-    parting = first_parting(again.trace, third.trace)
-    if not parting:
-        parting = f"the first run had hash {outcome.trace_hash}, and two reruns had {again.trace_hash}"
-    return f"not deterministic: {parting}"
+    difference = first_parting(again.trace, third.trace)
+    if not difference:
+        difference = f"the first run had hash {outcome.trace_hash}, and two reruns had {again.trace_hash}"
+    return f"not deterministic: {difference}"
 
 
 def write_failure(
@@ -66,15 +70,15 @@ def write_failure(
 ) -> RunLog:
     """Write the folder, and return the log of the shrunk run.
 
-    wrap: wraps each boot function; command: the name of the rafka command; curve: see runs/failure_curve.py;
-    planted: the planted bug, if any.
+    `wrap` wraps each host's boot function. `command` is the name of the rafka command. `curve` comes from
+    runs/failure_curve.py. `planted` is the planted bug, if there is one.
     """
     case = shrunk.case
     recording = record(case, wrap)
     outcome = recording.outcome
-    found = {**case.to_json(), "violation": outcome.violation, "trace_hash": outcome.trace_hash}
+    case_json = {**case.to_json(), "violation": outcome.violation, "trace_hash": outcome.trace_hash}
     files = {
-        "faults.json": json.dumps(found, indent=1) + "\n",
+        "faults.json": json.dumps(case_json, indent=1) + "\n",
         f"test_seed_{case.seed}.py": regression_test(case, outcome),
         "README.md": _readme(shrunk, outcome, _replaying(folder, case, command, planted), curve),
     }
@@ -83,9 +87,11 @@ def write_failure(
 
 
 def write_fork(folder: Path, recording: RunLog, command: str) -> None:
-    """Write the folder of a failed fork. command: the command that repeats the fork."""
+    """Write the folder of a failed fork. `command` is the command that repeats the fork."""
     outcome = recording.outcome
-    struck = [f"    {in_words(one)}" for one in outcome.decisions] or ["    nothing: it needs no fault"]
+    fault_lines = [f"    {in_words(fault)}" for fault in outcome.decisions] or [
+        "    nothing: it needs no fault"
+    ]
     lines = [
         f"# A fork, seed {outcome.seed}: {outcome.violation}",
         "",
@@ -93,7 +99,7 @@ def write_fork(folder: Path, recording: RunLog, command: str) -> None:
         "",
         "Faults, in order:",
         "",
-        *struck,
+        *fault_lines,
         "",
         *SEEN,
     ]
@@ -132,18 +138,23 @@ def replay_command(folder: Path, case: Case, command: str = "rafka") -> str:
 
 
 def in_words(struck: InjectedFault, kinds: Mapping[str, Kind] | None = None) -> str:
-    """Describe a fault: its time, kind, entity and effect. kinds: by default those of the world and the workloads."""
+    """Describe a fault: its time, kind, entity and effect.
+
+    `kinds` defaults to the kinds of the world and the workloads.
+    """
     kind = (kinds or fault_kinds())[kind_of(struck.key)]
     return f"{struck.time_ns / 1e9:9.3f} s  {kind.name} at {entity_of(struck.key)}: {kind.text}"
 
 
 def regression_test(case: Case, outcome: Outcome) -> str:
     """Return the source of a regression test for a case."""
-    struck = [in_words(one) for one in outcome.decisions] or ["    nothing: it needs no fault"]
+    fault_lines = [in_words(fault) for fault in outcome.decisions] or ["    nothing: it needs no fault"]
     story = textwrap.fill(f"Seed {case.seed} once broke {outcome.violation}", WIDTH).replace("\\", "/")
     story = story.replace('"""', "'''")
     head = [f'"""{story}', "", "Faults, in order:", ""]
-    lines = [line for words in struck for line in textwrap.wrap(words, WIDTH, subsequent_indent=" " * 13)]
+    lines = [
+        line for words in fault_lines for line in textwrap.wrap(words, WIDTH, subsequent_indent=" " * 13)
+    ]
     body = [
         '"""',
         "",
@@ -197,7 +208,7 @@ def _readme(
 ) -> str:
     case = shrunk.case
     knobs = ", ".join(f"{name} {knob}" for name, knob in case.knobs.items()) or "all at their defaults"
-    left, at_ms = len(case.only or ()), outcome.virtual_ns / MS
+    faults_left, at_ms = len(case.only or ()), outcome.virtual_ns / MS
     promised = meaning(outcome.violation)
     minimal = "None can be left out" if shrunk.is_minimal else "The search for fewer was cut short"
     lines = [
@@ -205,13 +216,13 @@ def _readme(
         "",
         *([textwrap.fill(f"Broken promise: {promised}.", WIDTH), ""] if promised else []),
         *replaying,
-        f"Faults when it was found: {shrunk.faults_before}; after {shrunk.runs} runs of shrinking: {left}.",
+        f"Faults when it was found: {shrunk.faults_before}; after {shrunk.runs} runs of shrinking: {faults_left}.",
         f"{minimal}. Faults may strike for {case.time_ms} ms; the promise was broken at {at_ms:.3f} ms.",
         f"The trace hash is {outcome.trace_hash}.",
         "",
         "Faults, in order:",
         "",
-        *([f"    {in_words(one)}" for one in outcome.decisions] or ["    nothing: it needs no fault"]),
+        *([f"    {in_words(fault)}" for fault in outcome.decisions] or ["    nothing: it needs no fault"]),
         "",
         f"Knobs: {knobs}.",
         "",
@@ -221,8 +232,8 @@ def _readme(
             "The share of runs that still fail when the faults are drawn anew from a given time:",
             "",
             *(
-                f"    {at / 1e9:9.3f} s  {share:4.0%}  {'#' * round(20 * share)}".rstrip()
-                for at, share in curve
+                f"    {time_ns / 1e9:9.3f} s  {share:4.0%}  {'#' * round(20 * share)}".rstrip()
+                for time_ns, share in curve
             ),
             "",
         ]

@@ -1,4 +1,7 @@
-"""The promise behind the name of a violation, as one sentence. The checkers' docstrings have the exact rules."""
+"""Explains the code of a violation, such as LO1, by the promise (invariant) that it breaks.
+
+Each promise is one sentence here. The checkers' docstrings have the exact rules.
+"""
 
 from rafka.sim.workloads.table import workloads
 

@@ -1,4 +1,4 @@
-"""Decodes the messages on connections from their bytes, with their send and arrival times.
+"""Decodes the Kafka messages on simulated connections, with their send and arrival times, for the timeline.
 
 A stream has no packet boundaries, so each end counts its sent bytes. A message is sent with its first byte and
 arrives with its last. Requests are remembered, because a response does not name its API.
@@ -17,7 +17,7 @@ from rafka.net.frame import SIZE, Frames
 from rafka.net.kafka.client_session import RESPONSE_BYTES_MAX
 
 End = tuple[int, int]
-"""One end of a connection: its owner's lane, and the connection's id there."""
+"""One end of a connection: its owner's lane (row of the timeline), and the connection's id there."""
 
 
 @attrs.define(eq=False)
@@ -26,7 +26,7 @@ class _Sender:
 
     frames: Frames = attrs.field(factory=lambda: Frames(RESPONSE_BYTES_MAX, setting=""))
     given: deque[tuple[int, int]] = attrs.field(factory=deque)
-    """The total bytes sent, each with its time (ns)."""
+    """For each send: the total number of bytes sent after it, and its time in ns."""
     sent_bytes: int = 0
     read_bytes: int = 0
     """The bytes of all complete messages."""
@@ -57,21 +57,23 @@ class Messages:
         sender.given.append((sender.sent_bytes, time_ns))
 
     def came(self, end: End, to: End, data: bytes, *, asks: bool) -> list[tuple[int, Message | None]]:
-        """Return the send time and content of each message that these bytes complete; None for an undecodable one.
+        """Return the send time and content of each message that these bytes complete.
 
-        asks: whether `end` is the side that sends requests.
+        The content is None if it cannot be decoded. `asks` says whether `end` is the side that sends requests.
         """
         sender = self._senders.get(end)
         if sender is None or not sender.given:
             return []  # the sender's process has died
-        other = self._senders.setdefault(to, _Sender())
-        found: list[tuple[int, Message | None]] = []
+        receiver = self._senders.setdefault(to, _Sender())
+        messages: list[tuple[int, Message | None]] = []
         for frame in sender.frames_of(data):
             while sender.given[0][0] <= sender.read_bytes and len(sender.given) > 1:
                 sender.given.popleft()
             sender.read_bytes += SIZE.size + len(frame)
-            found.append((sender.given[0][1], _read(frame, other.asked if asks else sender.asked, asks=asks)))
-        return found
+            messages.append(
+                (sender.given[0][1], _read(frame, receiver.asked if asks else sender.asked, asks=asks))
+            )
+        return messages
 
     def forget(self, lane: int) -> None:
         """Forget the ends of a process that has died."""

@@ -1,7 +1,8 @@
 """The log of one run for the timeline: messages, disk operations and the growth of partitions.
 
 A `RunLogger` observes each event and effect of the brokers, and each request and response of the clients. It does
-not change the run or its trace hash. It records:
+not change the run or its trace hash. A lane is a row of the timeline, such as a broker, a disk or a client, and
+"words" are the text shown for an entry. The logger records:
 
     spans    intervals in one lane: a broker process, a write, a sync, a request with its response
     marks    instants in one lane: a fault, a crash, a warning, an operation of the history
@@ -73,7 +74,7 @@ Level = tuple[int, int, int, int]
 
 @attrs.define(eq=False)
 class RunLog:
-    """The log and outcome of a run. points: per partition, (ns, offset, value) of each acknowledgement."""
+    """The log and the outcome of a run."""
 
     outcome: Outcome
     lanes: list[str] = attrs.field(factory=lambda: list(LANES))
@@ -84,17 +85,20 @@ class RunLog:
     arrows: list[Arrow] = attrs.field(factory=list)
     series: dict[str, list[Level]] = attrs.field(factory=dict)
     points: dict[str, list[tuple[int, int, str]]] = attrs.field(factory=dict)
+    """For each partition: the time in ns, offset and value of each acknowledged record."""
 
 
 @attrs.define(eq=False)
 class _Exchange:
-    """Pipelined requests. arrived_ns: when the broker got the first byte; answered_ns: when it last sent."""
+    """The pipelined requests of a scripted client that are in flight."""
 
     lane: int
     asked_ns: int
     words: str
     arrived_ns: int = -1
+    """When the broker got the first byte, or -1."""
     answered_ns: int = -1
+    """When the broker last sent bytes of a response, or -1."""
     broker: int = BROKER
     """The lane of the broker that received the requests."""
 
@@ -109,7 +113,7 @@ def record(case: Case, wrap: Wrap | None = None) -> RunLog:
 
 
 class RunLogger:
-    """Builds the log of one run. wrap: a further wrapper of boot functions, for planted bugs."""
+    """Builds the log of one run. `wrap` is a further wrapper of boot functions, such as one that plants a bug."""
 
     def __init__(self, wrap: Wrap | None = None, nodes: int = 1) -> None:
         self._wrap = wrap
@@ -182,15 +186,15 @@ class RunLogger:
 
     def level(self, name: str, level: tuple[int, int, int]) -> None:
         """Record the offsets of a log, if they have changed."""
-        known = self._series.setdefault(name, [])
-        if not known or known[-1][1:] != level:
-            known.append((self.time_ns, *level))
+        levels = self._series.setdefault(name, [])
+        if not levels or levels[-1][1:] != level:
+            levels.append((self.time_ns, *level))
 
     def down(self, of: str) -> None:
         """Record that all logs whose names end with `of` are down."""
-        for name, known in self._series.items():
-            if name.endswith(of) and known[-1][3] >= 0:
-                known.append((self.time_ns, -1, -1, -1))
+        for name, levels in self._series.items():
+            if name.endswith(of) and levels[-1][3] >= 0:
+                levels.append((self.time_ns, -1, -1, -1))
 
     def lane(self, name: str) -> int:
         """Return the lane of a name."""
@@ -230,8 +234,8 @@ class RunLogger:
         if exchange is None:
             return
         now = self.time_ns
-        told = f"{exchange.words}  ⟶  {words}"
-        self._spans.append((lane, exchange.asked_ns, now, kind, told))
+        description = f"{exchange.words}  ⟶  {words}"
+        self._spans.append((lane, exchange.asked_ns, now, kind, description))
         if exchange.arrived_ns >= 0:
             self._arrows.append(
                 (lane, exchange.asked_ns, exchange.broker, exchange.arrived_ns, "request", exchange.words)
@@ -350,14 +354,16 @@ class _HostLogger:
             if wire is not None:
                 recorder.reached(self.lane, wire, bytes(data))
         elif isinstance(event, ANSWERS):
-            lane, at, words = self._operations.pop((event.file, event.token), (self._lane_of[Write], -1, ""))
+            lane, began_ns, words = self._operations.pop(
+                (event.file, event.token), (self._lane_of[Write], -1, "")
+            )
             has_failed = isinstance(event, Failed) and event.errno != ENOENT  # ENOENT: a check for a file
             if isinstance(event, Failed):
                 recorder.mark(
                     lane, "error" if has_failed else "disk", f"{event.op} {event.file}: {event.text}"
                 )
-            if at >= 0:
-                recorder.span(lane, at, "failed" if has_failed else "disk", words)
+            if began_ns >= 0:
+                recorder.span(lane, began_ns, "failed" if has_failed else "disk", words)
 
     def on_effect(self, effect: Effect) -> None:
         """Record an effect."""
@@ -396,7 +402,7 @@ class _HostLogger:
             self._recorder.level(f"{partition.topic}-{partition.index}{self._of}", level)
 
     def died(self, how: str, kind: str = "crash") -> None:
-        """Record the end of the current process. kind: the kind of the mark."""
+        """Record the end of the current process. `kind` is the kind of its mark."""
         if self.started_ns < 0:
             return
         recorder, host = self._recorder, self._recorder.host(self._number)
@@ -404,8 +410,8 @@ class _HostLogger:
         recorder.span(self.lane, self.started_ns, "life", f"process {process}, ended by: {how}")
         recorder.mark(self.lane, kind, how)
         self.started_ns = -1
-        for lane, at, words in self._operations.values():
-            recorder.span(lane, at, "cut", words + " – cut off")
+        for lane, began_ns, words in self._operations.values():
+            recorder.span(lane, began_ns, "cut", words + " – cut off")
         self._operations.clear()
         self._fills.clear()
         recorder.forget(self.lane)
@@ -480,8 +486,8 @@ def words_of(message: Message) -> str:
 def _fields(thing: object) -> str:
     if isinstance(thing, Message):
         named = ((name, getattr(thing, name)) for name in type(thing).__slots__ if name != "topic_id")
-        said = [_field(name, found) for name, found in named if found not in EMPTY]
-        return "(" + ", ".join(filter(None, said)) + ")"
+        parts = [_field(name, content) for name, content in named if content not in EMPTY]
+        return "(" + ", ".join(filter(None, parts)) + ")"
     if isinstance(thing, list):
         return "[" + ", ".join(map(_fields, thing[:8])) + ("…" if len(thing) > 8 else "") + "]"
     if isinstance(thing, bytes | bytearray | memoryview):

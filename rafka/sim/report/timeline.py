@@ -40,19 +40,19 @@ def page(recording: RunLog, *, curve: Sequence[tuple[int, float]] | None = None)
 def data_of(recording: RunLog, *, curve: Sequence[tuple[int, float]] | None = None) -> dict[str, object]:
     """Return the data that the page draws."""
     outcome = recording.outcome
-    words: dict[str, int] = {}
+    strings: dict[str, int] = {}
 
     def say(text: str) -> int:
-        return words.setdefault(text, len(words))
+        return strings.setdefault(text, len(strings))
 
     fixed, clients = recording.lanes[: recording.fixed], recording.lanes[recording.fixed :]
     lanes = [*sorted(fixed, key=_place), *sorted(clients)]
-    place = [lanes.index(name) for name in recording.lanes]
-    spans = [[place[lane], a, b, say(kind), say(text)] for lane, a, b, kind, text in recording.spans]
-    marks = [[place[lane], at, say(kind), say(text)] for lane, at, kind, text in recording.marks]
+    row_of = [lanes.index(name) for name in recording.lanes]
+    spans = [[row_of[lane], a, b, say(kind), say(text)] for lane, a, b, kind, text in recording.spans]
+    marks = [[row_of[lane], time_ns, say(kind), say(text)] for lane, time_ns, kind, text in recording.marks]
     arrows = [
-        [place[one], a, place[other], b, say(kind), say(text)]
-        for one, a, other, b, kind, text in recording.arrows
+        [row_of[sender], a, row_of[receiver], b, say(kind), say(text)]
+        for sender, a, receiver, b, kind, text in recording.arrows
     ]
     named = {name for name in recording.series if _is_named(name, outcome.violation)}
     busiest = sorted(recording.series, key=lambda name: (name not in named, -len(recording.series[name])))
@@ -61,7 +61,10 @@ def data_of(recording: RunLog, *, curve: Sequence[tuple[int, float]] | None = No
             "name": name,
             "named": name in named,
             "levels": recording.series[name],
-            "points": [[at, offset] for at, offset, _ in recording.points.get(name.partition(" on ")[0], [])],
+            "points": [
+                [time_ns, offset]
+                for time_ns, offset, _ in recording.points.get(name.partition(" on ")[0], [])
+            ],
         }
         for name in sorted(
             busiest[:SERIES_MAX], key=lambda name: (name not in named, name.startswith("__"), name)
@@ -88,7 +91,7 @@ def data_of(recording: RunLog, *, curve: Sequence[tuple[int, float]] | None = No
         "arrows": arrows,
         "series": series,
         "curve": None if curve is None else [list(point) for point in curve],
-        "strings": list(words),
+        "strings": list(strings),
     }
 
 
