@@ -80,34 +80,34 @@ class _Parts:
         self._advance()
 
     def _advance(self) -> str:
-        token = self.next
+        lexeme = self.next
         match = _PART.match(self._text, self._at)
         assert match is not None, "the last alternative takes whatever is left"
         self.next, self._at = match[1], match.end()
-        return token
+        return lexeme
 
     def _bad(self, why: str) -> HistoryError:
         return HistoryError(self._text.count("\n", 0, self._at) + 1, f"this is not EDN: {why}")
 
     def thing(self) -> Any:
         """Parse one value, including nested values."""
-        token = self._advance()
-        if token in _CLOSING:
-            return self._collection(token)
-        if token == "#_":
+        lexeme = self._advance()
+        if lexeme in _CLOSING:
+            return self._collection(lexeme)
+        if lexeme == "#_":
             raise self._bad("#_ discards a value, which a history must not do")
-        if token.startswith("#"):
+        if lexeme.startswith("#"):
             return self.thing()
-        if token in ("", '"', "]", ")", "}"):
-            raise self._bad(f"{token or 'its end'} comes too early")
-        if token[0] == '"':
+        if lexeme in ("", '"', "]", ")", "}"):
+            raise self._bad(f"{lexeme or 'its end'} comes too early")
+        if lexeme[0] == '"':
             try:
-                return json.loads(token, strict=False)
+                return json.loads(lexeme, strict=False)
             except ValueError as error:
-                raise self._bad(f"{token} has an escape that is none") from error
-        if token[0] == ":":
-            return token[1:]
-        return _CONSTANTS[token] if token in _CONSTANTS else _number(token)
+                raise self._bad(f"{lexeme} has an escape that is none") from error
+        if lexeme[0] == ":":
+            return lexeme[1:]
+        return _CONSTANTS[lexeme] if lexeme in _CONSTANTS else _number(lexeme)
 
     def _collection(self, opening: str) -> Any:
         elements = []

@@ -198,9 +198,9 @@ class Polls:
         for key in rebalanced_keys or ():
             cursor.pop(key, None)
 
-    def _steps(self, op: int, key: int, places: Sequence[int]) -> None:
+    def _steps(self, op: int, key: int, indexes: Sequence[int]) -> None:
         """Report skips and rewinds within one op."""
-        for before, after in pairwise(places):
+        for before, after in pairwise(indexes):
             if after > before + 1:
                 self._skip("int-poll-skip", (op,), key, before, after)
             elif after <= before:

@@ -368,13 +368,13 @@ class Reader:
             )
         history.segments[op] = range(first, len(history.s_op))
 
-    def _acked(self, vid: int, told: Any, sequence: int) -> None:
+    def _acked(self, vid: int, acknowledged: Any, sequence: int) -> None:
         if sequence != UNKNOWN:
             self.history.v_seq[vid] = sequence
-        if isinstance(told, list) and told[0] is not None:
-            if type(told[0]) is not int or told[0] < 0:
-                raise self._bad(f"{told[0]!r} is not an offset")
-            self.history.v_offset[vid] = told[0]
+        if isinstance(acknowledged, list) and acknowledged[0] is not None:
+            if type(acknowledged[0]) is not int or acknowledged[0] < 0:
+                raise self._bad(f"{acknowledged[0]!r} is not an offset")
+            self.history.v_offset[vid] = acknowledged[0]
 
     def _read_mop(self, op: int, kind: str, mop: list[Any], later: Sequence[int]) -> None:
         """Parse a read. `later` holds the vids that its operation sends afterwards."""

@@ -316,8 +316,8 @@ def _need_alone(node: Node) -> None:
     needs_voters = quorum.has_peers and not quorum.is_alone
     if needs_voters or any(broker != node_id for broker in node.image.brokers):
         raise RecordingError(
-            f"node {node_id} belongs to a cluster, and the others are not in its recording: it can be replayed, but not "
-            "forked"
+            f"node {node_id} belongs to a cluster, and the others are not in its recording: it can be replayed, "
+            "but not forked"
         )
 
 

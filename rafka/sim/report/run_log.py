@@ -495,10 +495,10 @@ def _fields(thing: object) -> str:
     return str(thing)[:60]
 
 
-def _field(name: str, found: object) -> str:
-    if name == "error_code" and isinstance(found, int):
-        return ErrorCode(found).name
-    text = _fields(found)
+def _field(name: str, content: object) -> str:
+    if name == "error_code" and isinstance(content, int):
+        return ErrorCode(content).name
+    text = _fields(content)
     return "" if text == "()" else f"{name} {text}"
 
 
