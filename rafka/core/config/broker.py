@@ -114,8 +114,9 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "advertised.listeners",
         ConfigType.LIST,
         None,
-        "The addresses that clients are told to use. If unset, a standalone broker tells each client the "
-        "address that it connected to, and other nodes advertise their host.",
+        "The addresses that clients are told to use. If unset, a standalone broker (one without "
+        "process.roles) advertises the address that the client connected to. Other nodes advertise their "
+        "host.",
     ),
     Setting(
         "listener.security.protocol.map",
@@ -172,10 +173,9 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         UNPACK_LIMIT,
         ConfigType.INT,
         str(UNPACK_BYTES),
-        "Limits two sizes: that of a record that the broker decompresses, and that of a batch that it "
-        "recompresses for compression.type. Topic settings cannot raise this limit. If unset, the default "
-        "rises to 32 times the message.max.bytes that the broker was started with, if that is larger, but "
-        "stays within the allowed range. Rafka only.",
+        "The maximum size of a record that the broker decompresses, and of a batch that it recompresses for "
+        "compression.type. Topic settings cannot raise this limit. If unset, the limit is the larger of 64 "
+        "MiB and 32 times the broker's message.max.bytes at startup, up to 256 MiB. Rafka only.",
         low=1 << 20,
         high=UNPACK_BYTES_HIGH,
     ),

@@ -389,8 +389,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "segment.index.bytes",
         ConfigType.INT,
         "10485760",
-        "The maximum size of a segment's index. A full index rolls the segment. The value is capped at 10 "
-        "MiB, or at the log.index.size.max.bytes that the broker was started with if that is larger.",
+        "The maximum size of a segment's index. A full index rolls the segment. The value is capped at the "
+        "larger of 10 MiB and the broker's log.index.size.max.bytes at startup.",
         low=4,
         synonyms=("log.index.size.max.bytes",),
     ),
