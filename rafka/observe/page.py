@@ -12,8 +12,9 @@ from rafka.observe.catalogue import COUNTER, HISTOGRAM, Metric
 PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
 OPENMETRICS = "application/openmetrics-text; version=1.0.0; charset=utf-8"
 SAMPLE_NS = 1_000
+"""The estimated CPU time of adding a sample, for callers that pace their work."""
 HISTOGRAM_NS = 12_000
-"""The estimated CPU time of adding a sample and a histogram."""
+"""The estimated CPU time of adding a histogram."""
 _ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 
@@ -23,6 +24,7 @@ def wants_openmetrics(accept: str) -> bool:
         kind, *parameters = (part.strip().lower() for part in entry.split(";"))
         if kind == "application/openmetrics-text":
             named = dict(part.partition("=")[::2] for part in parameters)
+            # A quality of zero, such as "0" or "0.000", has only zeros and a point.
             if named.get("version", "1.0.0") == "1.0.0" and named.get("q", "1").strip("0.") != "":
                 return True
     return False
@@ -79,8 +81,8 @@ class Page:
         before = f"{labels}," if labels else ""
         start, append, count_of = f'{name}_bucket{{{before}le="', self._lines.append, counts.get
         cumulative = next_bit_length = 0
-        for index, bound in bounds:
-            while next_bit_length <= index:
+        for bound_bit_length, bound in bounds:
+            while next_bit_length <= bound_bit_length:
                 cumulative += count_of(next_bit_length, 0)
                 next_bit_length += 1
             append(f'{start}{bound}"}} {cumulative}')

@@ -114,6 +114,7 @@ def _definition(kind: str, spec: type) -> ApiObject:
         name: f".status.conditions[0].{key}" for name, key in (("State", "reason"), ("Message", "message"))
     }
     if "default" not in _LIMITS[kind]:
+        # A resource may leave out its spec only if the spec as a whole has a default.
         schema["required"] = ["spec"]
     if kind == "RafkaCluster":
         rule = f"self.metadata.name.matches('^[a-z]([-a-z0-9]{{0,{NAME_MAX - 2}}}[a-z0-9])?$')"

@@ -65,9 +65,10 @@ def unregister_broker(node: int) -> Steps[bool]:
 
 
 def unregister_controller(node: int) -> Steps[bool | None]:
-    """Remove a controller's registration, and return whether it had one.
+    """Remove a controller's registration, and return whether it had one. Raises ClientError.
 
-    Returns None if the active controller is too old to support the request.
+    Return None if the node knows the request, but the active controller is too old for it: the caller can try again
+    after the upgrade. Return False if the node does not know the request at all, so that nothing can be removed.
     """
     try:
         answer = yield from call(

@@ -22,4 +22,5 @@ def config(
     *, name: str, pairs: tuple[str, ...], keys: tuple[str, ...], bootstrap: str, as_json: bool
 ) -> None:
     """Show the settings of the group NAME, its overrides first, or change them. The group need not exist yet."""
+    # `with_changes` passes the values of --set as `pairs`, and those of --delete as `keys`.
     configs.show_or_change(bootstrap, configs.ConfigTarget(configs.GROUP, name), pairs, keys, as_json=as_json)

@@ -112,6 +112,7 @@ class _TaskDriver:
             case ApiRequest():
                 return self._threads.server.exchange(self._wire, step)
             case NextEvent():
+                # The watch may block for a long time, during which the connection for requests would be idle.
                 self._wire.close()
                 self._events = self._events or self._threads.server.events(step)
                 return next(self._events, None)
@@ -130,6 +131,7 @@ class _TaskDriver:
         self._end_watch()
         if step.ms > IDLE_CONNECTION_MS:
             self._wire.close()
+        # A light rest is one that a `WakeTask` ends early.
         if not step.is_light:
             time.sleep(step.ms / 1000)
         elif self._woken.wait(step.ms / 1000):
@@ -137,6 +139,7 @@ class _TaskDriver:
 
 
 def _run_script(step: ClusterScript) -> object:
+    """Run a client script against a cluster. Return its result, or return its error for the task to handle."""
     try:
         machine = AdminMachine(step.settings, ClientEntropy())
         driver = ThreadDriver(machine)

@@ -52,6 +52,7 @@ def client_file(path: str, settings: Mapping[str, str]) -> ClientFile:
         from rafka.client.security.properties import is_security
 
         security = {name: rest.pop(name) for name in list(rest) if is_security(name)}
+    # The pattern removes schemes such as PLAINTEXT:// from the addresses.
     return ClientFile(path, re.sub(r"\b\w+://", "", servers), client_id, security, tuple(rest))
 
 
@@ -87,6 +88,7 @@ def security_of(file: ClientFile, *, is_typed: bool) -> "ClientSecurity | None":
 
     environment = {name.removeprefix("RAFKA_"): os.environ[name] for name in variables}
     try:
+        # Of the sources of a ClientSecurity, the later one wins.
         return ClientSecurity(*((environment, file.security) if is_typed else (file.security, environment)))
     except ConfigError as error:
         raise RafkaError(f"{', '.join(filter(None, [file.path, *sorted(variables)]))}: {error}") from error

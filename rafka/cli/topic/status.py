@@ -44,6 +44,7 @@ def show_topic(wire: BrokerConnection, name: str, *, as_json: bool) -> None:
         status = run(wire, lambda topology: topic_status(topology, name))
     except RafkaError as error:
         if isinstance(cause := error.__cause__, NotThere):
+            # For an unknown topic, this raises an error that suggests a topic with a similar name.
             check_topic_result(wire, cause.raw_code, name, cause.message)
         raise
     _warn(status.errors)
@@ -65,12 +66,14 @@ def show_topic(wire: BrokerConnection, name: str, *, as_json: bool) -> None:
                 **_totals(usage),
             }
         )
+    # The durability "store" is that of a diskless topic, whose records do not depend on the racks of its replicas.
     has_racks = status.wanted_racks > 1 and status.durability != "store"
     if as_json:
         facts = {"name": name, "topic_id": uuid_text(status.topic.topic_id), "durability": status.durability}
         racks = {"racks": status.racks} if has_racks else {}
         show_json({**facts, **racks, "partitions": rows, **_totals(status.usage)})
     else:
+        # The `rare` columns are left out if they are empty in every row.
         show_rows(rows, rare=("eligible", "trouble"))
         click.echo(MEANINGS[status.durability])
         if has_racks:

@@ -19,7 +19,8 @@ def records_from(
 ) -> tuple[list[Record], int]:
     """Return the records from `offset` on, and the next offset to fetch (`offset` itself if no batch is complete).
 
-    The records of the `aborted` transactions are left out. `high_watermark` is passed on to `batches_in`.
+    Control batches and the records of the `aborted` transactions are hidden, that is, left out. A batch whose
+    offset jumps past `high_watermark` counts as damaged; -1 disables that check.
 
     Raises CorruptRecord if the first batch is damaged. If a later batch is damaged, the records before it are
     returned, so the next fetch begins at the damage.
@@ -39,6 +40,7 @@ def records_in(
             batch_records = [] if batch.is_hidden else records_of(batch.data, codecs)
         except CorruptRecord:
             if after is at:
+                # No batch has advanced the position yet, so there is nothing to return before the damage.
                 raise
             break
         records += (record for record in batch_records if record.offset >= after.offset)

@@ -26,8 +26,9 @@ class Catalogue:
     def at(self, time_ms: int | None) -> PointId | None:
         """Return the last restore point that has nothing from after a time; without a time, the last of all.
 
-        A chain's first point is cut before its full copy, and the previous chain goes on during that copy. The
-        previous chain's last point may therefore be the newer one.
+        The offsets and the time of a chain's first point are fixed before its full copy is made, and the previous
+        chain goes on adding points during that copy. The previous chain's last point may therefore be the newer
+        one.
         """
         last_two = [point for point in self.points if time_ms is None or point.time_ms <= time_ms][-2:]
         if len(last_two) == 2 and not last_two[1].number and last_two[0].time_ms > last_two[1].time_ms:

@@ -13,7 +13,8 @@ from rafka.core.record.marker import marker_of
 class CommittedRecords:
     """A filter that needs two passes: give all batches to `study`, and then all of them again to `records`.
 
-    Both methods raise CorruptRecord.
+    `cut` has the partition's offsets in the restore point, and `erasures` name the keys whose records must not come
+    back. Both methods raise CorruptRecord.
     """
 
     def __init__(self, cut: Cut, erasures: Iterable[Erasure], codecs: Codecs) -> None:

@@ -2,6 +2,12 @@
 
 A restore applies the newest erasures that the backup knows, not only those of its restore point. Otherwise
 restoring an older point would bring erased records back.
+
+A restore point is a consistent state of the cluster, and includes its metadata with the erasures. Points belong to
+chains, each of which is a full copy followed by incremental points. The catalogue sorts them by chain first.
+
+A fork is a topic that was created from another topic, and inherits that topic's records up to some offsets. An
+erasure in the parent topic also applies to the records that its forks have inherited.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -34,7 +40,9 @@ def newest_erasures(
 ) -> Script[ErasuresByTopic]:
     """Return all known erasures of each of a point's topics; some may come twice. Raises BackupError."""
     wanted, last = dict.fromkeys(topics), catalogue.points[-1]
+    # There are three sources. The first is the last restore point that has the topic.
     by_topic = yield from _stored_erasures(catalogue, point, wanted)
+    # The second is the lists that the operator has saved outside the backup.
     additional = list(_with_forks(image_of((yield from read_state(point)).metadata), saved)) if saved else []
     # A new chain's first point is cut before its full copy, so the old chain may have gone beyond it.
     for previous in [other for other in catalogue.points[:-1] if other.chain != last.chain][-1:]:
@@ -62,23 +70,26 @@ def _with_forks(image: Image, saved: Sequence[SavedErasures]) -> Iterator[SavedE
 
 
 def _stored_erasures(catalogue: Catalogue, point: PointId, topics: Iterable[Uuid]) -> Script[ErasuresByTopic]:
-    """Return the erasures of each of a point's topics, from the last restore point that still has the topic."""
-    later = [other for other in catalogue.points if other >= point]
-    by_point: dict[int, ErasuresByTopic] = {}
+    """Return the erasures of each of a point's topics, from the last restore point that still has the topic.
+
+    A deleted topic's id is never used again, so the points that have a topic are consecutive.
+    """
+    later_points = [other for other in catalogue.points if other >= point]
+    erasures_by_point: dict[int, ErasuresByTopic] = {}
     by_topic: ErasuresByTopic = {}
     for topic_id in topics:
         # A binary search among the later points. It probes the newest first, which usually has the topic.
-        last_with, first_without, probe = -1, len(later), len(later) - 1
+        last_with, first_without, probe = -1, len(later_points), len(later_points) - 1
         while last_with + 1 < first_without:
-            if probe not in by_point:
-                image = image_of((yield from read_state(later[probe])).metadata)
-                by_point[probe] = {
+            if probe not in erasures_by_point:
+                image = image_of((yield from read_state(later_points[probe])).metadata)
+                erasures_by_point[probe] = {
                     topic.topic_id: erasures_of(image, topic.name) for topic in image.topics.values()
                 }
             last_with, first_without = (
-                (probe, first_without) if topic_id in by_point[probe] else (last_with, probe)
+                (probe, first_without) if topic_id in erasures_by_point[probe] else (last_with, probe)
             )
             probe = (last_with + first_without) // 2
-        if erasures := by_point[last_with][topic_id]:
+        if erasures := erasures_by_point[last_with][topic_id]:
             by_topic[topic_id] = erasures
     return by_topic

@@ -1,7 +1,8 @@
 """Builds the topic `__remote_extents` with which a restored cluster begins.
 
-That topic lists the extents (objects in the store) of each tiered partition. The first lists point at the segments
-of the restore point, so the new cluster can read those records without downloading them.
+That internal topic has a list of extents for each tiered partition. An extent is a range of offsets that is stored
+in one object. The first lists point at the backup's own copies of those objects, which are called segments, so the
+new cluster can read the records without downloading them first.
 """
 
 from collections.abc import Iterator, Sequence
@@ -37,8 +38,10 @@ def topic_records(old: Image, point: PointId, brokers: Sequence[int]) -> list[Me
     there.
     """
     topic_id = Uuid(b"\x01" + blake2b(point.name.encode(), digest_size=15).digest())
-    before = old.topic(REMOTE_EXTENTS)
-    replicas = sorted(brokers)[: REPLICAS if before is None else len(before.partitions[0].replicas)]
+    original_topic = old.topic(REMOTE_EXTENTS)
+    replicas = sorted(brokers)[
+        : REPLICAS if original_topic is None else len(original_topic.partitions[0].replicas)
+    ]
     return [
         TopicRecord(name=REMOTE_EXTENTS, topic_id=topic_id),
         first_state((topic_id, 0), replicas, 0),
@@ -51,7 +54,7 @@ def topic_records(old: Image, point: PointId, brokers: Sequence[int]) -> list[Me
 
 
 def list_batches(cuts: Sequence[Cut], lists: ExtentsByLog, time_ms: int) -> Iterator[Batch]:
-    """Yield the batches of the topic's log."""
+    """Yield the batches of the topic's log. `cuts` has each partition's offsets in the restore point."""
     records, offset = _list_records(cuts, lists), 0
     while page := [Record(*record) for record in islice(records, BATCH_RECORDS)]:
         batch = bytearray(build_batch(page, timestamp=time_ms))

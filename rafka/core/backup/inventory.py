@@ -1,5 +1,9 @@
 """Checks that the store still has every object that the restore points of a chain refer to.
 
+A chain is a full copy followed by incremental restore points. A point refers to its parent point, and to two kinds
+of objects with records: bundles, which have batches of several partitions, and segments, which have the format of
+tiered storage.
+
 Each point builds on those before it, so one lost object spoils all later points too. Only names are compared;
 `rafka backup verify` checks the bytes.
 """
@@ -42,6 +46,7 @@ class Inventory:
         while self._unread:
             ancestor, last_number = self._unread[-1]
             parent = yield from self._add(ancestor)
+            # The walk continues with the parent, or ends if it has reached its last point.
             self._unread[-1:] = (
                 [(parent, last_number)] if parent is not None and ancestor.number > last_number else []
             )

@@ -1,8 +1,8 @@
-"""Writes a partition of a restore point as plain log segments. The broker builds their indexes when it first
-starts.
+"""Writes a partition of a restore point as plain log segments, which the broker indexes at its first start.
 
 Every replica gets the same bytes. A transaction that is open at the end is aborted. That is consistent, because no
-commit was under way while the point was cut, so none of the transaction's partitions has a commit marker.
+commit was under way while the point's end offsets were taken, so none of the transaction's partitions has a commit
+marker.
 """
 
 from typing import Final
@@ -32,6 +32,7 @@ class LogFiles:
 
     directory: File
     cut: Cut
+    """The partition's start and end offsets in the restore point."""
     segment_bytes: int
     aborted: int = 0
     """The transactions that `end` has aborted."""

@@ -1,6 +1,10 @@
 """Reads the records of a restore point.
 
-A point stores only the pieces (runs of a partition's batches) that are new since its parent. `plan_replay` walks
+A point has a partition's older records as segments, which are objects in the format of tiered storage and are read
+in chunks. It has the other records as pieces, which are runs of the partition's batches. The pieces that one broker
+has uploaded at once share an object, called a bundle. A partition's cut says which offsets the point has.
+
+A point stores only the pieces that are new since its parent, the previous point of its chain. `plan_replay` walks
 from the point back through its ancestors to find where each partition begins. `replay` then reads the bytes, oldest
 first.
 
@@ -49,6 +53,7 @@ def plan_replay(point: PointId, cuts: Sequence[Cut]) -> Script[ReplayPlan]:
     """Find the segments and pieces of some of a point's partitions. Raises BackupError."""
     extents = yield from read_extents(point, cuts)
     tails = (cut.tail for cut in cuts)
+    # For each partition, the range of offsets for which no piece has been found yet. It shrinks from its end.
     lacking = {
         cut.key: (cut.start_offset, cut.end_offset) for cut in tails if cut.start_offset < cut.end_offset
     }
@@ -58,7 +63,7 @@ def plan_replay(point: PointId, cuts: Sequence[Cut]) -> Script[ReplayPlan]:
     ancestor: PointId | None = point
     while lacking and ancestor is not None:
         pieces, parent = yield from read_pieces(ancestor)
-        before = size_bytes
+        size_before = size_bytes
         for piece_index, piece in reversed(list(enumerate(pieces))):
             if piece.key not in lacking:
                 continue
@@ -72,7 +77,7 @@ def plan_replay(point: PointId, cuts: Sequence[Cut]) -> Script[ReplayPlan]:
             if piece.start_offset <= start:
                 del lacking[piece.key]
                 firsts[piece.key] = ancestor.number, piece_index
-        if size_bytes > before:
+        if size_bytes > size_before:
             points.append(ancestor)
         ancestor = parent
     if lacking:
@@ -104,6 +109,7 @@ def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
             group = list(bundle_pieces)
             start, end = group[0].position, group[-1].position + group[-1].size_bytes
             ahead.append((GetObject(point.chain.bundle(bundle), start, end - start, READ_AHEAD), group))
+            # This only starts a prefetch. `_take_bundle` reads the bytes later.
             yield ahead[-1][0]
             while len(ahead) > AHEAD_MAX or sum(get.length for get, _ in ahead) > AHEAD_BYTES_MAX:
                 yield from _take_bundle(*ahead.popleft(), stored_ends, take)
@@ -117,6 +123,7 @@ def _take_segment(key: LogKey, extent: Extent, take: TakeBatches) -> Script[None
     hints = (GetObject(extent.object_id.name, start, size, READ_AHEAD) for start, size, _ in ranges)
     ahead = min(AHEAD_MAX, AHEAD_BYTES_MAX * len(index.chunks) // max(extent.size_bytes, 1))
     for number in range(len(index.chunks)):
+        # Start the prefetch of the first chunks at once, and then of one more for each chunk that is read.
         for hint in islice(hints, 1 if number else 1 + ahead):  # noqa: UP028 – each gets an answer
             yield hint
         yield from take(key, (yield from read_chunk(extent, index, number, key[0])))
@@ -125,6 +132,7 @@ def _take_segment(key: LogKey, extent: Extent, take: TakeBatches) -> Script[None
 def _take_bundle(
     get: GetObject, pieces: list[CopiedPiece], stored_ends: dict[LogKey, int], take: TakeBatches
 ) -> Script[None]:
+    """Read a bundle, and give `take` the batches of its pieces, except for those that the segments already had."""
     data = yield from read_until(get.name, get.position, get.length, partial(_fit, pieces))
     for piece in pieces:
         batches, stored_end = split(_part(data, piece, get.position)), stored_ends.get(piece.key, 0)
@@ -132,8 +140,10 @@ def _take_bundle(
 
 
 def _part(data: bytes, piece: CopiedPiece, start: int) -> memoryview:
+    """Return a piece's bytes from `data`, which is the bundle's content from the position `start` on."""
     return memoryview(data)[piece.position - start :][: piece.size_bytes]
 
 
 def _fit(pieces: list[CopiedPiece], data: bytes) -> bool:
+    """Return whether the bytes that were read match the CRC of every piece."""
     return all(crc32c(_part(data, piece, pieces[0].position)) == piece.crc for piece in pieces)

@@ -1,5 +1,9 @@
 """What a backup knows about a partition: cuts, pieces and segments, encoded as rows of fixed size.
 
+A cut says which offsets of the partition a restore point has. A piece is a run of batches that was copied from the
+leader's log. A segment is the backup's copy of an extent, which is a range of offsets in one object of tiered
+storage. A chain is a series of restore points that begins with a full copy.
+
 The rows are the same in BackUpLogs requests and in the stored restore points.
 """
 

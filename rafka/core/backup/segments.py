@@ -1,12 +1,17 @@
 """Reads, shares and deletes the segments of a backup.
 
-A segment is a copy of an object of a tiered topic, or an object of that format made from a local log. The chain
-that copied a segment is its maker. Later chains reuse the segments of tiered topics instead of copying them again.
+A segment is a copy of an object of a tiered topic, or an object of that format made from a local log. An extent
+describes one such object and its range of offsets. A chain is a series of restore points that begins with a full
+copy, and it counts only while its marker object exists. The chain that copied a segment is its maker. Later chains
+reuse the segments of tiered topics instead of copying them again.
 
-A chain may refer to the segments that it has made, and to those that its marker object lists. It may reuse the
-segments of a restore point only if that point's marker still exists after its own marker was stored. So a segment
-is garbage for good if it is older than a listing of the markers and no listed chain may refer to it, whoever else
-begins or deletes chains meanwhile.
+A chain may refer to the segments that it has made, and to those that its marker lists. It may reuse the segments of
+a restore point only if that point's marker still exists after its own marker was stored. So a segment is garbage
+for good if it is older than a listing of the markers and no listed chain may refer to it, whoever else begins or
+deletes chains meanwhile.
+
+A pin is an empty object by which a restored cluster says that it still reads segments. While a pin exists, no
+segment is deleted.
 
 A marker has the number of the maker and the nonce of each segment, as uint32 each, and then a CRC. A marker that
 lists no segment is empty.
@@ -114,9 +119,10 @@ def read_index(extent: Extent) -> Script[ExtentIndex]:
 
 
 def read_chunk(extent: Extent, index: ExtentIndex, number: int, topic_id: bytes) -> Script[list[Batch]]:
-    """Return a chunk's batches as readers of a topic see them. Raises BackupError.
+    """Return the batches of a chunk, the unit in which an object is read, as a topic's readers see them.
 
-    If another topic uploaded the extent, as the parent of a fork does, the batches get leader epoch 0.
+    A fork is a topic that inherits the records of another topic. If another topic uploaded the extent, as the
+    parent of a fork does, the batches get leader epoch 0. Raises BackupError.
     """
     data = yield from read_checked(extent.object_id.name, *index.range_of(number))
     if extent.topic_id == topic_id:
@@ -131,7 +137,11 @@ def read_chunk(extent: Extent, index: ExtentIndex, number: int, topic_id: bytes)
 
 
 def begin_chain(chain: ChainId, before: ChainId | None, spare: ExtentsByLog) -> Script[ExtentsByLog]:
-    """Store a chain's marker, and return the segments of the previous chain that it may reuse. Raises BackupError."""
+    """Store a chain's marker, and return the segments of the previous chain that it may reuse. Raises BackupError.
+
+    `before` is the previous chain, and `spare` has its segments. None may be reused if the marker of `before` is
+    gone, because they may then be deleted at any time.
+    """
     listed = bytearray()
     yield from _paced(
         (before or chain).folder(CHAINS),
@@ -208,6 +218,8 @@ def _add_listed(marker: Entry, listed: set[int]) -> Script[None]:
         )
         for start in range(0, len(data) - 4, TURN_ENTRIES_BYTES):
             if start:
+                # The result is not used. Waiting for it lets the broker serve others while a long marker is
+                # processed.
                 yield GetObject(marker.name, 0, 1)
             listed.update(
                 entry

@@ -37,7 +37,10 @@ class Quota:
 
 
 def quota_of(replicas: str, rate: str) -> Quota | None:
-    """Return the quota for canonical setting values; None if unthrottled."""
+    """Return the quota for the two settings; None if unthrottled.
+
+    The values must be canonical, that is, already validated and in the form in which the metadata stores them.
+    """
     if not replicas or int(rate) == UNLIMITED:
         return None
     pairs = (entry.partition(":") for entry in entries(replicas))

@@ -82,7 +82,9 @@ class NativeRouter:
             self._brokers.append(self._brokers.pop(0))
 
     def backoff_ns(self, failures: int) -> int:
-        """Return the pause after a number of failures in a row."""
+        """Return the pause after a number of failures in a row: an exponential backoff with 20% of jitter either
+        way.
+        """
         settings = self.context.settings
         base = min(settings.backoff_ms << min(failures - 1, 16), settings.backoff_max_ms) * MS
         return base * 4 // 5 + self.context.entropy.below(base * 2 // 5 + 1)
@@ -141,7 +143,10 @@ class CommandAttempts:
         return self.connection.send(NativeCall(text, on_data, is_standing=on_data is not None))
 
     def outcome(self, call: NativeCall) -> Procedure[None]:
-        """Wait for a command, and cancel it if the procedure ends first."""
+        """Wait for a command, and cancel it if the procedure ends first.
+
+        A procedure is a generator that yields what it waits for: a call until it is answered, or a monotonic time.
+        """
         try:
             yield call
         finally:

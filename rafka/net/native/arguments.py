@@ -1,7 +1,10 @@
-"""Reads the arguments of a native protocol command from left to right. Every method raises BadCommand.
+"""Reads the arguments of a native protocol command from left to right.
 
 An argument is an `Item`: an atom (an unquoted word, as `str`), a quoted string (`bytes`), a list in parentheses, or
 NIL (None).
+
+Taking an argument that is missing or malformed raises BadCommand. The parameter `what` describes the expected
+argument for that message. It may end with a comma, which is needed when more words follow and is otherwise removed.
 """
 
 import re
@@ -152,10 +155,12 @@ class Arguments:
         matched = None if text.isdecimal() else _DATE_TIME.fullmatch(text)
         if matched is None:
             return number_of(text, what, 0, INT64_MAX)
+        # Groups 1 to 6 are the date and the time, 7 is the fraction of a second, and 8 and 9 are the zone's offset.
         year, month, day, *clock = map(int, matched.groups()[:6])
         if year < 1970 or not 0 < day <= monthrange(year, month)[1]:
             _expected("a date since 1970", text)
         zone = matched[8] or "+00"
+        # The minutes of the offset take the sign of its hours, even in -00:30.
         minutes = int(zone) * 60 + int(zone[0] + (matched[9] or "0"))
         milliseconds = int(f"{matched[7] or ''}000"[:3])
         return max((timegm((year, month, day, *clock)) - minutes * 60) * 1000 + milliseconds, 0)

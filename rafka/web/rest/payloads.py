@@ -1,4 +1,11 @@
-"""A key or value as {"type", "data"}, in both directions. Plain JSON keeps the digits of its numbers."""
+"""Converts a record's key or value between its bytes and its REST form, the payload {"type", "data"}.
+
+The types JSON, STRING and BINARY need no schema, and plain JSON keeps the digits of its numbers. The types AVRO,
+JSONSCHEMA and PROTOBUF use a schema from the registry, and so does a written payload without a type.
+
+A payload that was read may also have remarks (`REMARKS`): "is_exact" is false if sending the payload back would
+write other bytes, and "error" says why its schema was not used. Remarks are ignored when a payload is written.
+"""
 
 from base64 import b64decode, b64encode
 from contextlib import suppress
@@ -17,6 +24,7 @@ from rafka.web.rest.call import RestCall
 from rafka.web.rest.shapes import PAYLOAD_TYPES, REMARKS, fields_of
 
 KINDS = {"AVRO": AVRO, "JSONSCHEMA": JSON, "PROTOBUF": PROTOBUF}
+"""The registry's name for each payload type that has a schema."""
 _TYPES = {kind: name for name, kind in KINDS.items()}
 _INEXACT = {"is_exact": False}
 _LINE_ENDS = bytes.maketrans(b"\r\n", b"  ")
@@ -35,7 +43,14 @@ def from_base64(text: str) -> bytes:
 async def read_payload(
     call: RestCall, side: str, given: object
 ) -> tuple[bytes | SchemaValue | None, JsonObject]:
-    """Return the content of the "key" or the "value", and its description. `given` comes from `parse_records`."""
+    """Return the content of the "key" or the "value", and its description for the response. Raises HttpError.
+
+    The content is bytes, a value that is yet to be encoded with its schema, or None for null.
+
+    `given` is the payload as `parse_records` returns it. If its type is JSON, the parser has replaced its "data"
+    with a `JsonText` that holds the bytes to write, or with the HttpError that says why there are none. Otherwise
+    "data" is text for STRING, base64 for BINARY, and the value to encode for a type with a schema.
+    """
     payload = json_object(given, f'The {side}, as in {{"type": "JSON", "data": 1}},', fields_of("Payload"))
     kind, data = (optional(payload, "type", str) or "").upper(), payload.get("data")
     if kind and kind not in PAYLOAD_TYPES:
@@ -65,6 +80,11 @@ async def read_payload(
 async def _with_schema(
     registry: RegistryClient, subject: str, payload: JsonObject, kind: str
 ) -> tuple[SchemaValue, JsonObject]:
+    """Find or register the schema that a payload names, and return what `read_payload` returns.
+
+    The payload may name a schema by its id, its version or its text. Without any, the subject's latest version
+    applies.
+    """
     if optional(payload, "subject_name_strategy", str) not in (None, "TOPIC_NAME"):
         raise HttpError(
             400, "The only subject_name_strategy is TOPIC_NAME: name any other subject in `subject`."
@@ -75,7 +95,7 @@ async def _with_schema(
     version = optional(payload, "schema_version", int)
     if [text, schema_id, version].count(None) < 2 or (text is not None and not kind):
         raise HttpError(400, "Give at most one of schema_id, schema_version, and a schema with its type.")
-    about: JsonObject = {}
+    version_fields: JsonObject = {}
     if schema_id is None:
         path = f"{subject_path(subject)}/versions"
         if text is None:
@@ -88,12 +108,12 @@ async def _with_schema(
             )
         schema_id = required(json_object(answer, "The registry's answer"), "id", int)
         subject = optional(answer, "subject", str) or subject  # it may be in a context
-        about = {"subject": subject, "schema_version": answer.get("version")}
+        version_fields = {"subject": subject, "schema_version": answer.get("version")}
     actual = _TYPES.get((await registry.source(schema_id, subject)).kind)
     if kind not in ("", actual):
         raise HttpError(400, f"Schema {schema_id} has the type {actual}, not {kind}.")
     content = SchemaValue(payload["data"], schema_id, optional(payload, "message", str), subject)
-    return content, {"type": actual, **_named(schema_id), **about}
+    return content, {"type": actual, **_named(schema_id), **version_fields}
 
 
 def _schema_id(payload: JsonObject) -> int | UUID | None:
@@ -129,14 +149,17 @@ async def payload_json(
     if item is not None and registry is not None:
         try:
             if decoded := batch.get(item) or await registry.decode(item):
-                has_moved = isinstance(item.schema_id, int) and data[PREFIX_BYTES:] != item.body
-                return dump_json(_payload_of(decoded, is_id_in_header=has_moved))
+                # The body normally follows a prefix with the schema id. If it does not, the id came from a header.
+                is_id_in_header = isinstance(item.schema_id, int) and data[PREFIX_BYTES:] != item.body
+                return dump_json(_payload_of(decoded, is_id_in_header=is_id_in_header))
         except RegistryError as error:
             problem = {"error": error.message}
     if wanted == "JSON" or (wanted == "AUTO" and data.startswith((b"{", b"["))):
         with suppress(HttpError):
             if (is_exact := await off_loop(_is_compact, data)) is not None:
                 remarks = dump_json({"type": "JSON", **problem, **({} if is_exact else _INEXACT)})
+                # Insert the stored JSON before the closing brace without encoding it again, so that its numbers
+                # keep their digits. Line ends become spaces.
                 return b'%b,"data":%b}' % (remarks[:-1], data.translate(_LINE_ENDS))
     if wanted != "BINARY" and not (wanted == "AUTO" and 0 in data):
         with suppress(UnicodeDecodeError):
@@ -161,7 +184,10 @@ def _payload_of(decoded: DecodedRecord, *, is_id_in_header: bool) -> JsonObject:
 
 
 def _is_compact(data: bytes) -> bool | None:
-    """Return whether JSON that is sent back is written as these bytes; None if they are not JSON."""
+    """Return whether a client that sends this JSON back would write the same bytes; None if they are not JSON.
+
+    The server writes JSON in compact form, so the result is False for JSON with other spacing, for example.
+    """
     try:
         value = load_json(data.decode(), is_exact=True)
         return value is not None and dump_json(value) == data

@@ -124,6 +124,7 @@ class MysqlDatabase:
         """Run a complete statement. One that is too long is rejected here, as the server would close the
         connection.
         """
+        # The 64 bytes are a margin for what the protocol adds to the statement.
         if len(statement) > STATEMENT_CHARACTERS and len(statement.encode()) + 64 > self._packet_bytes:
             raise RejectedRecord(
                 f"it is larger than the server's max_allowed_packet ({self._packet_bytes:,})"
@@ -172,6 +173,7 @@ class MysqlDatabase:
             defaulted=frozenset(row[0] for row in rows if row[6]),
             generated=frozenset(row[0] for row in rows if row[7]),
             unique=list(map(set, indexes.values())),
+            # With a second unique index or a trigger, writes to different rows can affect each other.
             is_ordered=len(indexes) > 1 or ("trigger", "") in relations,
             is_referenced=("child", "") in relations,
             parents=frozenset(quoted(other) for role, other in relations if role == "parent"),
@@ -217,6 +219,7 @@ class MysqlDatabase:
             head, ending = insertion(self, action)
             head += " VALUES"
         for piece in _joined(map(",".join, rows), "),("):
+            # `% ()` turns the "%%" of quoted names back into "%", because this statement is run without parameters.
             self._run(f"{head % ()} ({piece}) {ending % ()}")
 
     def update(self, action: RowAction, columns: Sequence[ColumnCells]) -> list[int]:
@@ -226,6 +229,7 @@ class MysqlDatabase:
         """Do nothing, since MySQL has no deferred constraints."""
 
     def refusal(self, error: Exception) -> str:
+        """Return why the database refuses a row; "" if the error is not the row's fault."""
         if isinstance(error, UnicodeEncodeError):
             return str(error)
         hint = " (see foreign_keys)" if error_code(error) == MISSING_PARENT else ""

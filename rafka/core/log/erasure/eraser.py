@@ -40,6 +40,7 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import NO_ANSWER, Buffer, File, Now
 
 STEP_BYTES: Final = 128 << 10
+"""How many bytes the scan reads at a time."""
 HITS_MAX: Final = 100_000
 """The most hits that are remembered. With this many, the scan waits until their segments are rewritten."""
 SCRATCH: Final = "erasure" + TEMPORARY
@@ -82,9 +83,10 @@ class Eraser:
         log, hits = self.log, self._hits
         if log.is_truncating or log.replays or log.erasure.is_rewriting:
             return "the log is being truncated, compacted or loaded"
-        first = log.segments[0].base_offset if log.segments else self.goal.offset
-        self._scanned = max(self._scanned, first)
-        del hits[: bisect_left(hits, first)]
+        # Retention may have deleted segments since the last step, and their hits with them.
+        first_offset = log.segments[0].base_offset if log.segments else self.goal.offset
+        self._scanned = max(self._scanned, first_offset)
+        del hits[: bisect_left(hits, first_offset)]
         if self._scanned < self.goal.offset and len(hits) < HITS_MAX:
             return self._guarded(self._scan())
         if not hits:
@@ -160,6 +162,8 @@ class Eraser:
             writer.sync_segment(log, now)
             recovery_point.save_end(log, segment, now)
         journal = log.journal
+        # The journal, the write-ahead log that the broker's logs share, must no longer hold appends to this
+        # segment.
         if journal is not None and journal.held.get(log.directory, end) < end and not log.leave_journal():
             return "the journal's checkpoint is in progress"
         if not segment.is_kept:
@@ -177,6 +181,7 @@ class Eraser:
         yield from file_deletion.delete_pending(log)  # at most one segment's space is taken twice
 
     def _thinned(self, hits: frozenset[int], batch: memoryview, header: Header) -> CpuSteps[Buffer]:
+        """Return a batch without its erased records if it is a hit, and otherwise unchanged."""
         if header.base_offset not in hits:
             return batch
         return (yield from stored_remainder(self.log, (batch, header)))
@@ -193,9 +198,10 @@ class Eraser:
             if not self.is_current or log.is_truncating:
                 return
             yield from self._clear(entry.name)
+        # An unreadable batch may have erased records, so the pass cannot finish while the log still has that batch.
         if self._unreadable >= (log.segments[0].base_offset if log.segments else self.goal.offset):
-            why = f"the records of the batch at offset {self._unreadable} cannot be read"
-            raise ErasureFailure(f"{why}: trim the partition past its segment")
+            reason = f"the records of the batch at offset {self._unreadable} cannot be read"
+            raise ErasureFailure(f"{reason}: trim the partition past its segment")
         yield from self._save()
 
     def _clear(self, name: str) -> Script[None]:
@@ -240,8 +246,8 @@ class Eraser:
             is_changed = is_changed or filtered is not data
         if is_changed:
             ensure((yield Sync(scratch, NO_ANSWER)))
-        is_kept = is_changed and self.is_current and not log.is_truncating
-        ensure((yield Rename(scratch, file) if is_kept else Unlink(scratch)))
+        replaces_file = is_changed and self.is_current and not log.is_truncating
+        ensure((yield Rename(scratch, file) if replaces_file else Unlink(scratch)))
 
     def _save(self) -> Script[None]:
         """Save the progress. `is_swapping` holds truncations back meanwhile, because they may have to lower it."""
@@ -266,9 +272,10 @@ def next_pass(log: Log, high_watermark: int) -> Eraser | None:
     assert erasures is not None
     if high_watermark < end:
         return None
-    count, before = len(erasures.entries), log.erasure.progress
+    count, last_progress = len(erasures.entries), log.erasure.progress
     goal = ErasureProgress(count, erasures.mark(count), end, is_final=end < high_watermark)
-    scanned = before.offset if before is not None and before[:2] == goal[:2] else 0
+    # If the last pass applied the same erasures (the same count and checksum), continue where it ended.
+    scanned = last_progress.offset if last_progress is not None and last_progress[:2] == goal[:2] else 0
     return Eraser(log, goal, log.erasure.truncations, scanned)
 
 
@@ -277,6 +284,7 @@ def stored_remainder(log: Log, stored: Batch) -> CpuSteps[Buffer]:
     if not is_covered(log, stored[1]):
         return stored[0]
     is_encrypted = stored[1].codec == ENCRYPTED
+    # This is the estimated CPU time of decrypting and encrypting again; 0 for a plain batch.
     yield 2 * (CIPHER_NS + len(stored[0])) * is_encrypted
     plain, header = log.keyring.decrypt(stored)
     filtered = yield from remainder(log, plain, header)

@@ -75,11 +75,14 @@ def _partition(
     if code:
         return _refused(wanted, code)
     change = change_of(draft, topic, before)
+    # `is_confirmed` says that the leader itself has asked for this ISR.
     change.isr, change.is_confirmed = isr, True
     change.leader_recovery_state = wanted.leader_recovery_state
+    # This applies the change to the draft.
     change.decide()
     after = draft.partition(topic, wanted.partition_index)
     if after.leader != leader:
+        # The change is accepted, but it has given the partition another leader, and the code tells the old one.
         return _refused(wanted, ErrorCode.NEW_LEADER_ELECTED)
     return PartitionResult(
         partition_index=after.index,
@@ -119,6 +122,7 @@ def _ineligible(members: Sequence[BrokerState], before: PartitionImage, draft: D
     """Check that every proposed member may be in the ISR."""
     for member in members:
         broker = draft.broker(member.broker_id)
+        # A member of the ISR must be able to lead: its broker is active, and its log directory is online.
         if broker is None or not draft.may_lead(member.broker_id, before):
             return ErrorCode.INELIGIBLE_REPLICA
         if member.broker_epoch not in (_ANY_EPOCH, broker.epoch):

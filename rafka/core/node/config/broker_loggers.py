@@ -69,7 +69,10 @@ class BrokerLoggers:
         self._switch_request_log()
 
     def take(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
-        """Serve a DescribeConfigs or IncrementalAlterConfigs that names loggers. It is a `RequestCheck`."""
+        """Serve a DescribeConfigs or IncrementalAlterConfigs that names loggers.
+
+        Return True if the request was taken, and False if the router is to serve it as usual (see `RequestCheck`).
+        """
         body: Any = request.body
         logger_resources = [
             resource for resource in body.resources if resource.resource_type == BROKER_LOGGER
@@ -95,6 +98,7 @@ class BrokerLoggers:
         if not others:
             stages.out.effects.append(Reply(request.conn, request.correlation, results.add_to(empty, now)))
             return True
+        # The router serves the other resources, and the results for the loggers are added to its response.
         stages.amend(request, results.add_to)
         head = request.conn, request.correlation, request.api_key, request.api_version, request.client_id
         self.router.serve(Requested(*head, replaced(body, resources=others)), client, now)

@@ -1,10 +1,17 @@
 """Runs erasures on one broker, and answers DescribeErasures with the progress of each copy of the records.
 
-An erasure removes the records with certain keys from a topic. Each replica does this in a pass over its log, which
-consists of steps. One step runs at a time, and the replicas take turns.
+An erasure is an order to remove the records with certain keys from a topic. The metadata has a list of erasures for
+each topic. An erasure covers the batches of the leader epochs before it, so later records with the same key stay. A
+log's covered offset is the end of the batches that any erasure covers.
 
-The journal, which the broker's logs share, may have any small write of the last minutes, even of records that their
-log no longer has. It is therefore purged after each new erasure, each finished pass and each removed replica.
+Each replica removes the records in a pass over its log (`log/erasure/eraser.py`), which consists of steps. One step
+runs at a time, and the replicas take turns. A replica has applied an erasure once a finished pass has reached the
+covered offset, and no more covered batches can arrive. This service only reports the progress of this broker's
+copies; the client combines the reports of all brokers.
+
+The journal is a write-ahead log that the broker's logs share, so that one sync makes the small appends of many logs
+durable. It keeps copies of recent appends, even of records that their own log no longer has. It is therefore purged
+after each new erasure, each finished pass and each removed replica.
 """
 
 import re
@@ -44,8 +51,13 @@ IDLE_NS: Final = 1_000 * MS
 """The time between two checks of the replicas. BUSY_NS applies instead while a replica has work."""
 RETRY_NS: Final = 200 * MS
 DOUBLINGS_MAX: Final = 8
+"""How often the pause after a failed step, which starts at RETRY_NS, is doubled at most."""
 VISIT_NS: Final = 10_000
+"""The estimated CPU time of checking one replica."""
 _DIRECTORY: Final = re.compile(r"(.*)-([0-9]+)(?:\.([0-9a-f]{32})-(?:delete|stray))?")
+"""Matches a log directory. The groups are the topic, the partition, and the topic id if the directory was renamed
+as deleted or stray.
+"""
 
 
 @mutable(repr=False)
@@ -57,7 +69,9 @@ class ReplicaErasure:
     problem: str = ""
     """What the work waits for, or its last failure."""
     failures: int = 0
+    """The number of steps that have failed since the last finished pass."""
     retry_at: int = 0
+    """The monotonic time before which no step is queued, after a failure."""
     is_queued: bool = False
     """Whether a step is queued or running."""
 
@@ -99,6 +113,7 @@ class ErasureService:
                 self._purge_journal()
                 self._drop_chunks(name)
                 node.out.alarms.set(self._check, MonoNs(0))
+        # A reassignment may have taken a replica away from this broker, while the journal still has its records.
         if any(
             topic.name in image.erasures and image.node_id not in topic.partitions[index].replicas
             for topic, index in image.changes.led
@@ -110,8 +125,10 @@ class ErasureService:
             self._node.partitions.journal.purge()
 
     def _drop_chunks(self, topic: str) -> None:
-        """Invalidate readers' positions in chunks from the object store, because a chunk is filtered when it is
-        loaded.
+        """Invalidate readers' positions in the data that was loaded from the object store.
+
+        A tiered log loads that data in chunks, which are runs of batches. Erased records are filtered out when a
+        chunk is loaded, so a chunk that was loaded before the new erasure may still have them.
         """
         for partition in (self._node.partitions.by_name(topic) or {}).values():
             if partition.log.config.tiering is not None and not self._node.is_opening(partition):
@@ -120,6 +137,7 @@ class ErasureService:
     # ---- passes --------------------------------------------------------------------------------------
 
     def _check(self, now: Now) -> None:
+        """Begin a sweep, which visits each replica that has work or belongs to a topic with erasures."""
         node = self._node
         if self._is_serving:
             replicas = (
@@ -130,6 +148,7 @@ class ErasureService:
             self._sweep.begin(dict.fromkeys([*self._work, *replicas]), now)
 
     def _schedule(self, now: Now) -> None:
+        """Set the alarm for the next sweep, when one has ended."""
         if self._work or self._node.image.erasures:
             self._node.out.alarms.set(self._check, MonoNs(now.mono + (BUSY_NS if self._work else IDLE_NS)))
 
@@ -147,11 +166,17 @@ class ErasureService:
         return VISIT_NS
 
     def _step(self, partition: Partition, work: ReplicaErasure) -> Script[RafkaError | str | None]:
-        """Run a replica's next step; return its failure, or what it waits for."""
+        """Run a replica's next step.
+
+        Return None if the step has run or was interrupted, an error if it has failed, and a text that says what the
+        replica waits for if no step can run yet.
+        """
         log, following = partition.log, partition.following
         if not self._is_serving or log.is_offline:
             return "the log is closed"
         if work.eraser is None or not work.eraser.is_current:
+            # A follower whose log ends within the covered batches, and below its leader's high watermark, may fetch
+            # more of them. A pass that began now would have to be followed by another.
             is_behind = following is not None and log.covered_offset() < following.leaders_watermark
             is_behind = is_behind and log.covered_offset() == log.log_end_offset
             work.eraser = None if is_behind or log.is_truncating else next_pass(log, partition.high_watermark)
@@ -160,11 +185,13 @@ class ErasureService:
         step = work.eraser.next_step(partition.high_watermark, self._node.router.stages.now)
         if isinstance(step, str):
             return step
+        # Stop early if the log goes offline. A shutdown stops the step too, but not while files are being swapped.
         return (yield from until(lambda: log.is_offline or not (self._is_serving or log.is_swapping), step))
 
     def _stepped(
         self, stepped: tuple[Partition, ReplicaErasure], result: RafkaError | str | None, now: Now
     ) -> None:
+        """Record the result of `_step`, and queue the next step at once unless the replica failed or must wait."""
         partition, work = stepped
         log = partition.log
         work.is_queued = False
@@ -187,7 +214,11 @@ class ErasureService:
     # ---- DescribeErasures ----------------------------------------------------------------------------
 
     def handle(self, event: Requested, _client: ClientIdentity, _now: Now) -> None:
-        """Answer once the data directory is listed."""
+        """Answer a DescribeErasures request.
+
+        A request with a `list_from` of 0 or more wants a page of the topic's erasures. With -1 it wants the state
+        of the copies, which includes leftover directories, so the data directory is listed first.
+        """
         assert isinstance(event.body, DescribeErasuresRequest)
         run(_list_root(is_needed=event.body.list_from < 0), self._node.out, bind(self._answer, event))
 
@@ -246,6 +277,12 @@ class ErasureService:
         return [index for index in range(first, len(erasures)) if erasures[index] in matched]
 
     def _partition(self, topic: TopicImage, state: PartitionImage) -> PartitionErasure:
+        """Describe how far a partition's erasures have been applied, in the object store and in the local replica.
+
+        `store_count` is the number of erasures that are complete in the object store. The local replica has applied
+        the first `erased_count` erasures below `erased_offset`. That offset is INT64_MAX if no more covered batches
+        can arrive, which means that the replica is done with those erasures.
+        """
         described = PartitionErasure(
             replicas=list(state.replicas), leader_id=state.leader, leader_epoch=state.leader_epoch
         )
@@ -259,29 +296,36 @@ class ErasureService:
             return described
         log, work = partition.log, self._work.get(partition)
         described.store_problem = "" if log.remote is None else log.remote.erasure_problem
+        # The progress of the last finished pass, or None if there was none for this list of erasures.
         progress = log.erasure.checked(log.config.erasures)
         described.end_offset = log.covered_offset()
         described.problem = "" if work is None else work.problem
         # A pass counts once the journal has been told of its end.
         is_ending = work is not None and work.eraser is not None and work.eraser.goal == progress
         if log.config.erasures is not None and log.config.erasures.epoch_of(state.index) < 0:
+            # No erasure concerns this partition, so it has nothing to do.
             described.erased_count, described.erased_offset = len(log.config.erasures.entries), INT64_MAX
         elif progress is not None and not is_ending and not log.is_truncating:
             described.erased_count = progress.erasures
+            # The progress is also final if the pass has reached the end of the covered batches, and a later batch
+            # is committed: that batch has a later leader epoch, so no covered batch can follow.
             is_final = progress.is_final or described.end_offset <= progress.offset < partition.high_watermark
             described.erased_offset = INT64_MAX if is_final else progress.offset
         return described
 
     def _is_leftover(self, topic: TopicImage, name: str) -> bool:
         """Return whether a directory may have records of a topic, and is none of this broker's replicas."""
-        parts = _DIRECTORY.fullmatch(name)
-        if parts is None or parts[3] is not None:
-            return parts is not None and (parts[1] == topic.name or parts[3] == topic.topic_id.hex())
-        states = topic.partitions[int(parts[2]) : int(parts[2]) + 1]
-        return parts[1] == topic.name and not any(
+        matched = _DIRECTORY.fullmatch(name)
+        if matched is None or matched[3] is not None:
+            # The name is no log directory, or that of a directory that was renamed as deleted or stray.
+            return matched is not None and (matched[1] == topic.name or matched[3] == topic.topic_id.hex())
+        # The slice is empty if the topic has no partition with this index.
+        states = topic.partitions[int(matched[2]) : int(matched[2]) + 1]
+        return matched[1] == topic.name and not any(
             self._node.image.node_id in state.replicas for state in states
         )
 
 
 def _list_root(*, is_needed: bool) -> Script[DiskEvent]:
+    """List the data directory if `is_needed`, and otherwise return an empty listing without using the disk."""
     return (yield List(ROOT)) if is_needed else Listed(ROOT, NO_ANSWER, [])

@@ -66,8 +66,11 @@ class RestoredCopy:
             self.out.effects.append(Unlink(RESTORED))
 
     def admits(self, request: object) -> bool:
-        """Return False for the registration of a broker whose directory was copied at another time than the
-        metadata.
+        """Return False for the registration of a broker whose directory is of another time than the metadata.
+
+        A broker is admitted if the metadata does not know it, if it has registered since the restore, if it stopped
+        in the broker epoch that the metadata has, or if the registration in the metadata is of this run or of an
+        earlier run on this directory. An incarnation is one such run.
 
         A broker without a clean shutdown is admitted with a warning. Each incarnation is logged once.
         """
@@ -77,21 +80,21 @@ class RestoredCopy:
             return True
         image = self.quorum.image
         node_id = request.broker_id
-        stopped_in = request.previous_broker_epoch
+        shutdown_epoch = request.previous_broker_epoch
         broker = image.brokers.get(node_id)
         if (
             broker is None
             or broker.epoch >= image.restored_offset
-            or broker.epoch == stopped_in
+            or broker.epoch == shutdown_epoch
             or broker.incarnation_id == request.incarnation_id
-            or (0 <= stopped_in < broker.epoch and broker.incarnation_id in request.earlier_incarnations)
+            or (0 <= shutdown_epoch < broker.epoch and broker.incarnation_id in request.earlier_incarnations)
         ):
             return True
         if self._doubted.get(node_id) != request.incarnation_id:
             self._doubted[node_id] = request.incarnation_id
-            if stopped_in < 0:
+            if shutdown_epoch < 0:
                 self.out.note("warning", "backup may be inconsistent", node=node_id, reason=NOT_STOPPED)
             else:
-                reason = OTHER_TIME.format(age="older" if stopped_in < broker.epoch else "newer")
+                reason = OTHER_TIME.format(age="older" if shutdown_epoch < broker.epoch else "newer")
                 self.out.note("error", "backup is inconsistent", node=node_id, reason=reason)
-        return stopped_in < 0
+        return shutdown_epoch < 0

@@ -2,14 +2,20 @@
 
 There are two operations, and each replaces one file atomically:
 
-- `move` is for voters that all still exist, at other addresses. It writes the new addresses to a file beside the
-  log, and nothing is lost.
-- `force` makes this node the only voter. It writes a snapshot that supersedes the log (`raft/forced.py`).
+ - `move` is for voters that all still exist, at other addresses. It writes the new addresses to a file beside the
+   log, and nothing is lost.
+ - `force` makes this node the only voter. It writes a snapshot that supersedes the log (`raft/forced.py`).
 
-A forced snapshot contains the node's whole log, committed or not, as if the node had won an election. The brokers'
-logs may still be newer than that. The snapshot therefore fences all brokers, skips the epochs and ids that the lost
-voters may have handed out, and trusts no ISR. docs/decisions/0069-force-a-quorum-by-a-snapshot.md has the
-reasoning.
+A forced snapshot contains the node's whole log, committed or not, as if the node had won an election. The lost
+voters may have committed more than that, so the snapshot takes three precautions. It fences all brokers. It skips
+the leader epochs and producer ids that the lost voters may have handed out. And it empties the ISRs, which may be
+outdated, wherever the controller can elect a leader without one.
+
+The controller does that by comparing logs: when neither the ISR nor the ELR (KIP-966) has a candidate, it chooses
+by the logs that the replicas report. This requires the ELR feature, more than one replica, and support by every
+node. Any other partition keeps the last member of its ISR, and waits for that broker.
+
+docs/decisions/0069-force-a-quorum-by-a-snapshot.md has the reasoning.
 """
 
 from collections.abc import Mapping
@@ -39,7 +45,11 @@ from rafka.core.types import File
 
 
 def read(quorum: RaftManager) -> Script[None]:
-    """Load the stored state into a new manager, which is never opened, and its image. Raises RafkaError."""
+    """Load the stored state into a new manager, which is never opened, and its image. Raises RafkaError.
+
+    This also sets `quorum.dated_ms` to the timestamp of the last record, from which `force` takes the metadata's
+    age.
+    """
     stored = yield from quorum.load()
     if isinstance(stored, str):
         raise RafkaError(stored)
@@ -76,14 +86,16 @@ def force(quorum: RaftManager, address: Address, wall_ms: int) -> Script[None]:
     _skip_numbers(image, max(0, wall_ms - quorum.dated_ms), wall_ms)
     listener = next(iter(raft.voters.voters.values())).endpoints[0].name
     alone = VoterSet([Voter(raft.key, (VoterEndpoint(listener, *address),))])
+    # `contained_ms` is the timestamp of the last record that the snapshot contains, which here is the present.
     data = encode_image(image, snapshot.epoch, alone, contained_ms=wall_ms, wall_ms=wall_ms)
     yield from replace(snapshot_file(DIRECTORY, snapshot), data, quorum.files.log.attempt())
 
 
 def _fence_all(image: Image, voters: VoterSet) -> None:
-    """Fence all brokers: first the other voters, and this node last.
+    """Fence all brokers: first the other voters, then the brokers that are no voters, and this node last.
 
-    The order matters where elections do not compare logs, because there the last member of an ISR must return.
+    Fencing removes a broker from each ISR, except for the last member. A partition whose logs cannot be compared
+    has no leader until that member returns, so the brokers that are most likely to be lost go first.
     """
     draft = Draft(image)
     for node_id in sorted(
@@ -96,10 +108,18 @@ def _fence_all(image: Image, voters: VoterSet) -> None:
 
 
 def _skip_numbers(image: Image, age_ms: int, wall_ms: int) -> None:
-    """Skip leader epochs and producer ids as after a restore, and let every election wait for all replicas' logs."""
+    """Skip leader epochs and producer ids, and empty the ISR and ELR of each partition whose logs can be compared.
+
+    The records are those of a restore from a backup (`restore_records.py`). The older the metadata is, the more
+    elections it may have missed, so the leader epochs grow by a step that depends on `age_ms`. Producer ids
+    continue from a number that is derived from the wall clock.
+    """
     draft = Draft(image)
     for record in restore_records(image, age_ms, wall_ms):
         if isinstance(record, ProducerIdsRecord):
+            # This field becomes the image's `restored_offset`. A broker that was registered below that offset is
+            # refused if its last clean shutdown has another broker epoch than the metadata (`restored_copy.py`).
+            # Here brokers may well have registered again with the lost voters, so the lowest value lets them in.
             record.broker_epoch = 1  # unlike a backup's, this metadata admits brokers that stopped later
         elif isinstance(record, PartitionRecord):
             topic = image.topics_by_id[record.topic_id]

@@ -13,8 +13,8 @@ from rafka.core.types import ConnId, Now
 class QuorumHandler:
     """Passes requests to the metadata quorum.
 
-    `follows` is called with the connection and the node id of each replica that fetches. It is None on a single
-    node.
+    `follows` is called with the connection and the node id of each replica that fetches, so that the tracking of
+    the nodes' liveness knows whose connection it is. It is None on a single node.
     """
 
     def __init__(self, quorum: RaftManager, follows: Callable[[ConnId, int], None] | None) -> None:
@@ -32,7 +32,7 @@ class QuorumHandler:
         operate(self._quorum, event, now, client.listener)
 
     def take_metadata_fetch(self, event: Requested, _client: ClientIdentity, now: Now) -> bool:
-        """Serve a Fetch if a replica of the metadata log sent it; a `RequestCheck`."""
+        """Serve a Fetch if a replica of the metadata log sent it, and return whether it did (see `RequestCheck`)."""
         body: Any = event.body
         if (body.replica_state.replica_id < 0 and body.replica_id < 0) or not is_replica_fetch(event):
             return False

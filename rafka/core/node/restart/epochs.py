@@ -47,6 +47,7 @@ class LeaderEpochs:
     is_pending: bool = False
     """Whether the metadata log still lacks records of this start."""
     is_writing: bool = False
+    """Whether the records have been given to the metadata log, and the result is still awaited."""
     is_done: bool = False
     """Whether every log is safe to append to in its present epoch."""
     _log_ends: bytes = b""
@@ -73,6 +74,7 @@ class LeaderEpochs:
         digest = digest_of(self.partitions)
         if is_restored or self._log_ends != digest:
             self._held = list(self.partitions)
+        # A digest of full length shows that the last shutdown was clean, so no crash explains the difference.
         if self._held and not is_restored and len(self._log_ends) == len(digest):
             self.out.note("warning", "log ends changed", reason=CHANGED)
         for partition in self._held:

@@ -50,8 +50,11 @@ def reuses_sequence(log: Log, header: Header, verdict: ErrorCode | Duplicate) ->
     if not header.is_transactional:
         return False
     if isinstance(verdict, Duplicate):
-        first = None if log.transactions is None else log.transactions.open.get(header.producer_id)
-        return first is None or verdict.base_offset < first
+        transaction_start = (
+            None if log.transactions is None else log.transactions.open.get(header.producer_id)
+        )
+        # A batch from before the producer's open transaction belongs to a transaction that has ended.
+        return transaction_start is None or verdict.base_offset < transaction_start
     stored = log.producers.batches_of(header.producer_id, header.producer_epoch)
     return any(sequence == header.base_sequence for sequence, _, _ in stored)
 
@@ -79,6 +82,7 @@ class RepeatChecker:
         return _DEPOSED if is_deposed() else verdict
 
     def _compare(self, log: Log, base_offset: int, sent: Batch) -> Script[BatchRejection | None]:
+        """Read the stored batch, and return None if the sent batch is a retry of it, or else the rejection."""
         stored = yield from log.read_batch_at(base_offset)
         for _ in range(READ_ATTEMPTS - 1):
             if stored is ErrorCode.KAFKA_STORAGE_ERROR:

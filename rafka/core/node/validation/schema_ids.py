@@ -61,6 +61,7 @@ class SchemaIdReader:
     _epoch: int = -1
     """The leader epoch in which the log was read. Another leader may have other records at the same offsets."""
     _end: int = 0
+    """The end offset up to which the current round reads."""
     _is_wanted: bool = False
     """Whether another round is to begin when the current one ends."""
 
@@ -86,6 +87,7 @@ class SchemaIdReader:
             self._fetched(event.body, now)
 
     def _leader(self) -> tuple[int, int]:
+        """Return the leader and the leader epoch of the topic's first partition; (-1, -1) if the topic is gone."""
         topic = self.brokers.image.topic(self.topic)
         if topic is None or topic.topic_id != self.topic_id or not topic.partitions:
             return -1, -1
@@ -115,6 +117,7 @@ class SchemaIdReader:
             self._read_on(ErrorCode.NONE, now)
 
     def _read_on(self, code: ErrorCode, now: Now) -> None:
+        """Read the next batches, or end the round if `code` is an error or the end offset is reached."""
         leader, epoch = self._leader()
         if code or self._offset >= self._end:
             self._finish(code.name if code else "", now)
@@ -177,22 +180,24 @@ class SchemaIdReader:
         return UNPACKED_BYTES_MAX if header.codec else len(batch)
 
     def _apply(self, key: dict[str, object], value: dict[str, object] | None) -> None:
+        """Apply one record of the registry, which registers a schema version or, without a value, deletes it."""
         subject, version = key.get("subject"), key.get("version")
         if key.get("keytype") != "SCHEMA" or not isinstance(subject, str) or not isinstance(version, int):
             return
         new_id = None if value is None else value.get("id")
         if value is not None and not isinstance(new_id, int):
             return
-        name = blake2b(ascii((subject, version)).encode(), digest_size=16).digest()
-        if (old_id := self._versions.pop(name, None)) is not None:
+        version_digest = blake2b(ascii((subject, version)).encode(), digest_size=16).digest()
+        if (old_id := self._versions.pop(version_digest, None)) is not None:
             self.ids[old_id] -= 1
             if not self.ids[old_id]:
                 del self.ids[old_id]
         if isinstance(new_id, int):
-            self._versions[name] = new_id
+            self._versions[version_digest] = new_id
             self.ids[new_id] += 1
 
     def _finish(self, failure: str, now: Now) -> None:
+        """End the round. `failure` is empty if it has succeeded. Only the first failure in a row is logged."""
         if not failure:
             self.succeeded = self.begun
         else:

@@ -1,9 +1,15 @@
 """Lets produce requests wait while this broker takes over a diskless partition.
 
 A diskless partition keeps its records in the object store, so its new leader must first rebuild the log from there.
-That is a takeover. Waiting for it is faster than refusing. A refused client asks for metadata between its retries.
-Each Metadata request waits for the produces before it on the connection, which take as long as the upload of a
-bundle of batches, and it holds back the produces behind it.
+That is a takeover. A produce to such a partition is answered once its batch is uploaded in a bundle, an object with
+the batches of many partitions.
+
+Letting produces wait is faster than refusing them. A refused client puts a Metadata request between its retries. A
+connection's requests are answered in order, so each Metadata request waits for the upload of the produces before
+it, and holds back the produces behind it. The connection's backlog then drains by only one upload at a time.
+
+A takeover that succeeds needs no method here. The caller makes the partition a leader and calls `wake`, and `wait`
+then sees that the partition no longer follows.
 """
 
 from collections.abc import Callable
@@ -21,7 +27,12 @@ from rafka.core.types import ConnId, MonoNs, Now
 _MAY_OVERTAKE = BatchRejection(
     ErrorCode.NOT_ENOUGH_REPLICAS, "the new leader lacks the producer's earlier batches"
 )
-"""The earlier batches may have been refused before this broker had a log that could remember the refusal."""
+"""The retriable refusal of a batch that is not the first of its producer, when the log does not know the producer.
+
+The earlier batches may have been refused during the change of leader. If this batch were accepted, it would
+overtake their retries. A log normally prevents that by remembering the batches that it has refused
+(`log/producers.py`), but this broker had no log for the partition at that time.
+"""
 
 
 @mutable(repr=False)
@@ -30,10 +41,11 @@ class Takeovers:
 
     alarms: Alarms[Alarm]
     wait_ns: int
+    """How long produces wait for a takeover at most, counted from its beginning."""
     wake: Callable[[], None]
     """Continues the validations that are waiting."""
     _deadlines: dict[Partition, int] = field(factory=dict)
-    """The earliest comes first."""
+    """The monotonic time at which the waiting for each takeover ends. The earliest comes first."""
 
     def begin(self, partition: Partition, now: Now) -> None:
         """Let a partition's produces wait until it leads."""
@@ -48,20 +60,28 @@ class Takeovers:
     def wait(
         self, partition: Partition, header: Header, conn: ConnId, timeout_ms: int, now: Now
     ) -> CpuSteps[BatchRejection | None]:
-        """Wait for a takeover, unless the request could time out first.
+        """Wait until a takeover succeeds, fails or reaches its deadline. Do not wait if the request could time out
+        first.
 
-        The broker's own writers never wait, because they share one queue.
+        Return a rejection if the batch could overtake earlier batches of its producer (see `_MAY_OVERTAKE`).
+        Otherwise return None, and the caller goes on with the usual checks.
+
+        The broker's own writers never wait. They all use LOCAL_CONN, and the produces of a connection are validated
+        in order, so one waiting write would hold up all the others.
         """
         deadline = self._deadlines.get(partition)
         if deadline is None or conn == LOCAL_CONN:
             return None
-        is_patient = deadline <= now.mono + timeout_ms * 1_000_000
-        while is_patient and partition.following is not None and self._deadlines.get(partition) == deadline:
+        can_wait = deadline <= now.mono + timeout_ms * 1_000_000
+        while can_wait and partition.following is not None and self._deadlines.get(partition) == deadline:
             yield WAIT
-        is_unknown = header.producer_id >= 0 and partition.log.producers.epoch_of(header.producer_id) < 0
-        return _MAY_OVERTAKE if is_unknown and header.base_sequence > 0 else None
+        is_unknown_producer = (
+            header.producer_id >= 0 and partition.log.producers.epoch_of(header.producer_id) < 0
+        )
+        return _MAY_OVERTAKE if is_unknown_producer and header.base_sequence > 0 else None
 
     def _expire(self, now: Now) -> None:
+        """Give up the takeovers whose deadline has passed, and set the alarm for the next one."""
         while self._deadlines:
             partition, deadline = next(iter(self._deadlines.items()))
             if deadline > now.mono:
