@@ -29,7 +29,9 @@ def perform_step(step: NodeStep, listener: tuple[str, str, int]) -> Steps[None]:
     directory = Uuid(step.directory_id)
     match step.action:
         case NodeAction.MOVE:
-            # An old view can show the old and new replicas of a move that has ended, and the plan keeps as many.
+            # The plan may come from outdated metadata, which lists both the old and the new replicas of a reassignment
+            # that has since ended. Its target then has too many replicas, and `may_resize=False` makes the controller
+            # refuse it.
             wanted = {(move.topic, move.index): move.after for move in step.moves}
             return (yield from reassign(wanted, [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION], may_resize=False))
         case NodeAction.ADD_VOTER:

@@ -80,7 +80,8 @@ class _Threads:
                         reply = driver.perform(steps.send(reply))
             except StopIteration:
                 with self._lock:
-                    if not woken.is_set():  # or its resource may be back
+                    # A task that was woken while it ended runs again, because its resource may exist again.
+                    if not woken.is_set():
                         del self._woken[task]
                         return
             except Exception:  # a fault with one cluster must not stop the others

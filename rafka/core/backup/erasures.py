@@ -44,7 +44,9 @@ def newest_erasures(
     by_topic = yield from _stored_erasures(catalogue, point, wanted)
     # The second is the lists that the operator has saved outside the backup.
     additional = list(_with_forks(image_of((yield from read_state(point)).metadata), saved)) if saved else []
-    # A new chain's first point is cut before its full copy, so the old chain may have gone beyond it.
+    # The third is the last point of the previous chain, if there is one. The state of a new chain's first point is
+    # fixed before its full copy is made, and the previous chain goes on adding points during that copy. The previous
+    # chain's last point may therefore have newer erasures than the catalogue's last point.
     for previous in [other for other in catalogue.points[:-1] if other.chain != last.chain][-1:]:
         if previous.time_ms >= last.time_ms:
             image = image_of((yield from read_state(previous)).metadata)

@@ -35,25 +35,25 @@ from rafka.formats.datatypes import DataType
 
 STATEMENT_CHARACTERS = 250_000
 ROW_FAULTS = (
-    1048,
-    1062,
-    1264,
-    1265,
-    1292,
-    1364,
-    1366,
-    1367,
-    1406,
-    1411,
-    1416,
-    1451,
-    1452,
-    1644,
-    1690,
-    3140,
-    3157,
-    3819,
-    4025,
+    1048,  # null in a NOT NULL column
+    1062,  # duplicate key
+    1264,  # value out of range
+    1265,  # data truncated
+    1292,  # incorrect value, such as a date
+    1364,  # column without a default
+    1366,  # incorrect value for a column
+    1367,  # illegal value for a type
+    1406,  # data too long
+    1411,  # incorrect value for a function
+    1416,  # bad geometry
+    1451,  # row is referenced by a foreign key
+    1452,  # parent row is missing
+    1644,  # a trigger's SIGNAL
+    1690,  # result out of range
+    3140,  # invalid JSON
+    3157,  # JSON too deep
+    3819,  # CHECK violated (MySQL)
+    4025,  # CHECK violated (MariaDB)
 )
 """The codes of errors that a row causes: a null, a duplicate, a value that does not fit, a foreign key, a trigger's
 SIGNAL, bad JSON, a CHECK.

@@ -300,7 +300,8 @@ class ErasureService:
         progress = log.erasure.checked(log.config.erasures)
         described.end_offset = log.covered_offset()
         described.problem = "" if work is None else work.problem
-        # A pass counts once the journal has been told of its end.
+        # A pass that has saved its progress is reported only after `_stepped` has started the purge of the journal.
+        # Otherwise the response could show both the replica and the journal as done too early.
         is_ending = work is not None and work.eraser is not None and work.eraser.goal == progress
         if log.config.erasures is not None and log.config.erasures.epoch_of(state.index) < 0:
             # No erasure concerns this partition, so it has nothing to do.

@@ -2,9 +2,9 @@
 
 There are two operations, and each replaces one file atomically:
 
- - `move` is for voters that all still exist, at other addresses. It writes the new addresses to a file beside the
-   log, and nothing is lost.
- - `force` makes this node the only voter. It writes a snapshot that supersedes the log (`raft/forced.py`).
+- `move` is for voters that all still exist, at other addresses. It writes the new addresses to a file beside the
+  log, and nothing is lost.
+- `force` makes this node the only voter. It writes a snapshot that supersedes the log (`raft/forced.py`).
 
 A forced snapshot contains the node's whole log, committed or not, as if the node had won an election. The lost
 voters may have committed more than that, so the snapshot takes three precautions. It fences all brokers. It skips
@@ -120,7 +120,7 @@ def _skip_numbers(image: Image, age_ms: int, wall_ms: int) -> None:
             # This field becomes the image's `restored_offset`. A broker that was registered below that offset is
             # refused if its last clean shutdown has another broker epoch than the metadata (`restored_copy.py`).
             # Here brokers may well have registered again with the lost voters, so the lowest value lets them in.
-            record.broker_epoch = 1  # unlike a backup's, this metadata admits brokers that stopped later
+            record.broker_epoch = 1
         elif isinstance(record, PartitionRecord):
             topic = image.topics_by_id[record.topic_id]
             if draft.compares_logs(topic.partitions[record.partition_id]):
