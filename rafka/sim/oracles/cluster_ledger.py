@@ -1,4 +1,8 @@
-"""The ledger of a cluster, and the losses that it allows."""
+"""Adapts the ledger, which checks what clients send and read (`ledger.py`), to a cluster.
+
+In a cluster, the replication oracle decides whether a partition may have lost records, and checks durability. A
+holder is a replica without which nothing can have been committed (`holders.py`).
+"""
 
 from collections.abc import Collection
 
@@ -71,13 +75,22 @@ class ClusterLedger(Ledger):
         return self.allows(UNREADABLE_PARTITION, when=self._has_only_corrupt_copies(key))
 
     def _has_only_corrupt_copies(self, key: str) -> bool:
+        """Return whether a partition depends on corrupt replicas alone.
+
+        Without a leader, that is so if a holder is corrupt and no intact holder has all acknowledged records. With
+        a leader, it is so if the leader is the only replica in sync and its log is corrupt.
+        """
         partition = self.replication.partition(key)
         state = partition.state
         if state is not None and state.leader < 0:
             end, corrupt = self.book(key).acked_end, self.corrupt_nodes(key)
-            held = holders(partition.replicas.values(), state)
-            complete = {one.node_id for one in held if one.end >= end and not one.has_new_disk}
-            return complete <= corrupt and any(one.node_id in corrupt for one in held)
+            partition_holders = holders(partition.replicas.values(), state)
+            complete = {
+                holder.node_id
+                for holder in partition_holders
+                if holder.end >= end and not holder.has_new_disk
+            }
+            return complete <= corrupt and any(holder.node_id in corrupt for holder in partition_holders)
         if state is None or not self.has_corrupt_leader(state):
             return False
         view = partition.replica(state.leader).view

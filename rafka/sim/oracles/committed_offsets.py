@@ -1,4 +1,7 @@
-"""Checks that acknowledged offset commits outlast their coordinator (GR3), without a request of its own."""
+"""Checks that acknowledged offset commits survive a change or restart of their coordinator (invariant GR3).
+
+The check sends no requests. It watches those of the library's clients, and reads the coordinators' memory.
+"""
 
 from collections.abc import Callable, Iterable
 
@@ -13,25 +16,33 @@ from rafka.sim.oracles.ledger import Ledger
 
 
 def watch_offsets(client: CoordinatorClient, ledger: Ledger, may_be_stale: Callable[[str], bool]) -> None:
-    """Show the ledger each attempt of a client to commit or fetch offsets: an unanswered one may take effect later.
+    """Report to the ledger each attempt of a client to commit or fetch offsets.
 
-    may_be_stale: whether a deposed coordinator still serves a group.
+    Single attempts matter, because an unanswered one may take effect later. `may_be_stale` says whether a deposed
+    coordinator still serves a group.
     """
     group, commit, fetch = client.group_id, client._commit_once, client._committed_once  # noqa: SLF001
 
     def watched_commit(left: Positions, member_id: str, generation: int) -> Steps[None]:
-        attempts = ledger.commits(group, {str(place): one.offset for place, one in left.items()}, generation)
+        attempts = ledger.commits(
+            group, {str(partition): position.offset for partition, position in left.items()}, generation
+        )
         yield from commit(left, member_id, generation)
         if not ledger.may_lose_commits(group):
             ledger.committed(attempts)
 
     def watched_fetch(places: list[TopicPartition]) -> Steps[Positions]:
         since, was_stale = ledger.instant(), may_be_stale(group)
-        found = yield from fetch(places)
+        positions = yield from fetch(places)
         if not ledger.allows(DEPOSED_COORDINATOR, when=was_stale or may_be_stale(group)):
-            for place in places:
-                ledger.fetched(group, str(place), found[place].offset if place in found else -1, since)
-        return found
+            for partition in places:
+                ledger.fetched(
+                    group,
+                    str(partition),
+                    positions[partition].offset if partition in positions else -1,
+                    since,
+                )
+        return positions
 
     vars(client).update(_commit_once=watched_commit, _committed_once=watched_fetch)
 
@@ -39,11 +50,13 @@ def watch_offsets(client: CoordinatorClient, ledger: Ledger, may_be_stale: Calla
 def check_coordinators(nodes: Iterable[Node], ledger: Ledger) -> None:
     """Check the offsets that the coordinators of a cluster at rest have loaded. Raises: Violation."""
     for node in nodes:
-        log = node.image.topic(OFFSETS_TOPIC)
-        if log is None:
+        offsets_topic = node.image.topic(OFFSETS_TOPIC)
+        if offsets_topic is None:
             continue
         for group, key in ledger.commit_keys:
-            if (shard := node.groups.shards.get(partition_for(group, len(log.partitions)))) is not None:
+            if (
+                shard := node.groups.shards.get(partition_for(group, len(offsets_topic.partitions)))
+            ) is not None:
                 topic, _, index = key.rpartition("-")
-                found = shard.offsets.find(group, (topic, int(index)))
-                ledger.fetched(group, key, -1 if found is None else found.offset, ledger.instant())
+                committed = shard.offsets.find(group, (topic, int(index)))
+                ledger.fetched(group, key, -1 if committed is None else committed.offset, ledger.instant())

@@ -27,16 +27,19 @@ from rafka.sim.world.host import Host
 
 @attrs.frozen
 class _StoredReplica:
-    """last: the leader epoch and the last offset of the last batch."""
+    """The batches that one host's files have of a partition."""
 
     host: str
     start: int
+    """The log start offset."""
     batches: list[Batch]
     last: tuple[int, int]
+    """The leader epoch and the last offset of the last batch."""
 
 
 def compare_compacted(hosts: Sequence[Host], ledger: Ledger, codecs: Codecs) -> None:
     """Check the most advanced replicas of each partition that a cleaner has visited. Raises: Violation."""
+    # The directories with a cleaner checkpoint. The identity file distinguishes topics that had the same name.
     cleaned = {
         (name.partition("/")[0], _content(host, f"{name.partition('/')[0]}/{IDENTITY}"))
         for host in hosts
@@ -45,17 +48,17 @@ def compare_compacted(hosts: Sequence[Host], ledger: Ledger, codecs: Codecs) -> 
     }
     for directory, identity in sorted(cleaned):
         replicas = list(_replicas(hosts, directory, identity, ledger))
-        last = max((one.last for one in replicas), default=None)
-        replicas = [one for one in replicas if one.last == last]
-        start = max((one.start for one in replicas), default=0)
-        served = [_served(one.batches, start, codecs) for one in replicas]
-        for other, found in zip(replicas[1:], served[1:], strict=True):
+        last = max((replica.last for replica in replicas), default=None)
+        replicas = [replica for replica in replicas if replica.last == last]
+        start = max((replica.start for replica in replicas), default=0)
+        served = [_served(replica.batches, start, codecs) for replica in replicas]
+        for other, other_served in zip(replicas[1:], served[1:], strict=True):
             ledger.count("IS13")
-            if found != served[0]:
-                first, second = sorted(served[0] - found), sorted(found - served[0])
+            if other_served != served[0]:
+                only_first, only_other = sorted(served[0] - other_served), sorted(other_served - served[0])
                 raise Violation(
                     "IS13",
-                    f"{directory}: only {replicas[0].host} has {first[:3]}, and only {other.host} has {second[:3]}",
+                    f"{directory}: only {replicas[0].host} has {only_first[:3]}, and only {other.host} has {only_other[:3]}",
                 )
 
 
@@ -84,7 +87,7 @@ def _served(batches: list[Batch], start: int, codecs: Codecs) -> set[str]:
     for batch, header in batches:
         if header.last_offset < start:
             continue
-        records = [one for one in records_of(batch, codecs) if one.offset >= start]
+        records = [record for record in records_of(batch, codecs) if record.offset >= start]
         if not header.is_transactional:
             committed += records
         elif not header.is_control:
@@ -92,8 +95,14 @@ def _served(batches: list[Batch], start: int, codecs: Codecs) -> set[str]:
         elif records and (marker := marker_of(header, records[0])) is not None:
             ended = pending.pop(header.producer_id, [])
             committed += ended if marker.is_commit else []
-    newest = {one.key: one for one in sorted(committed, key=lambda one: one.offset) if one.key is not None}
-    values = {f"{key[:40]!r} at {one.offset}" for key, one in newest.items() if one.value is not None}
+    newest = {
+        record.key: record
+        for record in sorted(committed, key=lambda record: record.offset)
+        if record.key is not None
+    }
+    values = {
+        f"{key[:40]!r} at {record.offset}" for key, record in newest.items() if record.value is not None
+    }
     return values | {f"an open transaction of producer {producer_id}" for producer_id in pending}
 
 

@@ -1,8 +1,9 @@
-"""Runs the offline checkers on the history of a run. They must agree with the ledger on every seed.
+"""Runs the offline checkers on the history of a run, which is the record of its clients' operations.
 
-The ledger sees the disk and excuses each loss individually, but a history has only the clients' observations. Its
-header therefore lists the anomalies that the run permits: the symptoms of data loss in a run with losses or
-corruption, and unread records if records are deleted or a violation ended the run early.
+The checkers must agree on every seed with the ledger, which checks the run as it goes (`ledger.py`). The ledger
+sees the disk and excuses each loss individually, but a history has only the clients' observations. Its header
+therefore lists the anomalies that the run permits: the symptoms of data loss in a run with losses or corruption,
+and unread records if records are deleted or a violation ended the run early.
 """
 
 from typing import Any
@@ -18,8 +19,11 @@ from rafka.sim.outcome import Outcome
 NAME = "history"
 """The prefix of violations that the history checkers find."""
 CUT_SHORT = ("unseen",)
+"""The anomalies that are permitted if a violation has ended the run early."""
 DELETING = ("lost-write", "unseen", "commit-ahead")
+"""The anomalies that are permitted if the run deletes records."""
 EXPIRING = ("commit-regress",)
+"""The anomalies that are permitted if committed offsets expire within the run."""
 LOSING = (
     *DELETING,
     "inconsistent-offsets",
@@ -35,6 +39,7 @@ LOSING = (
     "unwritten-commit",
     "watermark-regress",
 )
+"""The anomalies that are permitted if the run may lose data."""
 
 
 def header_of(outcome: Outcome) -> dict[str, Any]:
@@ -65,8 +70,8 @@ def _expires_commits(outcome: Outcome) -> bool:
 def history_violation(outcome: Outcome) -> str:
     """Return the violation in a run's history; "" if there is none. The run must have kept its history."""
     history = taken([header_of(outcome), *outcome.history])
-    bad = [finding for finding in judge(history).found if not finding.allowed]
-    return f"{NAME}: {bad[0].name}: {bad[0].cases[0].words}" if bad else ""
+    forbidden = [finding for finding in judge(history).found if not finding.allowed]
+    return f"{NAME}: {forbidden[0].name}: {forbidden[0].cases[0].words}" if forbidden else ""
 
 
 def judged(outcome: Outcome) -> Outcome:

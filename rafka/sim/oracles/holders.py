@@ -1,8 +1,11 @@
-"""Which replicas a partition's records depend on, from what disks hold and leaders have done.
+"""Decides which replicas a partition's records depend on, from what disks hold and leaders have done.
 
-A *holder* has been in sync, and no running leader has since counted, or asked to count, enough replicas without it. So
-nothing can have been committed without it, whatever the controller has decided meanwhile. docs/guarantees.md states
-each loss and each outage that is permitted here.
+A holder is a replica that has been in the ISR, and that no leader has spared since. A leader spares a replica when
+it has, or proposes, an ISR without that replica that is large enough to commit. So nothing can have been committed
+without a holder, whatever the controller has decided meanwhile.
+
+The core is the set of nodes that are healthy and connected once the faults end (`liveness.py`). docs/guarantees.md
+states each loss and each outage that is permitted here.
 """
 
 from collections.abc import Collection, Iterable
@@ -21,15 +24,27 @@ def spare(replicas: Iterable[TrackedReplica], leading: ReplicaView, state: Parti
 
 def holders(replicas: Iterable[TrackedReplica], state: PartitionView) -> list[TrackedReplica]:
     """Return the holders, whether or not they still have their disks."""
-    return [one for one in replicas if one.node_id in state.replicas and one.member_in > one.spared_in]
+    return [
+        replica
+        for replica in replicas
+        if replica.node_id in state.replicas and replica.member_in > replica.spared_in
+    ]
 
 
 def can_lead(
     replicas: Collection[TrackedReplica], state: PartitionView, core: frozenset[int], *, is_durable: bool
 ) -> bool:
-    """Return whether the disks of a core provably have the best that is left of a partition."""
-    own = [one for one in replicas if one.node_id in state.replicas]
-    if core.issuperset(state.replicas) and not any(one.is_corrupt for one in own):
-        return not all(one.has_new_disk for one in own)
-    sound = (one for one in holders(own, state) if not (one.is_doubtful or one.has_failed or one.is_corrupt))
-    return is_durable and any(one.node_id in core for one in sound)
+    """Return whether the disks of a core provably have the best remaining copy of a partition.
+
+    If the core has all replicas and none is corrupt, one disk that was not replaced is enough. Otherwise the core
+    needs a holder that no fault has touched, and acknowledged records must be synced (`is_durable`).
+    """
+    assigned = [replica for replica in replicas if replica.node_id in state.replicas]
+    if core.issuperset(state.replicas) and not any(replica.is_corrupt for replica in assigned):
+        return not all(replica.has_new_disk for replica in assigned)
+    sound_holders = (
+        replica
+        for replica in holders(assigned, state)
+        if not (replica.is_doubtful or replica.has_failed or replica.is_corrupt)
+    )
+    return is_durable and any(one.node_id in core for one in sound_holders)

@@ -1,11 +1,15 @@
-"""What a disk's segments hold once its journal counts too. It shares the format with the replay, and no more."""
+"""Reads a disk's segments as they would be after a replay of its journal.
+
+The journal is a write-ahead log that a broker's logs share, so a batch can be durable there before it is in its
+segment. This module shares only the format with the broker's replay, so that it does not repeat that code's bugs.
+"""
 
 from rafka.core.log.formats.journal import FRAME, JOURNAL, entries_in, frames_in, id_of
 from rafka.sim.world.disk import SimDisk
 
 
 class JournalReader:
-    """Reads one disk. durable: only what survives any crash; otherwise what a process would find now."""
+    """A reader of one disk. If `durable`, it sees only what survives any crash; otherwise, what a process would."""
 
     def __init__(self, disk: SimDisk, *, durable: bool) -> None:
         self._disk = disk
@@ -35,17 +39,17 @@ class JournalReader:
 
     def _read_on(self) -> None:
         """Read the new frames. A file whose removal has begun no longer counts, because a crash may complete that."""
-        known, self._files = self._files, {}
+        previous_files, self._files = self._files, {}
         for name in self._disk.names_in(JOURNAL):
             data, file_id = self._data(name), id_of(name)
             if data is None or file_id is None:
                 continue
-            end, by_segment = known.get(name, (0, {}))
-            start, rest = end, bytes(data[end:])
-            for position, body in frames_in(rest, file_id):
+            end, by_segment = previous_files.get(name, (0, {}))
+            start, unread = end, bytes(data[end:])
+            for position, body in frames_in(unread, file_id):
                 end = start + position + FRAME.size + len(body)
-                for segment, at, written in entries_in(body):
-                    by_segment.setdefault(segment, []).append((at, bytes(written)))
+                for segment, segment_position, written in entries_in(body):
+                    by_segment.setdefault(segment, []).append((segment_position, bytes(written)))
             self._files[name] = end, by_segment
 
 

@@ -1,4 +1,7 @@
-"""The online checker: it checks each send, acknowledgement and read against the run so far.
+"""The ledger: a checker that compares each send, acknowledgement and read of a simulation with the run so far.
+
+The simulated clients report to the ledger as they go, and it raises `Violation` if one of these invariants is
+broken:
 
     LO2   an offset holds one record and a record has one offset, permanently
     LO3   a record that is read was sent to that partition
@@ -10,9 +13,13 @@
     GR3   an offset fetch returns the last acknowledged commit or a later one; only the newest generation commits
     GR4   a commit does not expire while its group has members
 
-A loss without an allowance (`allowances.py`) is a bug. With flush=os, the records that a power loss removed are
-excused, as found on the disk at that moment. After a fault has corrupted a file other than an index, any loss in its
-partition is excused. Serving a record that was never sent is never excused.
+A partition's key is "<topic>-<index>", and a record is identified by its value. An instant is a number from a
+counter that orders the commits and fetches of offsets.
+
+An allowance (`allowances.py`) is a named reason for which a check is skipped or a loss is excused. A loss without
+one is a bug. With flush=os, the records that a power loss removed are excused, as found on the disk at that moment.
+After a fault has corrupted a file other than an index, any loss in its partition is excused. Serving a record that
+was never sent is never excused.
 
 Each method whose name begins with `may_` counts the allowance that makes it return True. Call it only where its
 answer decides whether a check is made.
@@ -51,7 +58,7 @@ _METADATA = "__cluster_metadata-0"
 
 
 class Violation(AssertionError):
-    """A broken invariant. name: the invariant's name."""
+    """A broken invariant. `name` is the invariant's name, such as LO1, and `words` describes what happened."""
 
     def __init__(self, name: str, words: str) -> None:
         super().__init__(f"{name}: {words}")
@@ -70,25 +77,29 @@ def without_indexes(damaged: Iterable[str]) -> list[str]:
 
 
 def misplaced(order: list[tuple[int, int]], number: int, offset: int) -> list[int]:
-    """Insert an acknowledgement into `order`. Return the neighbouring offsets if they do not increase.
+    """Insert an acknowledgement into `order`. Return the neighbouring offsets if they do not increase, or else [].
 
-    order: (number, offset) in the order sent. A retried batch can be acknowledged after its successors.
+    `order` has the number and the offset of each acknowledged batch of a producer, in the order sent. The new entry
+    need not go last, because a retried batch can be acknowledged after its successors.
     """
-    one = number, offset
-    place = bisect(order, one)
-    order.insert(place, one)
-    around = [found for _, found in order[max(place - 1, 0) : place + 2]]
-    return [] if around == sorted(set(around)) else around
+    entry = number, offset
+    index = bisect(order, entry)
+    order.insert(index, entry)
+    neighbours = [acked_offset for _, acked_offset in order[max(index - 1, 0) : index + 2]]
+    return [] if neighbours == sorted(set(neighbours)) else neighbours
 
 
 @attrs.define(eq=False)
 class PartitionLedger:
-    """One partition. at: offset → value; of: value → offset; sent: values that may be there."""
+    """What the ledger knows about one partition."""
 
     key: str
     sent: set[str] = attrs.field(factory=set)
+    """The values that were sent, and so may be in the log."""
     at: dict[int, str] = attrs.field(factory=dict)
+    """The value at each offset that was acknowledged or read."""
     of: dict[str, int] = attrs.field(factory=dict)
+    """The offset of each value in `at`."""
     acked: dict[int, str] = attrs.field(factory=dict)
     """The records that must be in the log: offset → value."""
     forgiven: set[str] = attrs.field(factory=set)
@@ -96,36 +107,45 @@ class PartitionLedger:
     acked_somewhere: set[str] = attrs.field(factory=set)
     """The values that were acknowledged without an offset. They must be in the log too."""
     acked_end: int = 0
+    """The offset after the highest acknowledged record."""
     order: dict[str, list[tuple[int, int]]] = attrs.field(factory=dict)
     """Producer → (number, offset) of the first record of each batch that was acknowledged, in the order of sending."""
     log_start: int = 0
+    """The highest log start offset that a client has seen."""
     may_delete: int = 0
     """The highest offset in any DeleteRecords request."""
     scan_file: str = ""
+    """The segment file in which the scan for durable batches has stopped; "" before the first scan."""
     scan_at: int = 0
+    """The byte position in `scan_file` at which the scan continues."""
     scan_next: int = 0
-    """The position up to which durable batches were scanned: file, byte and offset."""
+    """The offset at which the scan continues."""
 
 
 @attrs.define(eq=False)
 class CommitAttempt:
-    """One offset commit. began, done: logical instants; done is 0 without an acknowledgement."""
+    """One attempt to commit an offset."""
 
     offset: int
     began: int
+    """The instant at which the commit was sent."""
     done: int = 0
+    """The instant of the acknowledgement; 0 without one."""
     is_late: bool = False
     """Whether its generation had ended when it was sent."""
 
 
 @attrs.define(eq=False)
 class Ledger:
-    """All partitions of a run. fsync: whether an acknowledgement means synced; damaged: file names, see World."""
+    """The checker of all partitions and groups of a run with one broker. `ClusterLedger` extends it to a cluster."""
 
     disk: SimDisk
     damaged: dict[str, int]
+    """The files that faults have corrupted, each with the time of the damage."""
     fsync: bool = True
+    """Whether an acknowledgement promises that the records are synced."""
     deletes: bool = False
+    """Whether records may be deleted in this run without a DeleteRecords request."""
     lies: bool = False
     """Whether syncs can report success without effect. A power loss is then excused as with flush=os."""
     expires: bool = False
@@ -133,6 +153,7 @@ class Ledger:
     regroups: bool = False
     """Whether empty groups are deleted within a run, which resets their generations."""
     counts: dict[str, int] = attrs.field(factory=dict)
+    """The number of checked operations, by kind."""
     excused: dict[str, int] = attrs.field(factory=dict)
     """The number of excused losses, by reason."""
     allowances: AllowanceUses = attrs.field(factory=AllowanceUses)
@@ -140,7 +161,9 @@ class Ledger:
     """The acknowledged partition count of each expanded topic."""
     _books: dict[str, PartitionLedger] = attrs.field(factory=dict)
     _held: dict[tuple[str, str], tuple[int, frozenset[str]]] = attrs.field(factory=dict)
+    """By group and client, the generation and the partitions of the client's current assignment."""
     _commits: dict[tuple[str, str], list[CommitAttempt]] = attrs.field(factory=dict)
+    """By group and partition, the commits that were sent and not rejected."""
     _generations: dict[str, int] = attrs.field(factory=dict)
     """The newest generation that any member of each group has seen."""
     _statics: dict[tuple[str, str], str | None] = attrs.field(factory=dict)
@@ -238,7 +261,11 @@ class Ledger:
         self.book(key).sent.update(values)
 
     def acknowledged(self, key: str, values: list[str], base_offset: int, producer: str) -> None:
-        """Check an acknowledgement. producer: the incarnation, or "" if it guarantees no order."""
+        """Check the acknowledgement of a batch.
+
+        `producer` names the incarnation of the producer, or is "" if the producer guarantees no order. If it is
+        given, the first value ends with "/" and its number in the order of sending.
+        """
         book = self.book(key)
         self.count("acknowledged", len(values))
         damaged = self.may_be_damaged(key)
@@ -249,21 +276,21 @@ class Ledger:
         end = base_offset + len(values)
         if producer and not damaged:
             order = book.order.setdefault(producer, [])
-            around = misplaced(order, int(values[0].rpartition("/")[2]), base_offset)
-            if around and not book.forgiven:
+            neighbours = misplaced(order, int(values[0].rpartition("/")[2]), base_offset)
+            if neighbours and not book.forgiven:
                 raise Violation(
-                    "TX1", f"{key}: {values[0]} of {producer} is at {base_offset}, among {around}"
+                    "TX1", f"{key}: {values[0]} of {producer} is at {base_offset}, among {neighbours}"
                 )
         book.acked_end = max(book.acked_end, end)
         if not damaged and not self.may_lose_unsynced():
-            durable = self.durable_end(book, end)
-            if durable < end and not self.allows(
+            durable_end = self.durable_end(book, end)
+            if durable_end < end and not self.allows(
                 DELETED_BEFORE_CHECK, when=book.may_delete >= end or self.deletes
             ):
-                where = f"{base_offset}" if end == base_offset + 1 else f"{base_offset} to {end - 1}"
+                offsets_text = f"{base_offset}" if end == base_offset + 1 else f"{base_offset} to {end - 1}"
                 raise Violation(
                     "LO1",
-                    f"{key}: {values} acknowledged at {where}, but the log is durable only below {durable}",
+                    f"{key}: {values} acknowledged at {offsets_text}, but the log is durable only below {durable_end}",
                 )
 
     def is_somewhere(self, key: str, value: str) -> None:
@@ -288,17 +315,21 @@ class Ledger:
             raise Violation("TX1", f"{key}: {values} refused as out of order despite the right sequence")
 
     def _place(self, book: PartitionLedger, offset: int, value: str, how: str) -> None:
-        there = book.at.get(offset)
-        if there is None:
-            known = book.of.get(value)
-            if known is not None and known != offset and value not in book.forgiven:
-                if self.may_repeat(book, known):
+        """Record that a value is at an offset, and check that against earlier observations (LO2).
+
+        `how` is "acknowledged" or "read", for the message.
+        """
+        known_value = book.at.get(offset)
+        if known_value is None:
+            known_offset = book.of.get(value)
+            if known_offset is not None and known_offset != offset and value not in book.forgiven:
+                if self.may_repeat(book, known_offset):
                     return
-                raise Violation("LO2", f"{book.key}: {value} is {how} at {offset}, and was at {known}")
+                raise Violation("LO2", f"{book.key}: {value} is {how} at {offset}, and was at {known_offset}")
             book.at[offset] = value
             book.of[value] = offset
-        elif there != value:
-            raise Violation("LO2", f"{book.key}: offset {offset} is {how} as {value}, and was {there}")
+        elif known_value != value:
+            raise Violation("LO2", f"{book.key}: offset {offset} is {how} as {value}, and was {known_value}")
 
     # ---- consumers -----------------------------------------------------------------------------------
 
@@ -332,6 +363,7 @@ class Ledger:
         return any(value in book.sent for book in self._books.values())
 
     def _started(self, book: PartitionLedger, log_start: int) -> None:
+        """Record a log start offset that a client has seen, and check that a deletion explains it."""
         # Responses on different connections can overtake each other, so a lower log start proves nothing here.
         if log_start > max(book.may_delete, 0) and not self.deletes and log_start > book.log_start:
             raise Violation("LO7", f"{book.key}: the log starts at {log_start}, beyond any deletion")
@@ -340,7 +372,7 @@ class Ledger:
     def ended(self, key: str, log_start: int, end: int, found: dict[int, str]) -> None:
         """Check the final content of a partition: no acknowledged record may be missing.
 
-        found: all records read from its start to its end.
+        `found` has all records that were read from the log's start to its end, by offset.
         """
         book = self.book(key)
         missing = [offset for offset in book.acked if offset >= log_start and offset not in found]
@@ -361,7 +393,7 @@ class Ledger:
     # ---- crashes -------------------------------------------------------------------------------------
 
     def crashed(self, how: str) -> None:
-        """Check the disk after a crash, before the broker restarts."""
+        """Check the disk after a crash, before the broker restarts. `how` is "kill" or "power"."""
         self._journal = JournalReader(self.disk, durable=True)
         for book in self._books.values():
             if not book.at:
@@ -376,14 +408,15 @@ class Ledger:
             if self.may_lose_unsynced():
                 self._forgive(book, lost)
             elif not self.allows(DELETED_BEFORE_CHECK, when=self.deletes or book.may_delete > lost[0]):
-                known = "acknowledged" if lost[0] in book.acked else "read"
+                observed_as = "acknowledged" if lost[0] in book.acked else "read"
                 raise Violation(
-                    "LO1", f"{book.key}: a crash ({how}) lost {book.at[lost[0]]}, {known} at {lost[0]}"
+                    "LO1", f"{book.key}: a crash ({how}) lost {book.at[lost[0]]}, {observed_as} at {lost[0]}"
                 )
         if how == "power" and not (self.fsync and not self.lies):
             self._has_lost_commits = True
 
     def _forgive(self, book: PartitionLedger, lost: list[int]) -> None:
+        """Forget the records at the `lost` offsets, so that they may be missing or be stored again."""
         for offset in lost:
             value = book.at.pop(offset)
             book.of.pop(value, None)
@@ -443,11 +476,17 @@ class Ledger:
         has_lost = self._has_lost_commits or self._has_damage_in(f"{OFFSETS_TOPIC}-0/")
         if self.allows(LOST_GROUP_STATE, when=has_lost) or self.allows(DELETED_GROUPS, when=self.regroups):
             return
-        for (of, other), (held_in, held) in self._held.items():
-            if of == group and other != client and held_in == generation and held.intersection(keys):
-                both = sorted(held.intersection(keys))
+        for (held_group, other_client), (held_generation, held_keys) in self._held.items():
+            if (
+                held_group == group
+                and other_client != client
+                and held_generation == generation
+                and held_keys.intersection(keys)
+            ):
+                shared_keys = sorted(held_keys.intersection(keys))
                 raise Violation(
-                    "GR1", f"{group} generation {generation}: {both} are {other}'s and {client}'s"
+                    "GR1",
+                    f"{group} generation {generation}: {shared_keys} are {other_client}'s and {client}'s",
                 )
         self._held[group, client] = (generation, frozenset(keys))
 
@@ -458,9 +497,9 @@ class Ledger:
 
     def joins(self, group: str, instance_id: str) -> None:
         """Record a static member's join. Until the response, its member id can be the old one or a new one."""
-        known = self._statics.get((group, instance_id), UNTOLD)
+        member_state = self._statics.get((group, instance_id), UNTOLD)
         # An unanswered join can still arrive later, so the member id becomes unknown.
-        self._statics[group, instance_id] = None if known in (None, ASKED) else ASKED
+        self._statics[group, instance_id] = None if member_state in (None, ASKED) else ASKED
 
     def joined(self, group: str, instance_id: str, member_id: str = "") -> None:
         """Record the response to a static member's join, with the member id if that is final."""
@@ -479,7 +518,11 @@ class Ledger:
         """The confirmed member ids of static members, by group and instance id."""
         if not self._statics or self._may_have_lost_groups() or self.may_lose_unsynced():
             return {}
-        return {key: known for key, known in self._statics.items() if known not in (None, ASKED, UNTOLD)}
+        return {
+            key: member_id
+            for key, member_id in self._statics.items()
+            if member_id not in (None, ASKED, UNTOLD)
+        }
 
     def commits(self, group: str, offsets: dict[str, int], generation: int) -> list[CommitAttempt]:
         """Record offsets that a member of a generation is about to commit."""
@@ -525,15 +568,20 @@ class Ledger:
         if self.may_lose_commits(group):
             return 0
         attempts = self._commits.get((group, key), [])
-        newest = max((a.began for a in attempts if a.done and a.done < since), default=0)
-        legal = [a for a in attempts if not a.done or a.done > newest]
-        if (offset == -1 and newest == 0) or any(a.offset == offset for a in legal):
+        # The offset must be that of the newest commit that was acknowledged before the fetch began, or of a commit
+        # that may have taken effect after that one: one that is unanswered, or was acknowledged after that one
+        # began.
+        newest = max(
+            (attempt.began for attempt in attempts if attempt.done and attempt.done < since), default=0
+        )
+        possible = [attempt for attempt in attempts if not attempt.done or attempt.done > newest]
+        if (offset == -1 and newest == 0) or any(attempt.offset == offset for attempt in possible):
             return 0
         if offset == -1 and self.expires:
             return newest
-        wanted = sorted({a.offset for a in legal})
+        possible_offsets = sorted({attempt.offset for attempt in possible})
         raise Violation(
-            "GR3", f"{group}: the committed offset of {key} is {offset}, expected one of {wanted}"
+            "GR3", f"{group}: the committed offset of {key} is {offset}, expected one of {possible_offsets}"
         )
 
 

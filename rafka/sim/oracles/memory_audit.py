@@ -55,10 +55,10 @@ def _check_restored_groups(node: Node, ledger: Ledger) -> None:
     for (group_id, instance_id), member_id in ledger.static_ids.items():
         for shard in node.groups.shards.values():
             group = shard.groups.get(group_id)
-            known = None if group is None else group.instances.get(instance_id)
-            if known not in (None, member_id):
+            current_id = None if group is None else group.instances.get(instance_id)
+            if current_id not in (None, member_id):
                 raise Violation(
-                    "GR1", f"{group_id}: {instance_id} is {known} again, and was told it is {member_id}"
+                    "GR1", f"{group_id}: {instance_id} is {current_id} again, and was told it is {member_id}"
                 )
 
 
@@ -67,8 +67,8 @@ def _check_not_truncated(log: Log, ledger: Ledger) -> None:
     ledger.count("damaged logs opened")
     bases = [
         b
-        for n in ledger.disk.names_in(log.directory)
-        if (b := base_offset_of(n.rpartition("/")[2])) is not None
+        for name in ledger.disk.names_in(log.directory)
+        if (b := base_offset_of(name.rpartition("/")[2])) is not None
     ]
     if bases and log.log_end_offset < max(bases):
         raise Violation(
@@ -82,17 +82,17 @@ def _check_rebuilt_state(log: Log, ledger: Ledger) -> None:
     for segment in log.segments:
         inode = ledger.disk.files.get(segment.file)
         data = b"" if inode is None else inode.data
-        at = 0
-        while at + HEADER_BYTES <= min(len(data), segment.size_bytes):
-            header = Header(data, at)
-            at += header.size_bytes
+        position = 0
+        while position + HEADER_BYTES <= min(len(data), segment.size_bytes):
+            header = Header(data, position)
+            position += header.size_bytes
             producers.update(header, header.base_offset, 0)
             epoch = max(epoch, header.leader_epoch)
-    known = log.producers.states()
+    log_states = log.producers.states()
     is_synced = not ledger.allows(UNSYNCED_WRITES, when=not ledger.fsync)
-    for producer, (its_epoch, batches, _) in producers.states().items():
-        state = known.get(producer)
-        if state is None or state[0] != its_epoch or not _remembers(state[1], batches, fsync=is_synced):
+    for producer, (producer_epoch, batches, _) in producers.states().items():
+        state = log_states.get(producer)
+        if state is None or state[0] != producer_epoch or not _remembers(state[1], batches, fsync=is_synced):
             raise Violation("LO5", f"{log.directory}: producer {producer} is {state}, and wrote {batches}")
     if log.epochs.latest != epoch and log.log_start_offset < log.log_end_offset:
         raise Violation(
@@ -110,14 +110,17 @@ def _remembers(known: Sequence[BatchMetadata], left: Sequence[BatchMetadata], *,
         return True
     if fsync:
         return left == known[-len(left) :]
-    among = [batch for batch in left if batch[2] >= known[0][2]] if len(known) == BATCHES_KEPT else left
-    return known[-1] == left[-1] and set(among) <= set(known)
+    still_cached = (
+        [batch for batch in left if batch[2] >= known[0][2]] if len(known) == BATCHES_KEPT else left
+    )
+    return known[-1] == left[-1] and set(still_cached) <= set(known)
 
 
 def check_groups(node: Node) -> None:
     """Assert the group invariants between turns: every awaited member has a timer."""
     for shard in node.groups.shards.values():
         shard.check()
+        # A key of these timers has the kind of the timer, the group and the member id.
         due = shard.rebalancer.alarms._due  # noqa: SLF001 – only this check needs it
         for group in shard.groups.values():
             name = group.group_id
@@ -151,7 +154,9 @@ def check_readers(node: Node, partition: Partition) -> None:
             continue
         if node.fetches.is_marked(ticket):
             continue  # a turn retries only so many
-        if fetch.doubted_ns is not None and any(_is_ahead(node, one) for one in fetch.context.entries()):
+        if fetch.doubted_ns is not None and any(
+            _is_ahead(node, session_entry) for session_entry in fetch.context.entries()
+        ):
             continue  # it is beyond the end of a log, and is retried until the leader is sure of that
         for entry in fetch.context.entries():
             if entry.key in ((partition.topic, partition.index), (partition.topic_id, partition.index)):
@@ -167,8 +172,10 @@ def check_readers(node: Node, partition: Partition) -> None:
 def _is_ahead(node: Node, entry: SessionEntry) -> bool:
     """Return whether an entry asks a leader for more than is committed. A new high watermark wakes its fetch."""
     topic, index = entry.key
-    found = node.partitions.by_name(topic) if isinstance(topic, str) else node.partitions.by_id(Uuid(topic))
-    partition = (found or {}).get(index)
+    replicas = (
+        node.partitions.by_name(topic) if isinstance(topic, str) else node.partitions.by_id(Uuid(topic))
+    )
+    partition = (replicas or {}).get(index)
     if partition is None or partition.leading is None:
         return False
     return entry.wanted.fetch_offset > partition.high_watermark

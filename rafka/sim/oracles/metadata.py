@@ -11,18 +11,22 @@ from rafka.sim.oracles.ledger import Violation
 
 
 class MetadataOracle:
-    """Checks the metadata log that all nodes apply. on_register: called for each new broker registration."""
+    """The checker of the metadata log that all nodes apply."""
 
     def __init__(self) -> None:
         self.counts: dict[str, int] = {}
         self.on_register: Callable[[int], None] = lambda _: None
+        """Called with the node id of each new broker registration."""
         self._content: dict[int, int] = {}
+        """By offset, the hash of the state of the first node that applied it."""
         self._applied: dict[int, int] = {}
         """Node → the last offset that its current process has applied."""
         self._epochs: dict[int, tuple[int, bytes]] = {}
         """Node → its newest broker epoch and incarnation id."""
         self._newest = -1
+        """The highest broker epoch so far."""
         self._leaders: dict[int, int] = {}
+        """The leader of each term of the quorum."""
 
     def _count(self, rule: str) -> None:
         self.counts[rule] = self.counts.get(rule, 0) + 1
@@ -39,21 +43,21 @@ class MetadataOracle:
         self._applied.pop(node_id, None)
 
     def applied(self, node_id: int, offset: int, content: int) -> None:
-        """Check a node's state after it has applied an offset. content: a hash of that state."""
+        """Check a node's state after it has applied an offset. `content` is a hash of that state."""
         self._count("IS10")
         last = self._applied.get(node_id, -1)
         if offset <= last:
             raise Violation("IS10", f"{node_id} applies offset {offset} after {last}")
         self._applied[node_id] = offset
-        known = self._content.setdefault(offset, content)
-        if known != content:
+        expected = self._content.setdefault(offset, content)
+        if expected != content:
             raise Violation("IS10", f"{node_id} differs from the other nodes at metadata offset {offset}")
 
     def registered(self, node_id: int, epoch: int, incarnation_id: bytes) -> None:
         """Check a committed broker registration."""
         self._count("IS11")
-        known = self._epochs.get(node_id)
-        if known is not None and known[1] == incarnation_id and known[0] == epoch:
+        registration = self._epochs.get(node_id)
+        if registration is not None and registration[1] == incarnation_id and registration[0] == epoch:
             return
         if epoch <= self._newest:
             raise Violation(

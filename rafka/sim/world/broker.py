@@ -1,4 +1,7 @@
-"""The real broker as a world boots it: settings, node and sessions as in `rafka run`, without the driver."""
+"""Boots the real broker in a simulation, and checks its invariants after each turn of its event loop.
+
+The settings, the node and the sessions are those of `rafka run`. Only the driver, which does the I/O, is replaced.
+"""
 
 from collections.abc import Callable, Iterable, Mapping
 from copy import copy
@@ -51,10 +54,10 @@ class CheckedBroker(Server[KafkaProtocol]):
 
     def handle(self, event: Event, now: Now) -> None:
         """Handle one event."""
-        kind = type(event)
-        if kind in LOG_EVENTS:
+        event_type = type(event)
+        if event_type in LOG_EVENTS:
             self._touched[event.file.partition("/")[0]] = None  # type: ignore[union-attr]  # those of LOG_EVENTS have one
-        elif kind in (Connected, Disconnected):
+        elif event_type in (Connected, Disconnected):
             self._must_count = True
         super().handle(event, now)
 
@@ -112,8 +115,8 @@ class CheckedBroker(Server[KafkaProtocol]):
         log.check()
         start, durable = self._ends.get(log, (0, 0))
         # A fully truncated log restarts at a batch boundary, which can precede the old log start.
-        is_anew = may_be_cut and log.log_start_offset == log.log_end_offset
-        assert log.log_start_offset >= start or is_anew, "the log start does not go back"
+        was_emptied = may_be_cut and log.log_start_offset == log.log_end_offset
+        assert log.log_start_offset >= start or was_emptied, "the log start does not go back"
         assert may_be_cut or log.durable_offset >= durable, "the durable offset does not go back"
         self._ends[log] = (log.log_start_offset, log.durable_offset)
 
@@ -133,10 +136,10 @@ def beyond_bounds(settings: Settings, beyond: Mapping[str, str]) -> Settings:
 def broker(
     pairs: Mapping[str, str], beyond: Mapping[str, str] | None = None, requests_max: int = 128
 ) -> Boot:
-    """Return the boot function of a broker. pairs: its settings as text, under Kafka's names.
+    """Return the function that boots a broker in a simulated process.
 
-    beyond: settings outside their valid ranges, such as segments of a few batches; requests_max: the limit of
-    unanswered requests per connection.
+    `pairs` has its settings as text, under Kafka's names. `beyond` has settings outside their valid ranges, such as
+    segments of a few batches. `requests_max` is the limit of unanswered requests per connection.
     """
     settings = beyond_bounds(Settings.from_pairs(pairs), beyond or {})
 

@@ -52,10 +52,17 @@ def cluster(
 
     pairs: the settings that all nodes have; beyond: further ones, outside their valid ranges.
     """
-    given = ({**node_settings(*place), **pairs} for place in enumerate(addresses, 1))
-    nodes = [beyond_bounds(Settings.from_pairs(one), beyond or {}) for one in given]
-    voters = VoterSet(Voter(ReplicaKey(one.node_id, _disk(one)), controller_endpoints(one)) for one in nodes)
-    return [_boot(one, voters, cluster_id) for one in nodes]
+    node_pairs = (
+        {**node_settings(*numbered_address), **pairs} for numbered_address in enumerate(addresses, 1)
+    )
+    nodes = [
+        beyond_bounds(Settings.from_pairs(settings_pairs), beyond or {}) for settings_pairs in node_pairs
+    ]
+    voters = VoterSet(
+        Voter(ReplicaKey(settings.node_id, _disk(settings)), controller_endpoints(settings))
+        for settings in nodes
+    )
+    return [_boot(settings, voters, cluster_id) for settings in nodes]
 
 
 def _disk(settings: Settings) -> Uuid:

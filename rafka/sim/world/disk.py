@@ -1,8 +1,10 @@
-"""An in-memory disk that guarantees the laws of rafka.core.effects and nothing more.
+"""An in-memory disk that gives the guarantees which `rafka.core.effects` documents, and no others.
 
 Each file stores its synced bytes and the operations since. A power loss keeps any subset of the sectors of each
-unsynced write, so writes are lost, torn and reordered, and any subset of the unsynced directory changes. A failed
-sync drops the dirty pages, and no later sync covers them (fsyncgate).
+unsynced write, so writes are lost, torn and reordered. It also keeps any subset of the unsynced directory changes.
+A failed sync drops the dirty pages, and no later sync covers them, as on Linux ("fsyncgate").
+
+A name is durable if it survives any crash, which takes a sync of its directory.
 """
 
 import errno
@@ -46,21 +48,23 @@ OPS = {
     List: "list",
     Measure: "measure",
 }
+"""The name of the operation of each kind of effect."""
 
 
 class Inode:
-    """The content of a file. unsynced: (position, bytes) of writes, (length, None) of truncations.
-
-    bad: sectors that cannot be read until they are written again.
-    """
+    """The content of a file."""
 
     __slots__ = ("bad", "data", "modified_ms", "synced", "unsynced")
 
     def __init__(self) -> None:
         self.data = bytearray()
+        """The content as a process reads it, from the page cache."""
         self.synced = bytearray()
+        """The content that survives any power loss."""
         self.unsynced: list[tuple[int, bytes | None]] = []
+        """The changes since the last sync: (position, bytes) for a write, and (length, None) for a truncation."""
         self.bad: set[int] = set()
+        """The sectors that cannot be read until they are written again."""
         self.modified_ms = 0
 
     def apply(self, position: int, data: bytes | None) -> None:
@@ -84,16 +88,17 @@ class Inode:
         for content in (self.data, self.synced):
             if position < len(content):
                 content[position] ^= 1 << bit
-        self.unsynced = [(at, _flipped(data, position - at, bit)) for at, data in self.unsynced]
+        self.unsynced = [(start, _flipped(data, position - start, bit)) for start, data in self.unsynced]
 
 
 class SimDisk:
-    """Performs every DiskEffect at once. `failures`: (op, nth from now) -> errno, each used once."""
+    """A simulated disk, which performs every DiskEffect at once. `DiskScheduler` adds latency and random faults."""
 
     def __init__(self) -> None:
         self.files: dict[str, Inode | None] = {"": None}
         """Names to files; a directory is None."""
         self._durable: dict[str, Inode | None] = {"": None}
+        """The names that survive any crash, in the same form as `files`."""
         self._children: dict[str, dict[str, None]] = {}
         """Names by directory: all current ones, and some removed ones."""
         self._changed: dict[str, dict[str, None]] = {}
@@ -101,6 +106,7 @@ class SimDisk:
         self._orphans: dict[str, Inode | None] = {}
         """The durable entries of directories that are gone for good, and whose names new directories have taken."""
         self.failures: dict[tuple[str, int], int] = {}
+        """The errno of each planned failure, by operation and by the number of the call. Each is used once."""
         self.wall_ms: Callable[[], int] | None = None
         """Gives a written file its time. Without a clock, all files are of 1970."""
         self.volume: Volume | None = None
@@ -130,21 +136,21 @@ class SimDisk:
 
     def perform(self, effect: DiskEffect) -> DiskEvent:
         """Perform one effect and answer it."""
-        kind = type(effect)
-        op = OPS[kind]
+        effect_type = type(effect)
+        op = OPS[effect_type]
         count = self._counts[op] = self._counts.get(op, -1) + 1
         if self.failures:
             error = self.failures.pop((op, count), None)
             if error is not None:
                 return self.fail_now(effect, error, 0.5)
         try:
-            return self._performers[kind](effect)
-        except OSError as broken:
-            number = broken.errno or errno.EIO
-            return Failed(effect.file, effect.token, op, number, str(broken.strerror))
+            return self._performers[effect_type](effect)
+        except OSError as os_error:
+            error_number = os_error.errno or errno.EIO
+            return Failed(effect.file, effect.token, op, error_number, str(os_error.strerror))
 
     def fail_now(self, effect: DiskEffect, error: int, share: float) -> Failed:
-        """Fail one effect with its side effects: a write is partly applied, and a sync drops its dirty pages."""
+        """Fail one effect with its side effects: a `share` of a write is applied, and a sync drops its dirty pages."""
         if isinstance(effect, Write) and effect.file in self.files:
             data = b"".join(effect.buffers)
             self.inode(effect.file).apply(effect.position, data[: int(share * len(data))])
@@ -155,11 +161,13 @@ class SimDisk:
     def crash(self, rng: Random, mode: str = "any", *, names: bool = True) -> None:
         """Lose power: only synced data is certain to survive.
 
-        mode: "any" loses all, none or part of each file's unsynced data; "nothing" loses none; the other modes are
-        the `loss` kinds of faults.KINDS. names: whether unsynced directory changes can be undone.
+        `mode` says what becomes of each file's unsynced data. With "any", all, none or part of it is lost, and with
+        "nothing", none. The other modes are the `loss` kinds of `faults.KINDS`. `names` says whether unsynced
+        directory changes can be undone.
         """
-        former = {id(inode) for inode in self._durable.values()}
+        durable_inodes = {id(inode) for inode in self._durable.values()}
         moved = self._in_renamed_directories()
+        # Decide which changes of names survive. `self` stands for a missing name, because None means a directory.
         for name in sorted({*self.files, *self._durable}):
             if self.files.get(name, self) is not self._durable.get(name, self) and (
                 not names or rng.random() < 0.5
@@ -170,8 +178,8 @@ class SimDisk:
                 del self._durable[name]
         self._orphans = {}
         self._durable |= {name: inode for name, inode in moved.items() if _parent(name) in self._durable}
-        self._keep_renamed(former)
-        self.files = {n: i for n, i in self._durable.items() if _parent(n) in self._durable}
+        self._keep_renamed(durable_inodes)
+        self.files = {path: entry for path, entry in self._durable.items() if _parent(path) in self._durable}
         self._durable = dict(self.files)
         self._children, self._changed = {}, {}
         for name in self.files:
@@ -377,6 +385,7 @@ class SimDisk:
         return sum(blocks_bytes(len(inode.data)) for inode in self.files.values() if inode is not None)
 
     def _need_dir(self, name: str) -> None:
+        # `self` stands for a missing name, because None means a directory.
         if self.files.get(name, self) is not None:
             raise FileNotFoundError(errno.ENOENT, "no such directory")
 
@@ -387,6 +396,7 @@ class SimDisk:
         self._changed.setdefault(directory, {})[name] = None
 
     def _copy_name(self, name: str) -> None:
+        """Make the present state of a name durable, whether it exists or was removed."""
         if name in self.files:
             self._durable[name] = self.files[name]
         else:
@@ -398,6 +408,7 @@ def _parent(name: str) -> str:
 
 
 def _apply(content: bytearray, position: int, data: bytes | None) -> None:
+    """Write `data` at a position, filling any gap with zeros; if `data` is None, set the length to `position`."""
     length = position if data is None else position + len(data)
     if data is None:
         del content[length:]
@@ -416,7 +427,7 @@ def _flipped(data: bytes | None, position: int, bit: int) -> bytes | None:
 
 
 def _survivor(inode: Inode, rng: Random, mode: str) -> bytearray:
-    """Return the content of a file after a power loss."""
+    """Return the content of a file after a power loss. The modes "nothing" and "everything" say what is lost."""
     if not inode.unsynced:
         return inode.data if inode.data == inode.synced else bytearray(inode.synced)
     content = bytearray(inode.synced)
@@ -427,14 +438,14 @@ def _survivor(inode: Inode, rng: Random, mode: str) -> bytearray:
         mode = rng.choice(("nothing", "everything"))
     elif mode == "suffix":
         changes = changes[: int(rng.random() * (len(changes) + 1))]
-    piece = PAGE_BYTES if mode == "pages" else SECTOR_BYTES
+    piece_bytes = PAGE_BYTES if mode == "pages" else SECTOR_BYTES
     if mode == "everything":
         return content
     for position, data in changes:
         if mode in ("nothing", "suffix"):
             _apply(content, position, data)
         elif data is not None:
-            _apply_some(content, position, data, rng, piece, torn=mode == "torn")
+            _apply_some(content, position, data, rng, piece_bytes, torn=mode == "torn")
         elif rng.random() < 0.5:
             _apply(content, position, None)
     return content
@@ -442,11 +453,11 @@ def _survivor(inode: Inode, rng: Random, mode: str) -> bytearray:
 
 def _apply_some(content: bytearray, start: int, data: bytes, rng: Random, piece: int, *, torn: bool) -> None:
     """Apply a random subset of a write's pieces; with `torn`, some of them only in part."""
-    at = 0
-    while at < len(data):  # up to the next boundary of the file
-        end = min(len(data), at + piece - (start + at) % piece)
+    position = 0
+    while position < len(data):  # up to the next boundary of the file
+        end = min(len(data), position + piece - (start + position) % piece)
         if rng.random() < 0.5:
-            kept = at + int(rng.random() * (end - at)) if torn and rng.random() < 0.5 else end
-            if kept > at:
-                _apply(content, start + at, data[at:kept])
-        at = end
+            kept = position + int(rng.random() * (end - position)) if torn and rng.random() < 0.5 else end
+            if kept > position:
+                _apply(content, start + position, data[position:kept])
+        position = end

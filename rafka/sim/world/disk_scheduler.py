@@ -1,10 +1,11 @@
-"""Disk latency, ordering and faults: random draws decide all that the laws of rafka.core.effects leave open.
+"""Adds latency, reordering and faults to a simulated disk, within what `rafka.core.effects` permits.
 
 Operations on one file run in submission order, each at its own time; operations on different files run in any
 order. Completions are delayed and can overtake each other, except for the syncs of one file. When the process dies,
 a prefix of each file's pending operations still runs, because the kernel had already accepted it.
 
-Faults (`disk.*`) are injected when an operation runs. Faults that corrupt a file are reported to `damaged`.
+Faults (`disk.*`) are injected when an operation runs. A fault that strikes has a strength of up to 1, which scales
+its duration or selects its position. Faults that corrupt a file are reported to `damaged`.
 """
 
 import errno
@@ -22,6 +23,7 @@ MS = 1_000_000
 FULL_NS = 1_500 * MS
 """The longest time that the disk stays full."""
 LYING_NS = 2_000 * MS
+"""The longest time for which syncs report success without effect."""
 SLOW_NS = 40 * MS
 STUCK_NS = 4_000 * MS
 
@@ -64,7 +66,9 @@ class DiskScheduler:
         self._mean_ns = mean_ns
         self._answer = answer
         self._performed_at: dict[str, int] = {}
+        """The time at which each file's last submitted operation runs."""
         self._synced_at: dict[str, int] = {}
+        """The time at which each file's last sync is answered."""
         self._unperformed: dict[_Operation, None] = {}
         self._unanswered = 0
         self._faults = faults or DiskFaults(no_faults(), disk)
@@ -77,22 +81,22 @@ class DiskScheduler:
     def submit(self, effect: DiskEffect) -> None:
         """Schedule an operation. Its completion is reported if it has a token or fails."""
         now = self._clock.time_ns
-        at = now + self._chance.around(self._mean_ns) + self._faults.delay_ns(self._mean_ns)
+        due_ns = now + self._chance.around(self._mean_ns) + self._faults.delay_ns(self._mean_ns)
         performed_at = self._performed_at
         name = effect.file
         last = performed_at.get(name, 0)
         if last < now and type(effect) is Read:
-            self._read(effect, at)
+            self._read(effect, due_ns)
             return
-        at = max(at, last)
-        performed_at[name] = at
+        due_ns = max(due_ns, last)
+        performed_at[name] = due_ns
         if type(effect) is Rename:
-            at = max(at, performed_at.get(effect.to, 0))
-            performed_at[name] = performed_at[effect.to] = at
+            due_ns = max(due_ns, performed_at.get(effect.to, 0))
+            performed_at[name] = performed_at[effect.to] = due_ns
         operation = _Operation(effect)
         self._unperformed[operation] = None
         self._unanswered += 1
-        self._clock.at(at, self._perform, operation)
+        self._clock.at(due_ns, self._perform, operation)
 
     def _read(self, effect: Read, at: int) -> None:
         """Read a file without pending operations at once: the result does not depend on the timing."""
@@ -119,13 +123,13 @@ class DiskScheduler:
         del self._unperformed[operation]
         effect = operation.effect
         event = operation.event = self._faults.perform(effect, self._clock.time_ns)
-        at = self._clock.time_ns + self._chance.around(self._mean_ns)
+        answer_ns = self._clock.time_ns + self._chance.around(self._mean_ns)
         if type(effect) is Sync:
-            at = self._synced_at[effect.file] = max(at, self._synced_at.get(effect.file, 0))
+            answer_ns = self._synced_at[effect.file] = max(answer_ns, self._synced_at.get(effect.file, 0))
         if event.token == NO_ANSWER and type(event) is not Failed:
             self._unanswered -= 1
         else:
-            self._clock.at(at, self._answered, operation)
+            self._clock.at(answer_ns, self._answered, operation)
 
     def _answered(self, operation: _Operation) -> None:
         if self.is_alive:
@@ -137,7 +141,7 @@ class DiskScheduler:
 class DiskFaults:
     """The faults of one disk. They outlive the process.
 
-    damaged: called with the name of a file that a fault has corrupted or made unreadable.
+    `damaged` is called with the name of a file that a fault has corrupted or made unreadable.
     """
 
     def __init__(
@@ -159,8 +163,8 @@ class DiskFaults:
         self._eio = {Write: source("eio-write"), Sync: source("eio-sync"), Read: source("eio-read")}
         writing = ((source(kind), act) for kind, act in self._write_faults().items())
         reading = ((source(kind), act) for kind, act in self._read_faults().items())
-        self._writing = [(one, act) for one, act in writing if one is not None]
-        self._reading = [(one, act) for one, act in reading if one is not None]
+        self._writing = [(fault_source, act) for fault_source, act in writing if fault_source is not None]
+        self._reading = [(fault_source, act) for fault_source, act in reading if fault_source is not None]
         self._lies, self._lies_until = source("lies"), 0
         self._any = any(book.is_on(f"disk.{kind}") for kind in _STORED)
         self.may_damage: Callable[[str], bool] = lambda _: True
@@ -186,12 +190,12 @@ class DiskFaults:
         """Perform an effect, subject to faults."""
         if not self._any:
             return self._disk.perform(effect)
-        kind = type(effect)
-        if kind is Write or kind is MakeDir:
+        effect_type = type(effect)
+        if effect_type is Write or effect_type is MakeDir:
             refused = self._is_full(effect, time_ns)
             if refused is not None:
                 return refused
-        source = self._eio.get(kind)
+        source = self._eio.get(effect_type)
         strength = source.strikes() if source is not None else 0.0
         if strength:
             return self._disk.fail_now(effect, errno.EIO, strength)
@@ -207,6 +211,7 @@ class DiskFaults:
         return self._disk.perform(effect)
 
     def _is_full(self, effect: DiskEffect, time_ns: int) -> Failed | None:
+        """Return the failure of an effect if the disk is full, and otherwise None."""
         strength = self._full.strikes() if self._full is not None else 0.0
         if strength:
             self._full_until = time_ns + int(strength * FULL_NS)
@@ -223,10 +228,10 @@ class DiskFaults:
     def _strike_write(self, effect: Write) -> DiskEvent:
         if not self._writing:
             return self._disk.perform(effect)
-        is_there = effect.file in self._disk.files  # only an existing file can be corrupted
-        share = self.damage_factor if is_there and self.may_damage(effect.file) else 0.0
+        exists = effect.file in self._disk.files  # only an existing file can be corrupted
+        rate_factor = self.damage_factor if exists and self.may_damage(effect.file) else 0.0
         for source, act in self._writing:
-            strength = source.strikes(share)
+            strength = source.strikes(rate_factor)
             if strength:
                 act(effect, strength)
                 return Written(effect.file, effect.token)
@@ -236,10 +241,10 @@ class DiskFaults:
         if not self._reading:
             return self._disk.perform(effect)
         inode = self._disk.files.get(effect.file)
-        is_there = inode is not None and len(inode.data) > effect.position
-        share = self.damage_factor if is_there and self.may_damage(effect.file) else 0.0
+        has_data = inode is not None and len(inode.data) > effect.position
+        rate_factor = self.damage_factor if has_data and self.may_damage(effect.file) else 0.0
         for source, act in self._reading:
-            strength = source.strikes(share)
+            strength = source.strikes(rate_factor)
             if strength:
                 answer = act(effect, strength)
                 if answer is not None:
@@ -274,16 +279,19 @@ class DiskFaults:
         self._damaged(effect.file)
 
     def _spoil(self, effect: Read, strength: float) -> None:
+        """Make a sector within the range of a read unreadable."""
         position = effect.position + int((1 - strength) * self._length(effect))
         self._damaged(effect.file)
         self._disk.inode(effect.file).bad.add(position // SECTOR_BYTES)
 
     def _rot(self, effect: Read, strength: float) -> None:
+        """Flip a bit within the range of a read."""
         self._damaged(effect.file)
         position = effect.position + int((1 - strength) * self._length(effect))
         self._disk.inode(effect.file).flip(position, self._chance.below(8))
 
     def _misdirect_read(self, effect: Read, strength: float) -> DiskEvent | None:
+        """Answer a read with bytes from another position of the file."""
         self._damaged(effect.file)
         elsewhere = int(strength * effect.position) // 2 if effect.position else SECTOR_BYTES
         other = Read(effect.file, elsewhere, effect.length, effect.token)
@@ -306,6 +314,7 @@ _STORED = (
     "lost-write",
     "lies",
 )
+"""The kinds of disk faults that change the result of an operation, and not only its timing."""
 
 
 def _ignore(file: str) -> None:

@@ -24,6 +24,7 @@ from rafka.sim.world.process import (
 from rafka.sim.world.trace import CRASHED, STARTED
 
 LOSSES = ("suffix", "pages", "torn", "files")
+"""The ways in which a power loss can damage unsynced data; see the `loss` kinds in faults.py."""
 SILENT_NS = 8_000 * MS
 """The longest time until peers notice a silent crash."""
 
@@ -71,6 +72,7 @@ class Host:
         self.disk = disk or SimDisk()
         self.process: SimProcess | None = None
         self.lives = 0
+        """The number of processes that the host has started."""
         self.crashes: list[str] = []
         """The crashes so far, each "kill" or "power"."""
         self.is_unreachable = False
@@ -109,7 +111,8 @@ class Host:
     def crash(self, *, power: bool, is_silent: bool = False) -> None:
         """Kill the broker now; with `power`, unsynced writes can be lost, torn or reordered.
 
-        is_silent: the host drops all packets until it starts again. Otherwise the fault `node.silent` decides.
+        If `is_silent`, the host drops all packets until it starts again. Otherwise the fault `node.silent` decides
+        that.
         """
         assert self.process is not None
         self.crashes.append("power" if power else "kill")
@@ -149,10 +152,12 @@ class Host:
     # ---- internals -----------------------------------------------------------------------------------
 
     def _new_process(self, chance: RandomStream) -> SimProcess:
-        struck = {k: source.strikes() if source is not None else 0.0 for k, source in self._clocks.items()}
+        strengths = {
+            clock: source.strikes() if source is not None else 0.0 for clock, source in self._clocks.items()
+        }
         offset_ms = self.wall_offset_ms
-        offset_ms += int((struck["offset"] - 0.5) * 2 * DAY_MS) if struck["offset"] else 0
-        rate = 1.0 + 2 * DRIFT * (struck["drift"] - 0.5) if struck["drift"] else 1.0
+        offset_ms += int((strengths["offset"] - 0.5) * 2 * DAY_MS) if strengths["offset"] else 0
+        rate = 1.0 + 2 * DRIFT * (strengths["drift"] - 0.5) if strengths["drift"] else 1.0
         return SimProcess(self.boot, self, chance, wall_offset_ms=offset_ms, wall_rate=rate)
 
     def _numbered(self, number: int) -> int:
@@ -160,6 +165,9 @@ class Host:
         return (self.number - 1) << 24 | number
 
     def _lose_power(self) -> None:
+        """Damage the unsynced data: in any way if the run enables no faults, and else only as its `loss` faults
+        say.
+        """
         random = self._chance.fork(f"crash {len(self.crashes)}").random
         if not self._has_losses and not self.world.book.levels:
             self.disk.crash(random)

@@ -30,7 +30,7 @@ class NoPeer:
 
 
 class HostConnection(SimConnection):
-    """One end of a connection between hosts. entity: the name of this end's host."""
+    """One end of a connection between hosts. It is also the `Peer` of the other end, under its host's name."""
 
     __slots__ = (
         "entity",
@@ -49,11 +49,12 @@ class HostConnection(SimConnection):
         self.host = host
         self.entity = host.name
         self.far_quality = quality
-        """That of the other end, which is drawn before that end exists."""
+        """The quality of the other end, which is drawn before that end exists."""
         self.is_established = False
         self.is_blocked = False
         """Whether sending waits, because the peer's receive buffer is full or a fault has stopped this end."""
         self.is_stopped = False
+        """Whether a fault blocks all outbound data; see `stop`."""
         self.port = 0
         """The port that this end dialled; 0 for an accepted end."""
         self.reason = ""

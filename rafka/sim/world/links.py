@@ -1,8 +1,8 @@
-"""Reachability: connection set-up between hosts, and the cut paths between hosts and to clients.
+"""Sets up connections between hosts, and simulates network partitions between hosts and to clients.
 
-A cut is one-way. Data already in transit arrives, and later data waits, as in a TCP stream that retransmits lost
-packets. Dialling needs both directions and is retried a few times. Cuts can overlap: a path opens when its last cut
-heals. Neither end is notified of a cut or of its healing.
+A cut blocks some paths, each in one direction. Data already in transit arrives, and later data waits, as in a TCP
+stream that retransmits lost packets. Dialling needs both directions and is retried a few times. Cuts can overlap: a
+path opens when its last cut heals. Neither end is notified of a cut or of its healing.
 """
 
 from collections.abc import Iterable
@@ -39,13 +39,14 @@ class LinkCut:
 
 @attrs.define(eq=False)
 class _DialAttempt:
-    """A connection being set up. tries: the unanswered attempts so far."""
+    """A connection that is being set up."""
 
     process: SimProcess
     wire: HostConnection
     host: Host | None
     port: int
     tries: int = 0
+    """The number of unanswered attempts so far."""
 
 
 class LinkEnvironment(ProcessEnvironment, Protocol):
@@ -69,6 +70,7 @@ class Links:
         self._closed: frozenset[LinkPath] = frozenset()
         """The union of all cuts."""
         self._held: dict[Direction, LinkPath] = {}
+        """The directions of connections that a cut blocks, each with its path."""
 
     # ---- cuts ----------------------------------------------------------------------------------------
 
@@ -125,7 +127,7 @@ class Links:
     def _apply_cuts(self) -> None:
         """Block and release connections after the cuts have changed."""
         self._closed = frozenset(path for cut in self._cuts for path in cut.paths)
-        for direction in [one for one, path in self._held.items() if path not in self._closed]:
+        for direction in [held for held, path in self._held.items() if path not in self._closed]:
             del self._held[direction]
             direction.is_held = False
             parked, direction.parked = direction.parked, []
@@ -143,8 +145,8 @@ class Links:
         name = host.name if host is not None else "nowhere"
         quality = self._world.lines.dialled(f"{process.host.name}>{name}")
         near, far = (quality or Quality({})).ends()
-        sites, own = self._world.sites, process.host.name
-        near.down.route, far.down.route = sites.route(own, name), sites.route(name, own)
+        sites, own_name = self._world.sites, process.host.name
+        near.down.route, far.down.route = sites.route(own_name, name), sites.route(name, own_name)
         wire = HostConnection(conn, process.network, near, process.host, name)
         wire.port, wire.far_quality = address[1], far
         process.network.admit(wire)
@@ -178,15 +180,15 @@ class Links:
 
     def _on_syn_ack(self, ends: tuple[_DialAttempt, HostConnection]) -> None:
         """Handle the arrival of the SYN-ACK at the dialling host."""
-        one, far = ends
-        near = one.wire
+        attempt, far = ends
+        near = attempt.wire
         if not near.is_open:
             far.hang_up()
         elif not far.is_open:
             near.end("reset by peer")
         else:
             self._world.trace.note(self._world.time_ns, CONNECTED, near.mark)
-            one.process.dial_finished(Dialled(near.conn))
+            attempt.process.dial_finished(Dialled(near.conn))
             far.establish(near)
             near.establish(far)
             for host in self._world.all_hosts:

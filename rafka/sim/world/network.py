@@ -1,8 +1,11 @@
-"""Virtual connections that keep the laws of effects: bytes arrive in order, delayed, in pieces of any size.
+"""Simulated TCP connections between clients and a broker: bytes arrive in order, delayed, in pieces of any size.
 
-The client's end is a `Peer`. A stream has no packet boundaries: sends can be merged or split. A connection gives
-one Received per turn, and a Fill in response applies before the next. A file slice is opened when it is sent, and
-read when its bytes leave.
+The client's end is a `Peer`. "Up" is the direction from the client to the broker, and "down" is the other. A stream
+has no packet boundaries, so sends can be merged or split.
+
+The connections give the guarantees that `rafka.core.effects` documents. A connection delivers at most one Received
+event per turn of the broker's event loop, and a Fill effect in response applies before the next. A file slice is
+opened when it is sent, and read when its bytes leave.
 
 Faults (`net.*`) are those of TCP: a stream is delayed, stalls, breaks or goes silent, but never drops or reorders
 bytes. Each client has its own fault decisions, which its connections consume in order. Connections between hosts
@@ -25,13 +28,20 @@ MS = 1_000_000
 UNSENT_MAX = 1 << 20
 """A connection with more bytes waiting than this is not read."""
 LATE_NS = 40 * MS
+"""The scale of the extra latency of the faults `net.delay` and `net.lopsided`."""
 TAIL_NS = 1_000 * MS
+"""The longest delay of one transmission under `net.tail`."""
 STALL_NS = 2_000 * MS
+"""The longest time for which `net.stall` blocks a direction."""
 GONE_NS = 8_000 * MS
 """The longest time until the broker notices that a client has vanished."""
 PARTIAL_BYTES = 160
-"""Covers ApiVersions and a frame or two. Each byte costs an event, and framing bugs show early."""
+"""How many bytes `net.partial` delivers one at a time.
+
+That covers ApiVersions and a frame or two. Each byte costs an event, and framing bugs show early.
+"""
 SLOW_BYTES = 400
+"""The scale of the number of bytes per transfer under `net.slow`."""
 WHOLE = 0.9
 """The probability that a healthy connection transfers all available bytes at once."""
 BLACKHOLE_NS = 3_600_000 * MS
@@ -124,6 +134,7 @@ class SimConnection:
         """Pieces for the client that are not sent yet."""
         self._unsent = 0
         self._fill: memoryview | None = None
+        """The unfilled rest of the buffer that the broker has asked to receive into, if any."""
         self._has_received = False
         """Whether the next turn already has input from this connection."""
         self._delivering = self._transferring = False
@@ -301,28 +312,28 @@ class SimConnection:
             assert self.closing is not None
             self.end(self.closing)
             return
-        left = self._network.some(self._unsent, self.quality.down)
-        out: list[bytes] = []
-        while left and self._down:
+        bytes_left = self._network.some(self._unsent, self.quality.down)
+        chunks: list[bytes] = []
+        while bytes_left and self._down:
             first = self._down[0]
             if not first.is_whole:
                 self._network.slices_missed += 1
                 self.end(f"{SLICE_FAILED} shorter than the slice, or cannot be read")
                 return
-            count = min(left, first.end - first.position)
-            out.append(first.take(count))
+            count = min(bytes_left, first.end - first.position)
+            chunks.append(first.take(count))
             if first.position == first.end:
                 self._down.popleft()
-            left -= count
+            bytes_left -= count
             self._unsent -= count
         if not self.is_cut:
-            self._network.sent(self, out[0] if len(out) == 1 else b"".join(out))
+            self._network.sent(self, chunks[0] if len(chunks) == 1 else b"".join(chunks))
         self._transfer_soon()
         self._deliver_soon()
 
 
 class Route:
-    """One direction of the way between two sites. All its connections share the bandwidth; 0: no limit."""
+    """One direction of the path between two sites. Its connections share `bytes_per_s`, where 0 is no limit."""
 
     __slots__ = ("bytes_per_s", "carried", "delay_ns", "free_at")
 
@@ -342,7 +353,7 @@ class Route:
 
 
 class Direction:
-    """One direction of a connection. late_ns: added to every delay; pace: bytes per transfer, 0 for no limit."""
+    """The delays, limits and faults of one direction of a connection."""
 
     __slots__ = (
         "arrives",
@@ -360,13 +371,15 @@ class Direction:
         self.hazards: list[Source] = []
         """The faults that are decided at each transmission."""
         self.late_ns = 0
+        """The latency that is added to every transmission."""
         self.pace = 0
+        """The most bytes per transfer; 0 for no limit."""
         self.partial_left = 0
         """The number of bytes still to be delivered one at a time."""
         self.until = 0
         """The direction is blocked until this time."""
         self.is_held = False
-        """Whether a cut blocks the direction."""
+        """Whether a network partition (a cut, see links.py) blocks the direction."""
         self.parked: list[tuple[Callable[[SimConnection], None], SimConnection]] = []
         """The transmissions that wait for the cut to heal."""
         self.route: Route | None = None
@@ -403,7 +416,11 @@ class Quality:
             direction.hazards = hazards
 
     def ends(self) -> tuple["Quality", "Quality"]:
-        """Split into the two ends of a host connection: each has a drawn outbound direction and a free inbound one."""
+        """Split this into the qualities of the two ends of a connection between hosts.
+
+        Each end sends over one of the drawn directions. Its inbound direction adds no faults, since the other end
+        has already applied them.
+        """
         near, far = Quality({}), Quality({})
         near.down, far.down = self.up, self.down
         return near, far
@@ -414,13 +431,15 @@ class Quality:
         self.down.remove_limits()
 
     def struck(self, kind: str) -> float:
-        """Decide on one fault kind, and return its strength."""
+        """Decide whether a kind of fault strikes. Return its strength, or 0 if it does not strike."""
         source = self._sources.get(kind)
         return source.strikes() if source is not None else 0.0
 
 
 AT_DIAL = ("delay", "lopsided", "partial", "slow", "refused")
+"""The kinds of faults that are decided once, when a connection is dialled."""
 HAZARDS = ("tail", "stall", "reset", "blackhole", "half-open")
+"""The kinds of faults that are decided at each transmission."""
 
 
 class ConnectionFaults:
@@ -434,8 +453,10 @@ class ConnectionFaults:
         """Draw the quality of a client's next connection; None if it is refused."""
         sources = self._sources.get(client)
         if sources is None:
-            found = ((k, self._book.source(f"net.{k}", client)) for k in (*AT_DIAL, *HAZARDS))
-            sources = self._sources[client] = {kind: source for kind, source in found if source is not None}
+            candidates = ((name, self._book.source(f"net.{name}", client)) for name in (*AT_DIAL, *HAZARDS))
+            sources = self._sources[client] = {
+                kind: source for kind, source in candidates if source is not None
+            }
         quality = Quality(sources)
         return None if quality.struck("refused") else quality
 
@@ -491,17 +512,17 @@ class Network:
     ) -> None:
         """Call `action` after the transmission delay, subject to faults."""
         now = self._clock.time_ns
-        at = now + self._chance.around(self._mean_ns) + direction.late_ns
+        due_ns = now + self._chance.around(self._mean_ns) + direction.late_ns
         if direction.pace:
-            at += PACE_NS
+            due_ns += PACE_NS
         for source in direction.hazards:
             strength = source.strikes()
             if strength:
-                at += self._strike(source.kind, strength, wire, direction)
+                due_ns += self._strike(source.kind, strength, wire, direction)
         if direction.is_held:
             direction.parked.append((action, wire))
         else:
-            self._clock.at(max(at, direction.until), action, wire)
+            self._clock.at(max(due_ns, direction.until), action, wire)
 
     def carry(
         self, direction: Direction, arrive: Callable[[Any], None], subject: Any, count: int = 0

@@ -1,4 +1,7 @@
-"""One broker process: the turns of its machine from boot to a crash or Stop, on a virtual disk and network.
+"""One simulated broker process, from its boot to a crash or a Stop effect, on a virtual disk and network.
+
+The process drives a machine, which is the broker's logic without any I/O. In each turn, the machine handles the
+events that have arrived and returns effects, which the process performs.
 
 A turn takes time, and the events that arrive meanwhile are handled together in the next. Deadlines fire late, never
 early. Each process has its own monotonic clock origin. The wall clock can drift, step, and jump across a restart.
@@ -38,7 +41,9 @@ from rafka.sim.world.trace import ANSWERED, CONNECTED, ENDED, NOTED, PERFORMED, 
 MS = 1_000_000
 STOP_GRACE_NS = 1_000 * MS
 WALL_MS = 1_700_000_000_000
+"""The wall time at which every simulation begins."""
 DRIFT = 0.1
+"""The largest share by which the rate of a drifting wall clock is wrong."""
 DAY_MS = 86_400_000
 
 
@@ -104,7 +109,10 @@ class EffectHook:
 
 
 class SimProcess:
-    """A process. It ends by `kill`, or by itself after the machine asked to Stop: then `exit_code` is set."""
+    """A simulated process.
+
+    It ends by `kill`, or by itself after the machine has asked to Stop, in which case `exit_code` is set.
+    """
 
     def __init__(
         self,
@@ -154,10 +162,13 @@ class SimProcess:
             world.lines,
         )
         self._inbox: list[Event] = []
+        """The events for the next turn."""
         self._turn_at: int | None = None
+        """The time of the next turn; None if none is needed yet."""
         self._alarms: list[int] = []
         """The scheduled wake-ups, latest first. The earliest is never after the next turn."""
         self._busy_until = 0
+        """The time at which the last turn ends."""
         self._stop: Stop | None = None
         self._performers = self._table()
         self.machine = boot(chance.fork("entropy"), self.now)
@@ -193,7 +204,7 @@ class SimProcess:
         return wire
 
     def admit(self, wire: SimConnection, peer: str, port: int) -> None:
-        """Accept a connection from another host. peer: its address and port; port: the port that it dialled."""
+        """Accept a connection from another host. `peer` is its address and port, and `port` the one it dialled."""
         self.network.admit(wire)
         self._trace.note(self._world.time_ns, CONNECTED, wire.mark)
         self._report(Connected(wire.conn, peer, self.host.address, port, self.ports[port]))
@@ -213,7 +224,7 @@ class SimProcess:
     def kill(self, *, silent_ns: int = 0) -> None:
         """End the process at once (SIGKILL or power loss).
 
-        silent_ns: the longest time until its peers notice; 0 if they notice at once.
+        `silent_ns` is the longest time until its peers notice; 0 if they notice at once.
         """
         self.is_alive = False
         self.port = 0
@@ -271,10 +282,10 @@ class SimProcess:
 
     def _turn_by(self, time_ns: int) -> None:
         """Take a turn at this time, or as soon as the one under way is over."""
-        at = max(time_ns, self._busy_until, self.stalled_until, self._world.time_ns)
-        if self._turn_at is None or at < self._turn_at:
-            self._turn_at = at
-            self._call_by(at)
+        turn_ns = max(time_ns, self._busy_until, self.stalled_until, self._world.time_ns)
+        if self._turn_at is None or turn_ns < self._turn_at:
+            self._turn_at = turn_ns
+            self._call_by(turn_ns)
 
     def _call_by(self, at: int) -> None:
         """Schedule a wake-up by this time. An early wake-up is cheaper than one for each new deadline."""
@@ -284,6 +295,7 @@ class SimProcess:
             self._world.at(at, self._turn, at)
 
     def _turn(self, at: int) -> None:
+        """Handle a wake-up: run a turn if one is due, and otherwise schedule the next wake-up."""
         self._alarms.pop()
         if not self.is_alive or self._stop is not None or self._turn_at is None:
             return
@@ -305,9 +317,9 @@ class SimProcess:
             handle(event, now)
         machine.tick(now)
         self._busy_until = at + 1 + self._around(host.latencies.turn_ns) * self.turn_factor
-        before, performers = host.effect_hook.before, self._performers
+        dies_before, performers = host.effect_hook.before, self._performers
         for effect in machine.drain():
-            if before(effect):
+            if dies_before(effect):
                 return  # the process died between two effects
             performers[type(effect)](effect)
         machine.check()

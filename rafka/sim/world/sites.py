@@ -26,10 +26,10 @@ class Sites:
 
     def members(self, site: str) -> list[str]:
         """Return the names in a site."""
-        return [name for name, own in self._site_of.items() if own == site]
+        return [name for name, member_site in self._site_of.items() if member_site == site]
 
     def connect(self, one: str, other: str, *, round_trip_ms: float, bytes_per_s: int = 0) -> None:
-        """Set or change the way between two sites. bytes_per_s: of each direction, 0 for no limit."""
+        """Set or change the path between two sites. `bytes_per_s` limits each direction; 0 is no limit."""
         for ends in ((one, other), (other, one)):
             route = self._routes.setdefault(ends, Route())
             route.delay_ns, route.bytes_per_s = int(round_trip_ms * MS / 2), bytes_per_s
@@ -45,9 +45,11 @@ class Sites:
 
     def paths(self, source: str, destination: str) -> list[tuple[str, str]]:
         """Return the paths from one site to another."""
-        return [(one, other) for one in self.members(source) for other in self.members(destination)]
+        return [
+            (sender, receiver) for sender in self.members(source) for receiver in self.members(destination)
+        ]
 
     def around(self, site: str) -> list[tuple[str, str]]:
         """Return the paths into and out of a site."""
-        others = dict.fromkeys(own for own in self._site_of.values() if own != site)
+        others = dict.fromkeys(member_site for member_site in self._site_of.values() if member_site != site)
         return [path for other in others for path in (*self.paths(site, other), *self.paths(other, site))]

@@ -1,7 +1,10 @@
-"""The object store that the hosts of a world share. Random draws decide what the laws of the effects leave open.
+"""The simulated object store that the hosts of a world share.
 
-A request takes effect at one moment between its issue and its answer, also if its process has died meanwhile. A put
-reads its files at some moment before that. A workload that wants the faults adds `STORE_FAULTS` to the book.
+It gives the guarantees that the store's effects document, and random draws decide everything else. A request takes
+effect at one moment between its issue and its answer, even if its process has died meanwhile. A put reads its files
+at some moment before that.
+
+A workload that wants the store's faults adds `STORE_FAULTS` to the world's fault schedule.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -57,10 +60,11 @@ _SPELLS = {
     "throttle": StoreFailure.THROTTLED,
     "full": StoreFailure.FULL,
 }
+"""The kinds of faults that last for a period of time, called a spell, each with the failure that it causes."""
 
 
 class _Request:
-    """host: the name of its sender; is_alive: whether the sending process still runs."""
+    """A request in flight. `host` names its sender, and `is_alive` says whether the sending process still runs."""
 
     def __init__(
         self,
@@ -95,7 +99,7 @@ class SimStore:
         self.mean_ns = chance.one_of(1, 5, 30) * MS
         """The mean time of each way of a request."""
         self.failing: StoreFailure | None = None
-        """While set, every request fails so. FULL fails only puts."""
+        """While this is set, every request fails with it. FULL fails only puts."""
         self._clock = clock
         self._chance = chance
         self._book = book
@@ -159,6 +163,7 @@ class SimStore:
         elif isinstance(effect, PutObject | DeleteObjects) and (late := self._strikes("late")):
             self._fail(request, StoreFailure.UNAVAILABLE)
             self._after(int(late * LATE_NS), partial(self._perform, request))
+        # A cut strikes either the request, which then has no effect, or its answer.
         elif (cut := self._strikes("cut")) > 0.5:
             self._drop(request, StoreFailure.UNAVAILABLE)
         elif cut:
@@ -184,6 +189,7 @@ class SimStore:
         return None
 
     def _drop(self, request: _Request, failure: StoreFailure) -> None:
+        """Fail a request that will never take effect."""
         self.in_flight -= 1
         self._fail(request, failure)
 
@@ -194,12 +200,14 @@ class SimStore:
         self._after(self._way(), lambda: request.answer(event) if request.is_alive() else None)
 
     def _way(self) -> int:
+        """Draw the time that a request or an answer takes in one direction."""
         return self._chance.around(self.mean_ns)
 
     def _after(self, delay_ns: int, action: Callable[[], object]) -> None:
         self._clock.at(self._clock.time_ns + delay_ns, call, action)
 
     def _strikes(self, kind: str, entity: str = "store") -> float:
+        """Decide whether a kind of fault strikes. Return its strength, or 0 if it does not strike."""
         if (kind, entity) not in self._sources:
             name = f"store.{kind}"
             self._sources[kind, entity] = (
@@ -232,20 +240,24 @@ class SimStore:
             return answer
         data = answer.data
         if data and (strength := self._strikes("garbled")):
-            at = self._chance.below(len(data))
-            data = data[:at] if strength > 0.5 else data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
+            position = self._chance.below(len(data))
+            data = (
+                data[:position]
+                if strength > 0.5
+                else data[:position] + bytes([data[position] ^ 1]) + data[position + 1 :]
+            )
         return Loaded(File(effect.name), effect.token, data)
 
     def _delete(self, effect: DeleteObjects) -> DiskEvent:
         assert 0 < len(effect.names) <= OBJECTS_MAX
-        left = []
+        undeleted = []
         for name in sorted(set(effect.names)):
             if self._strikes("undeleted"):
-                left.append(Entry(name, 0, is_dir=False, modified_ms=0))
+                undeleted.append(Entry(name, 0, is_dir=False, modified_ms=0))
             elif name in self.objects:
                 self.on_delete(name)
                 self.lose(name)
-        return Listed(File(effect.name), effect.token, left)
+        return Listed(File(effect.name), effect.token, undeleted)
 
     def _list(self, effect: ListObjects) -> DiskEvent:
         folder = f"{effect.name}/" if effect.name else ""

@@ -36,13 +36,15 @@ KINDS = (
 
 
 class TraceEntry(NamedTuple):
-    """One line of a kept trace. lane: "broker", "disk" or a client's name; crc: the CRC of its bytes, or 0."""
+    """One entry of a trace that is kept."""
 
     time_ns: int
     kind: str
     number: int
     crc: int
+    """The CRC of the entry's bytes, or 0."""
     lane: str
+    """Where the entry is displayed: "broker", "disk" or a client's name, for example."""
     text: str
 
 
@@ -54,9 +56,10 @@ class Trace:
         self.lines: list[TraceEntry] | None = [] if keep else None
         self._hash = blake2b(digest_size=16)
         self._fold: list[int] = []
+        """The entries that are not hashed yet, as two numbers each."""
 
     def note(self, time_ns: int, kind: int, number: int, data: Buffer = NO_BYTES) -> None:
-        """Add one entry to the hash. number: a 32-bit identifier within its kind."""
+        """Add one entry to the hash. `number` is a 32-bit identifier within the entry's kind."""
         self.count += 1
         crc = crc32(data) if data else 0
         fold = self._fold

@@ -1,4 +1,8 @@
-"""The limited space of a simulated disk: files take whole blocks, and a reserve is kept as the real driver keeps it."""
+"""The limited space of a simulated disk, on which files take whole blocks.
+
+As with the real driver, part of the space is held in a reserve, from which some writes may take when the rest is
+full.
+"""
 
 from rafka.core.effects import Write
 from rafka.core.reserve import BLOCK_BYTES, Reserve, reserve_bytes

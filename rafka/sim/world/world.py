@@ -59,8 +59,9 @@ class World:
         self._busy: list[SimClient] = []
         """The clients that are not known to be done."""
         self.handed = 0
+        """The number of events that were delivered to all processes."""
         self.popped = 0
-        """Entries taken from the heap."""
+        """The number of scheduled actions that have run."""
         self.on_crash: Callable[[Host, str], None] = lambda *_: None
         """Called after each crash of one of `hosts`, once the disk reflects it."""
         self.on_replace: Callable[[Host], None] = lambda _: None
@@ -71,11 +72,14 @@ class World:
         """Called with the bytes that a library client sends (True) or receives, before they are processed."""
         self._chance = RandomStream(seed, "world")
         self.book = FaultSchedule(self._chance.fork("faults"), levels or {}, only, lambda: self.time_ns)
+        """The schedule that decides which faults strike, and records them."""
         self.book.on_strike = self._struck
         self.lines = ConnectionFaults(self.book)
+        """The network fault decisions of each client."""
         self.store = SimStore(self, self._chance.fork("store"), self.book)
         """The object store that all hosts share."""
         self._heap: list[tuple[int, int, Callable[[Any], None], Any]] = []
+        """The scheduled actions, each with its time, its sequence number and its argument."""
         self._count = 0
         self.conns = 0
         """The last id given to a connection that was accepted."""
@@ -83,14 +87,16 @@ class World:
         named = boot if isinstance(boot, Mapping) else {"": [boot] if callable(boot) else boot}
         self._is_single = "" in named and sum(map(len, named.values())) == 1
         self._identities = [
-            ("broker", "127.0.0.1") if self._is_single else (f"{name or 'node'}-{at}", f"10.{net}.0.{at}")
+            ("broker", "127.0.0.1")
+            if self._is_single
+            else (f"{name or 'node'}-{position}", f"10.{net}.0.{position}")
             for net, (name, boots) in enumerate(named.items())
-            for at in range(1, len(boots) + 1)
+            for position in range(1, len(boots) + 1)
         ]
         """The name and the first address of each host."""
         numbers = count(1)
         self.clusters = {
-            name: [self._host(next(numbers), one, latencies) for one in boots]
+            name: [self._host(next(numbers), host_boot, latencies) for host_boot in boots]
             for name, boots in named.items()
         }
         """The hosts of each cluster or other service. Hosts that were given without a name are under the empty one."""
@@ -106,12 +112,16 @@ class World:
     def add_cluster(self, name: str, boots: Sequence[Boot], *, starts: bool = True) -> list[Host]:
         """Add the hosts `name-1`, `name-2` and so on. They are not among `hosts`: the caller looks after them.
 
-        starts: False leaves them off, so that their disks can be filled first.
+        If `starts` is False they stay off, so that their disks can be filled first.
         """
         assert name not in self.clusters
         net, first = len(self.clusters), len(self.all_hosts) + 1
-        self._identities += [(f"{name}-{at}", f"10.{net}.0.{at}") for at in range(1, len(boots) + 1)]
-        hosts = self.clusters[name] = [self._host(at, one, None) for at, one in enumerate(boots, first)]
+        self._identities += [
+            (f"{name}-{position}", f"10.{net}.0.{position}") for position in range(1, len(boots) + 1)
+        ]
+        hosts = self.clusters[name] = [
+            self._host(position, host_boot, None) for position, host_boot in enumerate(boots, first)
+        ]
         self.all_hosts += hosts
         self._map_places()
         for host in hosts if starts else ():
@@ -119,7 +129,9 @@ class World:
         return hosts
 
     def _map_places(self) -> None:
-        self._places = {place: host for host in self.all_hosts for place in (host.name, host.address)}
+        self._places = {
+            name_or_address: host for host in self.all_hosts for name_or_address in (host.name, host.address)
+        }
 
     def _host(self, number: int, boot: Boot, latencies: HostLatencies | None) -> Host:
         """Create a host. The first host uses the world's stream, so that adding hosts does not shift its draws."""
@@ -189,7 +201,7 @@ class World:
     # ---- clients -------------------------------------------------------------------------------------
 
     def add_script(self, name: str, script: WorkloadScript, *, timeout_ms: int = 0) -> ScriptedClient:
-        """Add a scripted client, which starts shortly. timeout_ms: its request timeout, 0 for none."""
+        """Add a scripted client, which starts shortly. `timeout_ms` is its request timeout, or 0 for none."""
         client = ScriptedClient(name, self.wrap_script(name, script), self, timeout_ms=timeout_ms)
         self.join(client)
         return client
@@ -203,7 +215,7 @@ class World:
     def dial(self, client: Peer, address: Address | None = None) -> SimConnection | None:
         """Connect a client; None if the broker is down or does not listen yet, or the network refuses.
 
-        address: the host to dial; None selects the hosts of the first cluster round-robin.
+        Without an `address`, the hosts of the first cluster are dialled in turn.
         """
         host = self.host_at(address)
         if (
@@ -226,7 +238,10 @@ class World:
         self.links.dial(process, conn, (host, port))
 
     def host_at(self, address: Address | None) -> Host | None:
-        """Return the host that has an address, if any. A world's lone host has all that no added host has."""
+        """Return the host that has an address, if any.
+
+        If the world began with a single host, that host answers at every address that no added host has.
+        """
         if self._is_single:
             return self.hosts[0] if address is None else self._places.get(address[0], self.hosts[0])
         if address is None:
