@@ -55,10 +55,10 @@ def compare_compacted(hosts: Sequence[Host], ledger: Ledger, codecs: Codecs) -> 
         for other, other_served in zip(replicas[1:], served[1:], strict=True):
             ledger.count("IS13")
             if other_served != served[0]:
-                only_first, only_other = sorted(served[0] - other_served), sorted(other_served - served[0])
+                extra, missing = sorted(served[0] - other_served), sorted(other_served - served[0])
                 raise Violation(
                     "IS13",
-                    f"{directory}: only {replicas[0].host} has {only_first[:3]}, and only {other.host} has {only_other[:3]}",
+                    f"{directory}: only {replicas[0].host} has {extra[:3]}, and only {other.host} has {missing[:3]}",
                 )
 
 

@@ -145,7 +145,7 @@ class Ledger:
     fsync: bool = True
     """Whether an acknowledgement promises that the records are synced."""
     deletes: bool = False
-    """Whether records may be deleted in this run without a DeleteRecords request."""
+    """Whether retention may delete records in this run."""
     lies: bool = False
     """Whether syncs can report success without effect. A power loss is then excused as with flush=os."""
     expires: bool = False
@@ -585,15 +585,15 @@ class Ledger:
         )
 
 
-def _walk(data: memoryview, at: int, end: int, wanted: int = 1 << 62) -> tuple[int, int]:
+def _walk(data: memoryview, position: int, end: int, wanted: int = 1 << 62) -> tuple[int, int]:
     """Scan whole batches from a position up to `wanted`. Return the position and the offset after the last."""
-    while at < len(data) and end < wanted:
+    while position < len(data) and end < wanted:
         try:
-            header = check(data, at)
+            header = check(data, position)
         except CorruptRecord:
             break
         if header.base_offset < end:
             break
-        at += header.size_bytes
+        position += header.size_bytes
         end = header.last_offset + 1
-    return at, end
+    return position, end

@@ -100,20 +100,20 @@ def _check_rebuilt_state(log: Log, ledger: Ledger) -> None:
         )
 
 
-def _remembers(known: Sequence[BatchMetadata], left: Sequence[BatchMetadata], *, fsync: bool) -> bool:
+def _remembers(cached: Sequence[BatchMetadata], in_log: Sequence[BatchMetadata], *, fsync: bool) -> bool:
     """Return whether a producer's cached batches match its batches in the log. A snapshot can know of more.
 
     Compaction keeps the headers of the cached batches only. Without fsync, a power loss can then remove the last
     batches, so that the cache again includes batches that compaction has dropped.
     """
-    if not left:  # only a marker
+    if not in_log:  # only a marker
         return True
     if fsync:
-        return left == known[-len(left) :]
+        return in_log == cached[-len(in_log) :]
     still_cached = (
-        [batch for batch in left if batch[2] >= known[0][2]] if len(known) == BATCHES_KEPT else left
+        [batch for batch in in_log if batch[2] >= cached[0][2]] if len(cached) == BATCHES_KEPT else in_log
     )
-    return known[-1] == left[-1] and set(still_cached) <= set(known)
+    return cached[-1] == in_log[-1] and set(still_cached) <= set(cached)
 
 
 def check_groups(node: Node) -> None:

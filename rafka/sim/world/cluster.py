@@ -50,7 +50,7 @@ def cluster(
 ) -> list[Boot]:
     """Return a boot function for each address or name of a host.
 
-    pairs: the settings that all nodes have; beyond: further ones, outside their valid ranges.
+    `pairs` has the settings that all nodes share, and `beyond` has further ones outside their valid ranges.
     """
     node_pairs = (
         {**node_settings(*numbered_address), **pairs} for numbered_address in enumerate(addresses, 1)

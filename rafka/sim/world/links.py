@@ -153,30 +153,32 @@ class Links:
         attempt = _DialAttempt(process, wire, host, address[1])
         self._later(self._delay_ns(process, name), self._on_syn if quality is not None else _refuse, attempt)
 
-    def _on_syn(self, one: _DialAttempt) -> None:
+    def _on_syn(self, attempt: _DialAttempt) -> None:
         """Handle the arrival of the SYN at the other host."""
-        host, wire = one.host, one.wire
+        host, wire = attempt.host, attempt.wire
         if not wire.is_open:
             return  # the dialling process has timed out or died
-        if host is None or self.is_cut(one.process.host.name, host) or host.is_unreachable:
-            one.tries += 1
-            if one.tries > TRIES_MAX:
+        if host is None or self.is_cut(attempt.process.host.name, host) or host.is_unreachable:
+            attempt.tries += 1
+            if attempt.tries > TRIES_MAX:
                 wire.end("nobody answers")
             else:
-                self._later(RETRY_NS << (one.tries - 1), self._on_syn, one)
-        elif host.process is None or one.port not in host.process.ports:
-            _refuse(one)
+                self._later(RETRY_NS << (attempt.tries - 1), self._on_syn, attempt)
+        elif host.process is None or attempt.port not in host.process.ports:
+            _refuse(attempt)
         else:
-            self._accept(one, host, host.process)
+            self._accept(attempt, host, host.process)
 
-    def _accept(self, one: _DialAttempt, host: Host, process: SimProcess) -> None:
+    def _accept(self, attempt: _DialAttempt, host: Host, process: SimProcess) -> None:
         world = self._world
         world.conns += 1
-        caller = one.process.host
-        far = HostConnection(ConnId(world.conns), process.network, one.wire.far_quality, host, caller.name)
-        far.far_quality = one.wire.quality
-        process.admit(far, f"{caller.address}:{50_000 - one.wire.conn % 10_000}", one.port)
-        self._later(self._delay_ns(process, caller.name), self._on_syn_ack, (one, far))
+        caller = attempt.process.host
+        far = HostConnection(
+            ConnId(world.conns), process.network, attempt.wire.far_quality, host, caller.name
+        )
+        far.far_quality = attempt.wire.quality
+        process.admit(far, f"{caller.address}:{50_000 - attempt.wire.conn % 10_000}", attempt.port)
+        self._later(self._delay_ns(process, caller.name), self._on_syn_ack, (attempt, far))
 
     def _on_syn_ack(self, ends: tuple[_DialAttempt, HostConnection]) -> None:
         """Handle the arrival of the SYN-ACK at the dialling host."""
@@ -202,5 +204,5 @@ class Links:
         self._world.at(self._world.time_ns + 1 + delay_ns, action, subject)  # type: ignore[arg-type]
 
 
-def _refuse(one: _DialAttempt) -> None:
-    one.wire.end("connection refused")
+def _refuse(attempt: _DialAttempt) -> None:
+    attempt.wire.end("connection refused")

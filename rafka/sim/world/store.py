@@ -116,7 +116,7 @@ class SimStore:
         is_alive: Callable[[], bool],
         answer: Callable[[DiskEvent], None],
     ) -> None:
-        """Start a request. disk: has the files of a put. `answer` is called once, unless the process has died."""
+        """Start a request. `disk` has a put's files. `answer` is called once, unless the process has died."""
         self.on_request()
         self.requests[effect.op] += 1
         self.in_flight += 1
