@@ -7,8 +7,6 @@ partition states after metadata changes, and scans batches from its last positio
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable, Iterator
 
-import attrs
-
 from rafka.core.config.resolve import topic_value
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
@@ -19,7 +17,7 @@ from rafka.core.node.restart.incarnations import INCARNATIONS
 from rafka.core.node.startup import Stage
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.replication.partition import Partition
-from rafka.core.shape import evolve
+from rafka.core.shape import evolve, mutable
 from rafka.sim.oracles.views import FOLLOWER, LEADER, SOLE, BatchView, PartitionView, ReplicaView
 from rafka.sim.world.disk import SimDisk
 
@@ -29,7 +27,7 @@ OPENED = (Stage.LISTENING, Stage.SERVING)
 """The stages in which replicas know their roles."""
 
 
-@attrs.define(eq=False)
+@mutable
 class _Scan:
     """The scan position in a log: the last batch with its location, and the start of the next."""
 

@@ -28,8 +28,7 @@ their ends alone.
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 
-import attrs
-
+from rafka.core.shape import evolve, field, mutable
 from rafka.sim.oracles.allowances import (
     ALL_HOLDERS_LOST,
     CORRUPT_REPLICA,
@@ -52,7 +51,7 @@ from rafka.sim.oracles.views import (
 )
 
 
-@attrs.define(eq=False)
+@mutable
 class _Partition:
     """The oracle's state of one partition.
 
@@ -61,16 +60,16 @@ class _Partition:
 
     key: str
     state: PartitionView | None = None
-    replicas: dict[int, TrackedReplica] = attrs.field(factory=dict)
+    replicas: dict[int, TrackedReplica] = field(factory=dict)
     committed: int = 0
-    content: dict[int, BatchView] = attrs.field(factory=dict)
-    leaders: dict[int, int] = attrs.field(factory=dict)
+    content: dict[int, BatchView] = field(factory=dict)
+    leaders: dict[int, int] = field(factory=dict)
     """Leader epoch → leader."""
     last: BatchView | None = None
     """The newest batch that is committed."""
     acked: int = 0
     """The end offset of the records acknowledged with acks=all."""
-    read: dict[int, str] = attrs.field(factory=dict)
+    read: dict[int, str] = field(factory=dict)
     allowance: Allowance | None = None
     """The reason for which the partition may have lost committed records; None while it may not."""
 
@@ -342,7 +341,7 @@ class ReplicationOracle:
             partition = self.partition(key)
             replica = partition.replica(node_id)
             if replica.view is not None:
-                replica.view = attrs.evolve(replica.view, durable_end=end)  # type: ignore[misc]
+                replica.view = evolve(replica.view, durable_end=end)
         for partition in self._partitions.values():
             found = partition.replicas.get(node_id)
             if found is not None and found.is_up:
@@ -564,6 +563,6 @@ def _doubt(partition: _Partition, replica: TrackedReplica, *, is_hidden: bool) -
 
 def _ruled(state: PartitionView, by: PartitionView) -> PartitionView:
     """Return a state with the topic's current settings, which change without a new epoch."""
-    return attrs.evolve(  # type: ignore[misc]  # an attrs class
+    return evolve(
         state, min_isr=by.min_isr, allows_unclean=by.allows_unclean, min_racks=by.min_racks, racks=by.racks
     )

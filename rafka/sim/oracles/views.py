@@ -6,9 +6,7 @@ not take on trust: log ends come from the log itself, and batches from its files
 
 from collections.abc import Collection
 
-import attrs
-
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 
 LEADER, FOLLOWER, SOLE = "leader", "follower", "sole"
 NO_LEADER = -1
@@ -85,7 +83,7 @@ class ReplicaView:
     """Whether the views of this log list its batches. Those of the offsets topic do not."""
 
 
-@attrs.define(eq=False)
+@mutable
 class TrackedReplica:
     """The oracle's state of a replica. view: None after a disk replacement."""
 
@@ -115,9 +113,9 @@ class TrackedReplica:
     """The end of the committed records that the replica had before a loss."""
     checked: int = 0
     """The offset below which batches were compared with the committed ones since the node started."""
-    batches: dict[int, BatchView] = attrs.field(factory=dict)
+    batches: dict[int, BatchView] = field(factory=dict)
     """The replica's batches, by base offset."""
-    dropped: dict[int, BatchView] = attrs.field(factory=dict)
+    dropped: dict[int, BatchView] = field(factory=dict)
     """Those that it has cut off, or that a fault may have taken, by end offset."""
 
     @property
