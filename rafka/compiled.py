@@ -13,6 +13,8 @@ FOLDER = os.path.join(ROOT, "rafka", "_native")
 SUFFIX = EXTENSION_SUFFIXES[0]
 MANIFEST = f"manifest{SUFFIX.rpartition('.')[0]}.txt"
 """The names of the compiled modules, then a line for each source: path, time of its last change, checksum."""
+SIMULATOR = "rafka.sim.world.world"
+"""A module that only the build for sweeps has."""
 
 
 class PureBuildRequired(RuntimeError):
@@ -27,6 +29,8 @@ class CompiledFinder:
         self.reason = ""
 
     def __str__(self) -> str:
+        if SIMULATOR in self.modules:
+            return f"{self.build} (with the simulator)"
         return f"{self.build} ({self.reason})" if self.reason else self.build
 
     @property

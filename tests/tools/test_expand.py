@@ -10,7 +10,7 @@ import rafka
 from rafka.core.shape import evolve
 from tools.native import support
 from tools.native.expand import UnsupportedSource, expand_all
-from tools.native.modules import PATHS
+from tools.native.modules import PATHS, SIMULATOR_PATHS
 from tools.native.structs import StructCall, calls_in
 from tools.source_tree import ROOT
 
@@ -28,12 +28,13 @@ class Queue:
 """
 
 
-def test_every_listed_module_expands_and_its_statements_keep_their_lines():
+@pytest.mark.parametrize("paths", [PATHS, [*PATHS, *SIMULATOR_PATHS]], ids=["broker", "simulator"])
+def test_every_listed_module_expands_and_its_statements_keep_their_lines(paths):
     def returns(text):
         return {node.lineno for node in ast.walk(ast.parse(text)) if isinstance(node, ast.Return)}
 
     sources = {one.relative_to(ROOT).as_posix(): one.read_text("utf-8") for one in ROOT.glob("rafka/**/*.py")}
-    for path, text in expand_all(sources, PATHS).items():
+    for path, text in expand_all(sources, paths).items():
         assert returns(sources[path]) <= returns(text), path
 
 

@@ -1,10 +1,12 @@
-"""Compiles the broker's hot modules with mypyc: `python -m tools.native.build [FOLDER]`.
+"""Compiles the broker's hot modules with mypyc: `python -m tools.native.build [--simulator | FOLDER]`.
 
 The result goes to rafka/_native, where `rafka/compiled.py` finds it, or to FOLDER for a wheel. The expanded sources
 and objects stay in build/, so that the next build compiles only what has changed. MYPYC_OPT_LEVEL replaces
 the optimisation level of the modules, which is 1 because 2 takes twice as long; MAX_JOBS sets the number of compilers.
+With --simulator, the build also has the modules in which a simulation spends its time.
 """
 
+import argparse
 import ctypes
 import os
 import re
@@ -24,7 +26,7 @@ from setuptools.errors import CCompilerError, PlatformError
 from rafka.compiled import FOLDER, MANIFEST, SUFFIX, checksum
 from tools.native import structs, twins
 from tools.native.expand import SUPPORT, UnsupportedSource, expand_all
-from tools.native.modules import PATHS
+from tools.native.modules import PATHS, SIMULATOR_PATHS
 
 ROOT = Path(__file__).resolve().parents[2]
 HERE = Path(__file__).parent
@@ -33,6 +35,7 @@ LIBRARIES = "linked"
 RUNTIME = "rafka_runtime"
 TYPED_BY = ("rafka/core/", "rafka/net/", "rafka/observe/", "rafka/io/")
 """The C code relies on the types and constants of interpreted modules in these packages."""
+SIMULATOR_TYPED_BY = (*TYPED_BY, "rafka/client/", "rafka/sim/")
 MYPY_SETTINGS = b"[mypy]\nfollow_imports = silent\nignore_missing_imports = True\n"
 SHORTCUTS = ["shortcuts.c", "structs.c", "twins.c"]
 """C sources that join mypyc's runtime."""
@@ -88,23 +91,23 @@ class IncrementalBuild(build_ext):
         return target
 
 
-def stage(sources: dict[str, bytes]) -> None:
-    """Write the package to STAGE, with the modules to compile expanded. Unchanged files are not touched."""
+def stage(sources: dict[str, bytes], paths: list[str], folder: Path) -> None:
+    """Write the package to `folder`, with the modules at `paths` expanded. Unchanged files are not touched."""
     texts = {path: content.decode().replace("\r\n", "\n") for path, content in sources.items()}
-    files = sources | {path: text.encode() for path, text in expand_all(texts, PATHS).items()}
+    files = sources | {path: text.encode() for path, text in expand_all(texts, paths).items()}
     files[f"rafka/{SUPPORT}.py"] = (HERE / "support.py").read_bytes()
     files |= {name: (HERE / name).read_bytes() for name in ("shortcuts.c", "twins.c")}
-    calls = structs.calls_in(b"".join(files[path] for path in PATHS).decode())
+    calls = structs.calls_in(b"".join(files[path] for path in paths).decode())
     files["structs.c"] = "\n".join([structs.PREAMBLE, *(one.definition() for one in calls)]).encode()
     files[f"rafka/{structs.STUB}.pyi"] = "".join(
         ["from typing import Any\n", *(one.stub() for one in calls)]
     ).encode()
     files["mypy.ini"] = MYPY_SETTINGS
-    for old in STAGE.glob("rafka/**/*.py"):
-        if old.relative_to(STAGE).as_posix() not in files:
+    for old in folder.glob("rafka/**/*.py"):
+        if old.relative_to(folder).as_posix() not in files:
             old.unlink()
     for name, content in files.items():
-        path = STAGE / name
+        path = folder / name
         if not path.exists() or path.read_bytes() != content:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(content)
@@ -137,15 +140,15 @@ def _positional_first(parse: re.Match[str]) -> str:
     return f"(likely(nargs == {len(names)} && !kwnames) ? ({taken}1) : {parse[0]})"
 
 
-def translate() -> list[Extension]:
+def translate(paths: list[str]) -> list[Extension]:
     """Generate the C code: one library for each module, which includes the loader that mypyc keeps apart."""
-    expanded = "".join(Path(path).read_text("utf-8") for path in PATHS)
+    expanded = "".join(Path(path).read_text("utf-8") for path in paths)
     for call in structs.calls_in(expanded):
         call.register()
     twins.register()
     try:
         parts = mypycify(
-            [*PATHS, f"rafka/{SUPPORT}.py"],
+            [*paths, f"rafka/{SUPPORT}.py"],
             opt_level=os.environ.get("MYPYC_OPT_LEVEL", "1"),
             debug_level="0",
             separate=True,
@@ -166,6 +169,8 @@ def translate() -> list[Extension]:
         library.extra_compile_args = [one for one in library.extra_compile_args if one != "-Werror"]
         if sys.platform == "linux":
             library.extra_compile_args += ["-ffunction-sections", "-fdata-sections", "-fno-plt"]
+            # GCC would fuse a multiplication and an addition on ARM, which rounds differently and changes a seed.
+            library.extra_compile_args += ["-ffp-contract=off"]
             # Two segments instead of four: a broker maps eighty of these libraries at its start.
             library.extra_link_args = ["-Wl,--gc-sections", "-Wl,-z,noseparate-code"]
     return [shared_runtime(libraries), *libraries] if sys.platform == "linux" else libraries
@@ -204,31 +209,45 @@ def install(libraries: dict[str, Path], sources: list[str], folder: Path) -> Non
     draft.replace(folder / MANIFEST)
 
 
-def build(wheel_folder: Path | None) -> None:
+def build(wheel_folder: Path | None, *, with_simulator: bool = False) -> None:
+    paths, typed_by, stage_folder = PATHS, TYPED_BY, STAGE
+    if with_simulator:
+        paths, typed_by = [*PATHS, *SIMULATOR_PATHS], SIMULATOR_TYPED_BY
+        # A module's C code depends on which other modules are compiled, so the two builds share no objects.
+        stage_folder = STAGE.with_name(f"{STAGE.name}-simulator")
     times = {one.relative_to(ROOT).as_posix(): one.stat().st_mtime_ns for one in ROOT.glob("rafka/**/*.py")}
     sources = {path: (ROOT / path).read_bytes() for path in sorted(times)}
-    stage(sources)
-    with chdir(STAGE):
-        extensions = translate()
+    stage(sources, paths, stage_folder)
+    with chdir(stage_folder):
+        extensions = translate(paths)
         command = IncrementalBuild(Distribution({"ext_modules": extensions}))
         command.build_lib = LIBRARIES
         command.ensure_finalized()
         command.run()
-    libraries = {one.name: STAGE / command.get_ext_fullpath(one.name) for one in extensions}
+    libraries = {one.name: stage_folder / command.get_ext_fullpath(one.name) for one in extensions}
     for path in libraries.values():
         ctypes.CDLL(str(path))  # a missing symbol must fail the build, and not the broker
     # Installers do not keep the times of files, so every start of a wheel reads the sources that it watches.
     if wheel_folder:
-        watched = dict.fromkeys(PATHS, -1)
+        watched = dict.fromkeys(paths, -1)
     else:
-        watched = {path: times[path] for path in sources if path.startswith(TYPED_BY)}
+        watched = {path: times[path] for path in sources if path.startswith(typed_by)}
     lines = [f"{path} {changed_ns} {checksum(sources[path])}" for path, changed_ns in watched.items()]
     install(libraries, lines, wheel_folder or Path(FOLDER))
-    print(f"compiled {len(PATHS)} modules")
+    print(f"compiled {len(paths)} modules")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    choice = parser.add_mutually_exclusive_group()
+    choice.add_argument("folder", nargs="?", type=Path, metavar="FOLDER", help="build for a wheel")
+    choice.add_argument("--simulator", action="store_true", help="build for sweeps of the simulator")
+    options = parser.parse_args()
+    try:
+        build(options.folder and options.folder.resolve(), with_simulator=options.simulator)
+    except (UnsupportedSource, CCompilerError) as error:
+        sys.exit(f"{error}\n{ADVICE}")
 
 
 if __name__ == "__main__":
-    try:
-        build(Path(sys.argv[1]).resolve() if sys.argv[1:] else None)
-    except (UnsupportedSource, CCompilerError) as error:
-        sys.exit(f"{error}\n{ADVICE}")
+    main()

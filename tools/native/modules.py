@@ -32,7 +32,27 @@ MODULES = {
 }
 if sys.platform == "linux":  # these use calls that other systems lack
     MODULES |= {"io": "clock", "io/drivers": "engine ring sockets uring", "io/storage": "disk files"}
-PATHS = [f"rafka/{package}/{name}.py" for package, names in MODULES.items() for name in names.split()]
 
-INTERPRETED_BASES = {"Server"}
+SIMULATOR_MODULES = {
+    "client/network": "link network_client topology",
+    "core/node": "services",
+    "core/node/cluster": "forwarder membership",
+    "core/node/quorum": "raft_manager",
+    "net/kafka": "client_session",
+    "sim": "faults random_streams",
+    "sim/clients": "library_driver",
+    "sim/oracles": "memory_audit monitor node_probe replication views",
+    "sim/world": "broker disk disk_scheduler host_link network process trace world",
+}
+"""The further modules of the build for sweeps: those in which a simulated cluster spends most of its remaining time."""
+
+
+def _paths_of(modules: dict[str, str]) -> list[str]:
+    return [f"rafka/{package}/{name}.py" for package, names in modules.items() for name in names.split()]
+
+
+PATHS = _paths_of(MODULES)
+SIMULATOR_PATHS = _paths_of(SIMULATOR_MODULES)
+
+INTERPRETED_BASES = {"CheckedBroker", "EffectHook", "RandomStream", "Server", "SimDisk", "World"}
 """The compiled classes that interpreted code may derive from. Their methods are slower to call."""
