@@ -21,8 +21,8 @@ class ClusterMonitor:
 
     def __init__(self, replication: ReplicationOracle) -> None:
         self.replication = replication
-        self.on_lead: Callable[[int, str], None] = lambda *_: None
-        self.on_isr_expansion: Callable[[int, frozenset[int]], None] = lambda *_: None
+        self.on_lead: Callable[[int, str], None] = lambda _node, _key: None
+        self.on_isr_expansion: Callable[[int, frozenset[int]], None] = lambda _node, _joining: None
         self.on_isr_change: Callable[[int], None] = lambda _: None
         self.newest = -1
         """The offset of the newest metadata record that any node has applied."""

@@ -155,7 +155,7 @@ class Forwarder:
         if forwarded is None:
             return  # the request went to a previous controller
         body = event.body if isinstance(event, Answered) else None
-        if body is None or ErrorCode.NOT_CONTROLLER in error_codes(body):
+        if body is None or ErrorCode.NOT_CONTROLLER in set(error_codes(body)):
             self._retry_later(forwarded, now)
         elif not isinstance(body, EnvelopeResponse):
             self._release(forwarded.event, body, now)
@@ -274,7 +274,7 @@ class Forwarder:
             return reply
         outer, body = enveloped.outer, reply.body
         assert isinstance(body, Message)
-        if ErrorCode.NOT_CONTROLLER in error_codes(body):
+        if ErrorCode.NOT_CONTROLLER in set(error_codes(body)):
             return Reply(outer.conn, outer.correlation, EnvelopeResponse(error_code=ErrorCode.NOT_CONTROLLER))
         key, version = enveloped.key, enveloped.version
         answer = EnvelopeResponse()
