@@ -1,4 +1,7 @@
-"""Feeds the oracles with the state of each node after a turn, and with its disk after a crash."""
+"""Feeds the replication oracle with each node's state after a turn, and with its disk after a crash.
+
+The oracle checks the invariants of replicated partitions (`replication.py`). A probe reads the state from a node.
+"""
 
 from collections.abc import Callable, Collection
 
@@ -13,17 +16,16 @@ from rafka.sim.world.disk import SimDisk
 
 
 class ClusterMonitor:
-    """The monitor of one run.
-
-    on_lead: called with a node that has become a partition's leader; on_isr_expansion: called with a leader that
-    asks to expand an ISR, and the joining nodes; on_isr_change: called with a leader that asks for any ISR change.
-    """
+    """The observer of all nodes of one run. Its callbacks let faults strike at changes of leader or ISR."""
 
     def __init__(self, replication: ReplicationOracle) -> None:
         self.replication = replication
         self.on_lead: Callable[[int, str], None] = lambda _node, _key: None
+        """Called with a node that has become a leader, and the partition."""
         self.on_isr_expansion: Callable[[int, frozenset[int]], None] = lambda _node, _joining: None
+        """Called with a leader that asks to expand an ISR, and the joining nodes."""
         self.on_isr_change: Callable[[int], None] = lambda _: None
+        """Called with a leader that asks for any change of an ISR."""
         self.newest = -1
         """The offset of the newest metadata record that any node has applied."""
         self.probes: dict[int, NodeProbe] = {}
@@ -31,6 +33,7 @@ class ClusterMonitor:
         self._coordinator_epochs: list[int] = []
         """The leader epochs of the offsets topic's partitions, in the newest metadata."""
         self._led: dict[int, frozenset[str]] = {}
+        """The partitions that each node led after its last turn."""
         self._asked: dict[str, tuple[int, int]] = {}
         """The leader and partition epoch of the last ISR expansion request, by partition."""
         self._isr_changes: dict[str, tuple[int, int, tuple[int, ...]]] = {}
@@ -86,9 +89,9 @@ class ClusterMonitor:
         )
 
     def stopped(self, node_id: int, disk: SimDisk, keys: list[str], lied: Collection[str] = ()) -> None:
-        """Check a node's disk after its process has ended. keys: the partitions to check.
+        """Check a node's disk after its process has ended.
 
-        lied: the partitions that may have lost data despite a sync.
+        `keys` has the partitions to check, and `lied` those that may have lost data despite a sync.
         """
         self.probes.pop(node_id, None)
         self.replication.stopped(
@@ -116,11 +119,11 @@ def stored_end(disk: SimDisk, key: str) -> int:
         data = None if base is None else journal.content(name)
         if base is None or data is None or (end >= 0 and base > max(end, start)):
             continue
-        at, end = 0, max(end, base)
-        while at + HEADER_BYTES <= len(data):
-            header = Header(data, at)
-            if at + header.size_bytes > len(data) or header.base_offset < end:
+        position, end = 0, max(end, base)
+        while position + HEADER_BYTES <= len(data):
+            header = Header(data, position)
+            if position + header.size_bytes > len(data) or header.base_offset < end:
                 break
-            at += header.size_bytes
+            position += header.size_bytes
             end = header.last_offset + 1
     return max(end, start)

@@ -29,20 +29,24 @@ OPENED = (Stage.LISTENING, Stage.SERVING)
 
 @mutable
 class _Scan:
-    """The scan position in a log: the last batch with its location, and the start of the next."""
+    """The position of the scan of a log's batches."""
 
     last: BatchView | None = None
+    """The last scanned batch, which is in `last_file` at the byte position `last_at`."""
     last_file: str = ""
     last_at: int = 0
     file: str = ""
+    """The file in which the scan continues, at the byte position `next_at` and the offset `next_offset`."""
     next_at: int = 0
     next_offset: int = 0
 
 
 class NodeProbe:
-    """The probe of one process of a node. damaged: the corrupted files; watches: selects the topics to check.
+    """Reads the state of one process of a node.
 
-    tracks_offsets: whether to report the states and log ends of the offsets topic too. Its batches are left out,
+    `damaged` has the files that faults have corrupted, and `watches` selects the topics to check.
+
+    With `tracks_offsets`, the states and log ends of the offsets topic are reported too. Its batches are left out,
     because compaction rewrites them on each replica at another time.
     """
 
@@ -95,12 +99,12 @@ class NodeProbe:
         """Return the replicas that have changed since the last call, with the new batches of their files."""
         for partition in self._replicas():
             log = partition.log
-            before = self._seen.get(log.directory)
-            if before is None and not self._is_tracked(partition.topic):
+            previous = self._seen.get(log.directory)
+            if previous is None and not self._is_tracked(partition.topic):
                 continue
             leading = partition.leading
             isr = None if leading is None else leading.isr
-            now = (
+            current = (
                 log,
                 partition.role,
                 log.log_end_offset,
@@ -111,15 +115,15 @@ class NodeProbe:
                 log.log_start_offset,
                 isr and (isr.partition_epoch, isr.pending),
             )
-            if before == now or not self._is_shown(partition):
+            if previous == current or not self._is_shown(partition):
                 continue
-            self._seen[log.directory] = now
+            self._seen[log.directory] = current
             if not self._watches(partition.topic):
                 self._scans.setdefault(log, _Scan())  # tells `_is_shown` that the log has been open
                 yield evolve(self.view(partition), has_batches=False)
                 continue
             view = self.view(partition, tuple(self._new_batches(log)))
-            is_cut = isinstance(before, tuple) and before[0] is log and before[2] > log.log_end_offset
+            is_cut = isinstance(previous, tuple) and previous[0] is log and previous[2] > log.log_end_offset
             if is_cut and partition.following is not None and not self._has_copy(log):
                 view = evolve(view, is_cut_without_copy=True)
             yield view
@@ -135,9 +139,10 @@ class NodeProbe:
     def failing(self) -> list[str]:
         """Return the partitions whose logs refuse writes, or were found corrupt."""
         return [
-            key_of(one.topic, one.index)
-            for one in self.node.partitions
-            if (one.log.failed is not None or one.log.is_damaged) and self._is_tracked(one.topic)
+            key_of(partition.topic, partition.index)
+            for partition in self.node.partitions
+            if (partition.log.failed is not None or partition.log.is_damaged)
+            and self._is_tracked(partition.topic)
         ]
 
     def is_offline(self, key: str) -> bool:
@@ -148,7 +153,7 @@ class NodeProbe:
 
     @property
     def is_unnoted(self) -> bool:
-        """Whether the node has started although its disk has refused to take note of that."""
+        """Whether the node has started although its disk failed to record this run in the file `.incarnations`."""
         member = self.node.member
         if member is None or member.lifecycle is None:
             return False
@@ -168,7 +173,7 @@ class NodeProbe:
     def coordinator_epochs(self) -> list[int]:
         """Return the leader epoch of each partition of the offsets topic, in the node's image."""
         topic = self.node.image.topic(OFFSETS_TOPIC)
-        return [] if topic is None else [one.leader_epoch for one in topic.partitions]
+        return [] if topic is None else [partition.leader_epoch for partition in topic.partitions]
 
     def view(self, partition: Partition, batches: tuple[BatchView, ...] = ()) -> ReplicaView:
         """Return the view of one replica, with its new batches."""
@@ -186,7 +191,7 @@ class NodeProbe:
             partition_epoch=-1 if leading is None else leading.isr.partition_epoch,
             epochs=tuple(log.epochs.entries),
             batches=batches,
-            is_intact=not self._damaged or not any(one.file in self._damaged for one in log.segments),
+            is_intact=not self._damaged or not any(segment.file in self._damaged for segment in log.segments),
             asked=frozenset()
             if leading is None
             else frozenset(leading.isr.maximal) - set(leading.isr.members),
@@ -199,32 +204,38 @@ class NodeProbe:
         scan = self._scans.setdefault(log, _Scan())
         if scan.last is not None and not self._is_there(scan, log):
             scan = self._scans[log] = _Scan()  # the log was truncated
-        found: list[BatchView] = []
-        first = max(bisect_right(log.segments, scan.next_offset, key=lambda one: one.base_offset) - 2, 0)
+        batches: list[BatchView] = []
+        first = max(
+            bisect_right(log.segments, scan.next_offset, key=lambda candidate: candidate.base_offset) - 2, 0
+        )
         for segment in log.segments[first:]:
             if segment.file != scan.file:
                 if segment.base_offset < scan.next_offset:
                     continue
                 scan.file, scan.next_at = segment.file, 0
             if segment.file in self._damaged:
-                return found  # a corrupted file does not show the batches that were written
+                return batches  # a corrupted file does not show the batches that were written
             inode = self._disk.files.get(segment.file)
             data = b"" if inode is None else inode.data
-            at = scan.next_at
-            while at + HEADER_BYTES <= len(data):
-                header = Header(data, at)
+            position = scan.next_at
+            while position + HEADER_BYTES <= len(data):
+                header = Header(data, position)
                 is_hole = header.base_offset < max(segment.base_offset, scan.next_offset)
-                if is_hole or at + header.size_bytes > len(data) or header.last_offset >= log.written_offset:
+                if (
+                    is_hole
+                    or position + header.size_bytes > len(data)
+                    or header.last_offset >= log.written_offset
+                ):
                     break  # a write that is under way may have left a hole before the end of a later one
                 batch = BatchView(header.base_offset, header.last_offset + 1, header.leader_epoch, header.crc)
-                found.append(batch)
-                scan.last, scan.last_file, scan.last_at = batch, scan.file, at
+                batches.append(batch)
+                scan.last, scan.last_file, scan.last_at = batch, scan.file, position
                 scan.next_offset = batch.end
-                at += header.size_bytes
-                scan.next_at = at
+                position += header.size_bytes
+                scan.next_at = position
             if scan.next_at < segment.size_bytes:
                 break  # the rest of the segment is not written yet
-        return found
+        return batches
 
     def _is_there(self, scan: _Scan, log: Log) -> bool:
         """Return whether the last scanned batch is still in the log."""
@@ -254,21 +265,21 @@ class NodeProbe:
             if not self._is_tracked(topic.name):
                 continue
             rules = rules_of(image, topic.name)
-            for one in topic.partitions:
-                key = key_of(topic.name, one.index)
-                if self._states.get(key) != (one, rules):
-                    self._states[key] = (one, rules)
-                    changed.append(state_of(key, one, rules))
+            for partition in topic.partitions:
+                key = key_of(topic.name, partition.index)
+                if self._states.get(key) != (partition, rules):
+                    self._states[key] = (partition, rules)
+                    changed.append(state_of(key, partition, rules))
         return changed
 
     def fenced(self) -> frozenset[int]:
         """Return the brokers that are fenced."""
-        return frozenset(node_id for node_id, one in self.node.image.brokers.items() if one.fenced)
+        return frozenset(node_id for node_id, broker in self.node.image.brokers.items() if broker.fenced)
 
     def leaving(self) -> frozenset[int]:
         """Return the brokers in controlled shutdown."""
         brokers = self.node.image.brokers
-        return frozenset(node_id for node_id, one in brokers.items() if one.in_controlled_shutdown)
+        return frozenset(node_id for node_id, broker in brokers.items() if broker.in_controlled_shutdown)
 
 
 def key_of(topic: str, index: int) -> str:
@@ -282,7 +293,7 @@ def rules_of(image: Image, topic: str) -> Rules:
     is_unclean = topic_value(setting, image.own_config(topic), image.layers())[0] == "true"
     config = image.log_config(topic)
     brokers = image.brokers.values() if config.min_insync_racks > 1 else ()
-    racks = tuple((one.node_id, one.rack) for one in brokers if one.rack)
+    racks = tuple((broker.node_id, broker.rack) for broker in brokers if broker.rack)
     return config.min_insync_replicas, is_unclean, config.min_insync_racks, racks
 
 

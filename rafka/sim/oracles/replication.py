@@ -53,16 +53,15 @@ from rafka.sim.oracles.views import (
 
 @mutable
 class _Partition:
-    """The oracle's state of one partition.
-
-    committed: the true high watermark; content: the batches below it, by base offset.
-    """
+    """The oracle's state of one partition."""
 
     key: str
     state: PartitionView | None = None
     replicas: dict[int, TrackedReplica] = field(factory=dict)
     committed: int = 0
+    """The true high watermark: the highest that any leader has had."""
     content: dict[int, BatchView] = field(factory=dict)
+    """The committed batches, by base offset."""
     leaders: dict[int, int] = field(factory=dict)
     """Leader epoch → leader."""
     last: BatchView | None = None
@@ -70,6 +69,7 @@ class _Partition:
     acked: int = 0
     """The end offset of the records acknowledged with acks=all."""
     read: dict[int, str] = field(factory=dict)
+    """The content that consumers have read at each offset."""
     allowance: Allowance | None = None
     """The reason for which the partition may have lost committed records; None while it may not."""
 
@@ -80,10 +80,10 @@ class _Partition:
 
     def replica(self, node_id: int) -> TrackedReplica:
         """Return the oracle's state of one replica."""
-        found = self.replicas.get(node_id)
-        if found is None:
-            found = self.replicas[node_id] = TrackedReplica(node_id)
-        return found
+        replica = self.replicas.get(node_id)
+        if replica is None:
+            replica = self.replicas[node_id] = TrackedReplica(node_id)
+        return replica
 
     def differs(self, node_id: int) -> str:
         """Describe a replica's batch at the offset of the newest committed batch; "" if they are the same.
@@ -95,8 +95,8 @@ class _Partition:
             return ""
         if replica.has_lost or not replica.view.is_intact:
             return ""
-        own = replica.batches.get(last.base)
-        return "" if own == last else f"{own}, where {last} is committed"
+        replica_batch = replica.batches.get(last.base)
+        return "" if replica_batch == last else f"{replica_batch}, where {last} is committed"
 
     def has_less(self, replica: TrackedReplica) -> bool:
         """Return whether a fault has taken committed records from a replica's disk."""
@@ -119,11 +119,12 @@ class _Partition:
 
 
 class ReplicationOracle:
-    """Checks all partitions of a run. is_durable: whether acknowledged records are synced.
+    """The checker of the invariants of all replicated partitions of a run.
 
-    A crash can remove committed records from a replica unless `is_durable`, and a disk replacement always does. While
-    a holder has them, a complete replica must lead (KIP-966), and a new incarnation must not pass for an old one
-    (KIP-903).
+    `is_durable` says whether acknowledged records are synced. Otherwise a crash can remove committed records from a
+    replica, and a disk replacement always does. A holder is a replica without which nothing can have been
+    committed. While a holder has the records, a complete replica must lead (KIP-966), and a restarted broker must
+    not pass for its earlier run (KIP-903).
     """
 
     def __init__(self, *, is_durable: bool = True) -> None:
@@ -138,19 +139,22 @@ class ReplicationOracle:
 
     def partition(self, key: str) -> _Partition:
         """Return a partition."""
-        found = self._partitions.get(key)
-        if found is None:
-            found = self._partitions[key] = _Partition(key)
-        return found
+        partition = self._partitions.get(key)
+        if partition is None:
+            partition = self._partitions[key] = _Partition(key)
+        return partition
 
     def excuse(self, key: str, allowance: Allowance = ALL_HOLDERS_LOST) -> None:
-        """Permit lost or changed records in a partition from now on. The first allowance stays its reason."""
+        """Permit lost or changed records in a partition from now on.
+
+        An allowance is a named reason for that (`allowances.py`). The first one stays the partition's reason.
+        """
         partition = self.partition(key)
         if self.allowances.allows(allowance, when=partition.allowance is None):
             partition.allowance = allowance
 
     def can_lead(self, state: PartitionView, core: frozenset[int]) -> bool:
-        """Return whether a core's disks have what it takes to lead a partition."""
+        """Return whether the healthy nodes in `core` have the disks that it takes to lead a partition."""
         replicas = [self.partition(state.key).replica(node_id) for node_id in state.replicas]
         return can_lead(replicas, state, core, is_durable=self._is_durable)
 
@@ -186,7 +190,7 @@ class ReplicationOracle:
     ) -> None:
         """Check the changes of one committed metadata batch. Call it once per batch, in log order.
 
-        fenced, leaving: the brokers that are fenced, and those in controlled shutdown, after the batch.
+        `fenced` has the brokers that are fenced after the batch, and `leaving` those in controlled shutdown.
         """
         self.fenced, self.leaving = fenced, leaving
         for state in states:
@@ -196,29 +200,30 @@ class ReplicationOracle:
                 self._check_state(partition.state)
 
     def _take(self, state: PartitionView) -> None:
+        """Check a partition's new committed state against the previous one, and record it."""
         partition = self.partition(state.key)
-        known = partition.state
+        previous = partition.state
         self._check_state(state)
         self._count("IS2")
         if (
-            known is not None
-            and state.partition_epoch <= known.partition_epoch
-            and state != _ruled(known, state)
+            previous is not None
+            and state.partition_epoch <= previous.partition_epoch
+            and state != _ruled(previous, state)
         ):
             raise Violation(
                 "IS2",
                 f"{state.key}: partition epoch {state.partition_epoch} is reused for another state",
             )
-        if known is not None and state.leader_epoch < known.leader_epoch:
+        if previous is not None and state.leader_epoch < previous.leader_epoch:
             raise Violation(
-                "IS2", f"{state.key}: leader epoch {state.leader_epoch} comes after {known.leader_epoch}"
+                "IS2", f"{state.key}: leader epoch {state.leader_epoch} comes after {previous.leader_epoch}"
             )
         if state.leader != NO_LEADER:
             self._leads(partition, state.leader, state.leader_epoch)
-        if known is not None and state.partition_epoch == known.partition_epoch + 1:
-            self._check_reassignment(known, state)
+        if previous is not None and state.partition_epoch == previous.partition_epoch + 1:
+            self._check_reassignment(previous, state)
         for node_id in state.replicas:
-            if known is not None and node_id not in known.replicas:
+            if previous is not None and node_id not in previous.replicas:
                 partition.replica(node_id).added_in = state.partition_epoch
         partition.state = state
         if state.is_unclean and state.allows_unclean:
@@ -228,7 +233,7 @@ class ReplicationOracle:
         self._excuse_if_all_lost(partition)
         for replica in map(partition.replica, state.isr):
             replica.member_in = state.partition_epoch
-            if known is not None and replica.node_id not in known.isr and not replica.has_lost:
+            if previous is not None and replica.node_id not in previous.isr and not replica.has_lost:
                 replica.is_doubtful = replica.is_hidden = replica.has_failed = replica.has_new_disk = False
         self._check_electable(partition)
 
@@ -238,37 +243,44 @@ class ReplicationOracle:
         if leader is None or leader.has_lost or not (leader.is_hidden and partition.has_less(leader)):
             return False
         return not any(
-            one.is_up and one.view is not None and one.view.leader_epoch >= state.leader_epoch - 1
-            for one in partition.holders()
-            if not (partition.has_less(one) or one.has_failed or one.node_id in self.fenced | self.leaving)
+            holder.is_up and holder.view is not None and holder.view.leader_epoch >= state.leader_epoch - 1
+            for holder in partition.holders()
+            if not (
+                partition.has_less(holder)
+                or holder.has_failed
+                or holder.node_id in self.fenced | self.leaving
+            )
         )
 
     def _check_reassignment(self, before: PartitionView, after: PartitionView) -> None:
         """Check that the added replicas are in sync when a reassignment ends."""
-        missing = [one for one in before.adding if one in after.replicas and one not in after.isr]
+        missing = [
+            node_id for node_id in before.adding if node_id in after.replicas and node_id not in after.isr
+        ]
         if missing and not after.is_moving:
             raise Violation("IS1", f"{after.key}: the move is over, and {missing} are not in sync")
 
     def _check_state(self, state: PartitionView) -> None:
         self._count("IS1")
         isr, elr = set(state.isr), set(state.elr)
-        wrong = ""
+        problem = ""
         if not isr <= set(state.replicas):
-            wrong = f"the ISR {state.isr} is not within the replicas {state.replicas}"
+            problem = f"the ISR {state.isr} is not within the replicas {state.replicas}"
         elif state.leader not in (NO_LEADER, *state.isr):
-            wrong = f"the leader {state.leader} is not in the ISR {state.isr}"
+            problem = f"the leader {state.leader} is not in the ISR {state.isr}"
         elif isr & elr:
-            wrong = f"{sorted(isr & elr)} are in both the ISR and the ELR"
+            problem = f"{sorted(isr & elr)} are in both the ISR and the ELR"
         elif elr and state.is_enough(isr):
-            wrong = f"{state.elr} are eligible, and {len(isr)} of at least {state.min_isr} are in sync"
+            problem = f"{state.elr} are eligible, and {len(isr)} of at least {state.min_isr} are in sync"
         elif self.fenced & isr and len(isr) > 1:
-            wrong = f"{sorted(self.fenced & isr)} are fenced, and in sync"
+            problem = f"{sorted(self.fenced & isr)} are fenced, and in sync"
         elif self.leaving & isr and len(isr) > 1:
-            wrong = f"{sorted(self.leaving & isr)} are about to stop, and in sync"
-        if wrong:
-            raise Violation("IS1", f"{state.key}: {wrong}")
+            problem = f"{sorted(self.leaving & isr)} are about to stop, and in sync"
+        if problem:
+            raise Violation("IS1", f"{state.key}: {problem}")
 
     def _leads(self, partition: _Partition, node_id: int, epoch: int) -> None:
+        """Record the leader of an epoch, and check that no other node has led in it."""
         other = partition.leaders.setdefault(epoch, node_id)
         if other != node_id:
             raise Violation("IS2", f"{partition.key}: {other} and {node_id} lead in epoch {epoch}")
@@ -288,9 +300,9 @@ class ReplicationOracle:
                     "IS5",
                     f"{state.key}: {node_id} may lead but ends at {end}, below the committed {partition.committed}",
                 )
-            other = partition.differs(node_id)
-            if other:
-                raise Violation("IS5", f"{state.key}: {node_id} may lead and has {other}")
+            difference = partition.differs(node_id)
+            if difference:
+                raise Violation("IS5", f"{state.key}: {node_id} may lead and has {difference}")
 
     # ---- nodes ---------------------------------------------------------------------------------------
 
@@ -320,6 +332,7 @@ class ReplicationOracle:
         self._check_committed_batches(partition, replica, view)
 
     def _check_copy(self, replica: TrackedReplica, view: ReplicaView) -> None:
+        """Check that a follower has not discarded records that it knew to be committed (IS14)."""
         if view.is_cut_without_copy and view.log_end < replica.known_end:
             raise Violation(
                 "IS14",
@@ -328,9 +341,10 @@ class ReplicationOracle:
         replica.known_end = min(max(replica.known_end, view.high_watermark), view.log_end)
 
     def stopped(self, node_id: int, durable: Mapping[str, int], lied: Collection[str] = ()) -> None:
-        """Check a node's logs after a stop or a crash. durable: the surviving end offset, by partition.
+        """Check a node's logs after a stop or a crash.
 
-        lied: the partitions that may have lost data despite a sync.
+        `durable` has the surviving end offset of each partition, and `lied` the partitions that may have lost data
+        despite a sync.
         """
         for key in () if self._is_durable else durable:
             self._lose(self.partition(key), node_id)
@@ -343,13 +357,15 @@ class ReplicationOracle:
             if replica.view is not None:
                 replica.view = evolve(replica.view, durable_end=end)
         for partition in self._partitions.values():
-            found = partition.replicas.get(node_id)
-            if found is not None and found.is_up:
-                found.is_up = False
-                found.checked = 0
-                if found.view is not None:
-                    found.batches = {b: one for b, one in found.batches.items() if one.end <= found.end}
-                if found.has_lost:
+            tracked = partition.replicas.get(node_id)
+            if tracked is not None and tracked.is_up:
+                tracked.is_up = False
+                tracked.checked = 0
+                if tracked.view is not None:
+                    tracked.batches = {
+                        base: batch for base, batch in tracked.batches.items() if batch.end <= tracked.end
+                    }
+                if tracked.has_lost:
                     self._excuse_if_all_lost(partition)
                 self._check_copies(partition)
 
@@ -360,9 +376,9 @@ class ReplicationOracle:
 
     def _excuse_if_all_lost(self, partition: _Partition) -> None:
         """Excuse a partition if every holder with a working disk has lost committed records."""
-        found = partition.holders()
-        if any(map(partition.has_less, found)) and all(
-            one.has_failed or partition.has_less(one) for one in found
+        partition_holders = partition.holders()
+        if any(map(partition.has_less, partition_holders)) and all(
+            holder.has_failed or partition.has_less(holder) for holder in partition_holders
         ):
             self.excuse(partition.key, ALL_HOLDERS_LOST)
 
@@ -373,28 +389,37 @@ class ReplicationOracle:
         _doubt(partition, replica, is_hidden=is_hidden)
 
     def replaced(self, node_id: int, *, is_new: bool = True, is_hidden: bool = False) -> None:
-        """Record that a node's disk was replaced. is_new: it has another directory id, and is no older copy."""
+        """Record that a node's disk was replaced.
+
+        `is_new` says that the disk has another directory id, and so is no older copy. `is_hidden` says that the
+        node cannot tell from the disk that it has lost data.
+        """
         for partition in self._partitions.values():
-            found = partition.replicas.get(node_id)
-            if found is not None:
+            replica = partition.replicas.get(node_id)
+            if replica is not None:
                 self._lose(partition, node_id, is_hidden=is_hidden)
-                found.has_new_disk, found.is_corrupt = found.has_new_disk or is_new, False
-                found.view, found.is_up, found.batches, found.checked = None, False, {}, 0
+                replica.has_new_disk, replica.is_corrupt = replica.has_new_disk or is_new, False
+                replica.view, replica.is_up, replica.batches, replica.checked = None, False, {}, 0
                 self._excuse_if_all_lost(partition)
                 self._check_copies(partition)
 
     def _led(
         self, partition: _Partition, node_id: int, view: ReplicaView, former: ReplicaView | None
     ) -> None:
+        """Check a leader's view. `former` is its previous view in the same process, if there is one."""
         self._leads(partition, node_id, view.leader_epoch)
         state = partition.state
         if state is not None and view.role == LEADER:
             spare(partition.replicas.values(), view, state)
-        is_same = former is not None and (former.role, former.leader_epoch) == (view.role, view.leader_epoch)
-        before = former.high_watermark if former is not None and is_same else 0
-        if view.high_watermark < before:
+        is_same_leadership = former is not None and (former.role, former.leader_epoch) == (
+            view.role,
+            view.leader_epoch,
+        )
+        former_watermark = former.high_watermark if former is not None and is_same_leadership else 0
+        if view.high_watermark < former_watermark:
             raise Violation(
-                "IS7", f"{view.key}: {node_id} leads, and goes back from {before} to {view.high_watermark}"
+                "IS7",
+                f"{view.key}: {node_id} leads, and goes back from {former_watermark} to {view.high_watermark}",
             )
         is_newest = state is not None and state.leader_epoch == view.leader_epoch
         if (
@@ -408,11 +433,12 @@ class ReplicationOracle:
                 raise Violation(
                     "IS4", f"{view.key}: {node_id} counts {sorted(view.isr)}, but the ISR is {state.isr}"
                 )
-        if is_same and former is not None and view.high_watermark > before:
+        if is_same_leadership and former is not None and view.high_watermark > former_watermark:
             self._advanced(partition, node_id, view, former)
         partition.committed = max(partition.committed, view.high_watermark)
 
     def _advanced(self, partition: _Partition, node_id: int, view: ReplicaView, former: ReplicaView) -> None:
+        """Check that a leader was allowed to advance its high watermark (IS3, IS7)."""
         state = partition.state
         self._count("IS7")
         if state is None or partition.is_excused:
@@ -420,9 +446,11 @@ class ReplicationOracle:
         # Within one turn, the leader may have committed first and then learned of a change. It cannot wait for a new
         # replica of which it has not heard, and need not: that one is in sync only after it has fetched the records.
         assigned = map(partition.replica, state.replicas)
-        replicas = (one for one in assigned if one.added_in <= former.partition_epoch)
+        replicas = (replica for replica in assigned if replica.added_in <= former.partition_epoch)
         leader = partition.replica(node_id)
-        is_everywhere = all(one.has_lost or one.has_reached(view.high_watermark, leader) for one in replicas)
+        is_everywhere = all(
+            replica.has_lost or replica.has_reached(view.high_watermark, leader) for replica in replicas
+        )
         has_enough = state.is_enough(view.isr) or state.is_enough(former.isr)
         # Only batches can show that a replica had reached an offset before it lost its log.
         if view.role == LEADER and view.has_batches and not has_enough and not is_everywhere:
@@ -440,6 +468,7 @@ class ReplicationOracle:
                 )
 
     def _was_cut(self, partition: _Partition, node_id: int) -> None:
+        """Check that a follower's truncation has removed no records that are still needed."""
         state = partition.state
         if state is not None and node_id in (*state.isr, *state.elr):
             self._check_electable(partition)
@@ -449,18 +478,18 @@ class ReplicationOracle:
 
     def _take_batches(self, replica: TrackedReplica, view: ReplicaView) -> None:
         """Update a replica's batches from a new view, while `replica.view` is still the previous one."""
-        known, previous = replica.batches, replica.view
+        known_batches, previous = replica.batches, replica.view
         for batch in view.batches:
-            if known.get(batch.base) != batch:
+            if known_batches.get(batch.base) != batch:
                 replica.checked = min(replica.checked, batch.base)
-                known[batch.base] = batch
+                known_batches[batch.base] = batch
         # A log that has only grown still has all its earlier batches, so only the new ones can be out of range.
         has_only_grown = (
             previous is not None and previous.log_start == view.log_start and previous.log_end <= view.log_end
         )
-        candidates: Iterable[BatchView] = view.batches if has_only_grown else known.values()
+        candidates: Iterable[BatchView] = view.batches if has_only_grown else known_batches.values()
         gone = [batch.base for batch in candidates if batch.end > view.log_end or batch.base < view.log_start]
-        for batch in map(known.pop, gone):
+        for batch in map(known_batches.pop, gone):
             if batch.end > view.log_end:
                 replica.dropped[batch.end] = batch
         replica.checked = min(replica.checked, view.log_end)
@@ -477,10 +506,11 @@ class ReplicationOracle:
             batch = replica.batches[base]
             if batch.end > view.high_watermark:
                 continue
-            known = partition.content.setdefault(base, batch)
-            if known != batch:
+            committed_batch = partition.content.setdefault(base, batch)
+            if committed_batch != batch:
                 raise Violation(
-                    "IS6", f"{view.key}: {replica.node_id} has {batch} at {base}, where {known} is committed"
+                    "IS6",
+                    f"{view.key}: {replica.node_id} has {batch} at {base}, where {committed_batch} is committed",
                 )
             if partition.last is None or partition.last.base < base:
                 partition.last = batch
@@ -491,22 +521,26 @@ class ReplicationOracle:
     def _check_isr_batches(self, partition: _Partition) -> None:
         """Check that all in-sync replicas have the newest committed batch."""
         for node_id in () if partition.state is None else partition.state.isr:
-            other = partition.differs(node_id)
-            if other:
-                raise Violation("IS3", f"{partition.key}: {node_id} is in sync and has {other}")
+            difference = partition.differs(node_id)
+            if difference:
+                raise Violation("IS3", f"{partition.key}: {node_id} is in sync and has {difference}")
 
     def _check_epochs(self, node_id: int, view: ReplicaView, replica: TrackedReplica) -> None:
         self._count("IS12")
-        for (epoch, start), (later, its) in zip(view.epochs, view.epochs[1:], strict=False):
-            if later <= epoch or its < start:
+        for (epoch, start), (next_epoch, next_start) in zip(view.epochs, view.epochs[1:], strict=False):
+            if next_epoch <= epoch or next_start < start:
                 raise Violation("IS12", f"{view.key}: {node_id} has epochs {view.epochs}")
         if view.role == LEADER and view.epochs and view.epochs[-1][0] != view.leader_epoch:
             raise Violation(
                 "IS12", f"{view.key}: {node_id} leads {view.leader_epoch}, and has epochs {view.epochs}"
             )
         for batch in view.batches:
-            own = [entry for entry in view.epochs if entry[1] <= batch.base]
-            if view.epochs and batch.base in replica.batches and (not own or own[-1][0] != batch.epoch):
+            started_epochs = [entry for entry in view.epochs if entry[1] <= batch.base]
+            if (
+                view.epochs
+                and batch.base in replica.batches
+                and (not started_epochs or started_epochs[-1][0] != batch.epoch)
+            ):
                 raise Violation("IS12", f"{view.key}: {node_id} has {batch}, and epochs {view.epochs}")
 
     # ---- clients -------------------------------------------------------------------------------------
@@ -546,6 +580,7 @@ class ReplicationOracle:
         return (view.durable_end if self._is_durable or not replica.is_up else view.log_end) >= end
 
     def _check_copies(self, partition: _Partition) -> None:
+        """Check that at least one replica has all acknowledged records (IS9)."""
         if partition.acked and not partition.is_excused:
             self._count("IS9")
             if not any(self._has(replica, partition.acked) for replica in partition.replicas.values()):
@@ -555,6 +590,7 @@ class ReplicationOracle:
 
 
 def _doubt(partition: _Partition, replica: TrackedReplica, *, is_hidden: bool) -> None:
+    """Record that a replica may have lost data, and remember what it had before."""
     replica.gone_end = max(replica.gone_end, min(replica.end, partition.committed))
     replica.dropped |= {batch.end: batch for batch in replica.batches.values()}
     replica.is_doubtful = True

@@ -1,7 +1,11 @@
 """The input of the oracles: the committed metadata of partitions, and each node's view of its replicas.
 
-A probe builds views from a real node, and tests build them directly. They hold observable facts that an oracle need
-not take on trust: log ends come from the log itself, and batches from its files.
+An oracle is a checker of the simulator's invariants. A probe (`node_probe.py`) builds views from a real node, and
+tests build them directly. Views hold observable facts that an oracle need not take on trust: log ends come from the
+log itself, and batches from its files.
+
+A partition's key is "<topic>-<index>". A replica's role is LEADER, FOLLOWER, or SOLE if it takes no part in
+replication, as on a single node.
 """
 
 from collections.abc import Collection
@@ -14,20 +18,23 @@ NO_LEADER = -1
 
 @value
 class BatchView:
-    """One batch of a log. end: the offset after its last record; crc: distinguishes batches at one offset."""
+    """One batch of a log, with its base offset and its leader epoch."""
 
     base: int
     end: int
+    """The offset after its last record."""
     epoch: int
     crc: int
+    """Distinguishes different batches at one offset."""
 
 
 @value
 class PartitionView:
-    """A partition in the committed metadata. Epochs count from 0; leader: -1 for none."""
+    """A partition in the committed metadata. Its epochs count from 0."""
 
     key: str
     leader: int
+    """The leader's node id, or NO_LEADER."""
     leader_epoch: int
     partition_epoch: int
     replicas: tuple[int, ...]
@@ -54,10 +61,7 @@ class PartitionView:
 
 @value
 class ReplicaView:
-    """A node's view of its replica. durable_end: the end that survives a crash; isr: the replicas that a leader counts.
-
-    partition_epoch: the epoch of a leader's newest metadata; epochs: the start offset of each leader epoch.
-    """
+    """A node's view of its replica after one turn of its event loop."""
 
     key: str
     role: str
@@ -65,10 +69,14 @@ class ReplicaView:
     log_start: int
     log_end: int
     durable_end: int
+    """The log end that survives a crash."""
     high_watermark: int
     isr: frozenset[int] = frozenset()
+    """The replicas that a leader waits for before it commits; empty on a follower."""
     partition_epoch: int = -1
+    """The partition epoch of a leader's newest metadata; -1 on a follower."""
     epochs: tuple[tuple[int, int], ...] = ()
+    """Each leader epoch of the log, with its start offset."""
     batches: tuple[BatchView, ...] = ()
     """The newest batches, including all that were appended since the last view."""
     is_intact: bool = True
@@ -78,35 +86,56 @@ class ReplicaView:
     proposed_isr: tuple[int, ...] = ()
     """The ISR in a pending AlterPartition request; empty without one."""
     is_cut_without_copy: bool = False
-    """Whether a follower has truncated its log since the last view, and kept no copy."""
+    """Whether a follower has truncated its log since the last view without saving the removed batches.
+
+    A follower must save them in a file beside the log if it has known them to be committed (invariant IS14).
+    """
     has_batches: bool = True
     """Whether the views of this log list its batches. Those of the offsets topic do not."""
 
 
 @mutable
 class TrackedReplica:
-    """The oracle's state of a replica. view: None after a disk replacement."""
+    """What the replication oracle remembers about one replica, across restarts of its node.
+
+    The flags say what faults have done to the replica. A fault that may lose data sets `has_lost` and
+    `is_doubtful`. The first lasts only until the controller can know of the restart, and the second until the
+    replica has caught up. `is_hidden` qualifies that loss. `has_failed`, `has_new_disk` and `is_corrupt` describe
+    the disk.
+
+    `is_doubtful`, `is_hidden`, `has_failed` and `has_new_disk` are cleared together, when the replica joins the ISR
+    again.
+    """
 
     node_id: int
     view: ReplicaView | None = None
+    """The replica's last view; None before the first one, and after a disk replacement."""
     is_up: bool = False
     has_lost: bool = False
     """Whether a crash may have lost data. The replica is exempt from checks until its broker registers again."""
     is_doubtful: bool = False
     """Whether the replica may have lost data since it last joined the ISR."""
     is_hidden: bool = False
-    """Whether nothing on its disk shows that loss: a sync lied, a file is corrupt, or the copy is of the same run."""
+    """Whether the node cannot tell from its disk that it has lost data.
+
+    That is so if a sync had no effect, if a file is corrupt, or if the disk was replaced by an older copy that was
+    taken since the broker's last start.
+    """
     has_failed: bool = False
     """Whether its disk has refused a write since it last joined the ISR."""
     has_new_disk: bool = False
     """Whether its directory id has changed since it last joined the ISR."""
     is_corrupt: bool = False
+    """Whether a fault has corrupted the replica's files."""
     added_in: int = -1
     """The partition epoch in which a reassignment last added it."""
     member_in: int = -1
-    """The last partition epoch in which it was in sync."""
+    """The last partition epoch in which the replica was in the committed ISR."""
     spared_in: int = -1
-    """The last partition epoch in which a leader could do without it."""
+    """The last partition epoch in which a leader had, or proposed, an ISR that could commit without this replica.
+
+    While `member_in` is greater, nothing can have been committed without the replica (see `holders.py`).
+    """
     known_end: int = 0
     """The end of the records in its log that it has ever known to be committed."""
     gone_end: int = 0
@@ -116,7 +145,7 @@ class TrackedReplica:
     batches: dict[int, BatchView] = field(factory=dict)
     """The replica's batches, by base offset."""
     dropped: dict[int, BatchView] = field(factory=dict)
-    """Those that it has cut off, or that a fault may have taken, by end offset."""
+    """The batches that the replica has truncated, or that a fault may have taken, by end offset."""
 
     @property
     def end(self) -> int:
@@ -128,6 +157,7 @@ class TrackedReplica:
     def has_reached(self, end: int, leader: "TrackedReplica") -> bool:
         """Return whether the replica has a leader's records below an offset, or had them.
 
-        One that no election needs may lose its disk or discard a failed log after its leader has counted it.
+        A leader counts a follower's last fetch. By the time of the commit, a follower outside the ISR may have lost
+        its disk or discarded a failed log, so the batches that it has dropped count too.
         """
         return self.end >= end or (end in self.dropped and self.dropped[end] in leader.batches.values())
