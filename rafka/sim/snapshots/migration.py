@@ -105,6 +105,7 @@ ADDED: AddedFields = {
         "keyring": NO_KEYS,
         "has_copied_encrypted": False,
         "decryption_error": "",
+        "failed_reads": {},
         "holds": (),
         "remote": None,
         "remote_start": -1,
