@@ -104,6 +104,8 @@ def _fixed_session(plant: Plant) -> None:
     "CG2",
     "LV",
     faults=("disk.full", "proc.kill"),
+    journal_bytes=0,
+    flush_os=False,
 )
 def _no_rollback(plant: Plant) -> None:
     plant.patch(GroupStore, "roll_back", lambda *_: plant.hit())

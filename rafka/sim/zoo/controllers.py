@@ -52,7 +52,15 @@ def _is_same(broker: Any, member: Any) -> bool:
     return member.broker_epoch in (-1, broker.epoch)
 
 
-@bug("I15", "KAFKA-13916", "a fenced replica may join the ISR", "IS1", faults=LATE_REQUESTS, respite_ms=0)
+@bug(
+    "I15",
+    "KAFKA-13916",
+    "a fenced replica may join the ISR",
+    "IS1",
+    faults=(*LATE_REQUESTS, "proc.crash-loop", "part.pair", "net.clog"),
+    respite_ms=0,
+    factor=3,
+)
 def _fenced_joins(plant: Plant) -> None:
     _let_in_where(
         plant, lambda broker, member: not broker.in_controlled_shutdown and _is_same(broker, member)
@@ -216,7 +224,17 @@ def _trusts_the_directory_id(plant: Plant) -> None:
     plant.replace_result(log_comparison, "_longest", lambda _, _logs, compared: list(compared))
 
 
-@bug("I29", "Jepsen 2013", "unclean elections are silently on", "IS5")
+@bug(
+    "I29",
+    "Jepsen 2013",
+    "unclean elections are silently on",
+    "IS5",
+    faults=("proc.pause", "part.swizzle", "proc.kill"),
+    factor=2,
+    least_in_sync=1,
+    copy_bytes=300,
+    flush_os=False,
+)
 def _unclean_on(plant: Plant) -> None:
     def allows(original: Any, draft: Any, topic: Any) -> bool:
         if not original(draft, topic):

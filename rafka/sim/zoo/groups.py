@@ -63,7 +63,16 @@ def _default_expiry(plant: Plant) -> None:
     plant.patch(shard, "expired", expired)
 
 
-@bug("G03", "KAFKA-20634 class", "a commit is acknowledged although its write failed", "GR1", "GR3")
+@bug(
+    "G03",
+    "KAFKA-20634 class",
+    "a commit is acknowledged although its write failed",
+    "GR1",
+    "GR3",
+    faults=("disk.full", "proc.kill"),
+    groups=2,
+    think_ms=50,
+)
 def _confirms_lost(plant: Plant) -> None:
     def lost(original: Any, waiter: Any, code: ErrorCode, now: Now) -> None:
         del original, code
@@ -300,6 +309,7 @@ def _serves_unloaded(plant: Plant) -> None:
     faults=("disk.full", "proc.slow-cpu", "client.hang-up"),
     offsets_partitions=1,
     session_ms=400,
+    journal_bytes=0,
 )
 def _waits_for_less(plant: Plant) -> None:
     def wait(original: Any, waiters: Any, reached: int, waiter: Any) -> None:

@@ -188,6 +188,7 @@ assert module.BATCHES_KEPT == 5
     "LO2",
     faults=("disk.full",),
     in_flight=5,
+    journal_bytes=0,
 )
 def _overtakes(plant: Plant) -> None:
     def check(original: Any, producers: Any, header: Any) -> Any:

@@ -162,6 +162,7 @@ def _earliest_off(plant: Plant) -> None:
     "MD1",
     has_admin=True,
     faults=("proc.kill", "proc.boundary"),
+    journal_bytes=0,
 )
 def _told_early(plant: Plant) -> None:
     def decide(original: Any, control: Any, decision: Any, now: Now) -> None:

@@ -38,7 +38,18 @@ def _compacts_early(plant: Plant) -> None:
     )
 
 
-@bug("RE03", "KIP-107", "records are deleted before their leaves are saved", "RE4", faults=("proc.kill",))
+@bug(
+    "RE03",
+    "KIP-107",
+    "records are deleted before their leaves are saved",
+    "RE4",
+    faults=("proc.kill", "proc.power", "proc.boundary", "disk.full"),
+    journal_bytes=0,
+    segment_bytes=500,
+    file_delete_delay_ms=0,
+    flush_os=False,
+    think_ms=150,
+)
 def _deletes_early(plant: Plant) -> None:
     plant.patch_property(LogState, "removable_offset", lambda right, log: _instead(plant, right(log), NEVER))
 

@@ -125,7 +125,16 @@ def _count(plant: Plant, fetch: Any, partition: Any, wanted: Any, now: Now | Non
         partition.log.out.moved.append(partition.log)
 
 
-@bug("I05", "KAFKA-7128", "a replica joins the ISR at a new leader's stale high watermark", "IS5")
+@bug(
+    "I05",
+    "KAFKA-7128",
+    "a replica joins the ISR at a new leader's stale high watermark",
+    "IS5",
+    faults=("proc.shutdown", "part.swizzle", "node.partition-leader", "net.stall"),
+    factor=3,
+    least_in_sync=0,
+    flush_os=False,
+)
 def _early_expansion(plant: Plant) -> None:
     def begin(original: Any, leading: Any, replicas: Any, now: Now) -> None:
         original(leading, replicas, now)
@@ -143,7 +152,11 @@ def _early_expansion(plant: Plant) -> None:
     "LV",
     "IS6",
     "IS3",
-    faults=(*DEAF, "node.deaf"),
+    faults=(*DEAF, "node.deaf", "disk.slow", "proc.power"),
+    factor=2,
+    copy_bytes=300,
+    least_in_sync=0,
+    flush_os=True,
 )
 def _same_leader(plant: Plant) -> None:
     blind: dict[Any, None] = {}
@@ -385,7 +398,15 @@ def _other_retry(plant: Plant) -> None:
     plant.patch(Isr, "unanswered", unanswered)
 
 
-@bug("I21", "KAFKA-14144", "an unanswered AlterPartition is not retried", "LV", faults=LOST_ANSWERS)
+@bug(
+    "I21",
+    "KAFKA-14144",
+    "an unanswered AlterPartition is not retried",
+    "LV",
+    faults=(*LOST_ANSWERS, "part.one-way", "net.stall"),
+    factor=2,
+    least_in_sync=1,
+)
 def _never_again(plant: Plant) -> None:
     def unanswered(original: Any, isr: Any, proposal: Any) -> None:
         del original

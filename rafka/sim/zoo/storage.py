@@ -399,6 +399,10 @@ def _reads_ahead(plant: Plant) -> None:
     "assertion",
     "crash",
     faults=("proc.power", "disk.slow", "proc.boundary"),
+    journal_bytes=0,
+    flush_os=False,
+    think_ms=20,
+    fetch_wait_ms=0,
 )
 def _reads_past_end(plant: Plant) -> None:
     def slices(

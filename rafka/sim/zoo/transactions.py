@@ -103,7 +103,9 @@ def _init_without_abort(plant: Plant) -> None:
     "TX2",
     *_TORN,
     transactors=8,
-    faults=("client.zombie",),
+    faults=("client.zombie", "disk.stuck", "proc.kill", "disk.full"),
+    journal_bytes=0,
+    think_ms=500,
 )
 def _confirms_any_outcome(plant: Plant) -> None:
     plant.replace_result(

@@ -66,7 +66,13 @@ def _passes_receipts(plant: Plant) -> None:
     _OWN,
     "the store is done while replaced objects remain",
     "ER1",
-    faults=("store.undeleted",),
+    faults=("store.undeleted", "store.conflict"),
+    segment_bytes=250,
+    think_ms=500,
+    retention_ms=-1,
+    retention_bytes=-1,
+    value_bytes=20,
+    batch_records=10,
 )
 def _forgets_old_objects(plant: Plant) -> None:
     def unlisted(original: Any, *args: Any) -> Script[list[Any]]:
