@@ -1,6 +1,7 @@
 """Searches for a seed that shows something, beginning with the seed that showed it last time.
 
-`found_seeds.json` only saves time: if a change has moved the seed, the search goes on. `pytest --rewrite` updates it.
+`found_seeds.json` only saves time: if a change has moved the seed, the search goes on. `pytest --rewrite` updates it,
+unless the tests run in workers (`-n`).
 """
 
 import json

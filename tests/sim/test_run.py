@@ -193,7 +193,8 @@ def first_violation(mutant, profile, seeds):
 
 @pytest.mark.parametrize(
     ("mutant", "names"),
-    [(NeverSyncs, ("LO1",)), (NeverSyncsNames, ("LO1",)), (CutsShort, ("LO", "LV"))],
+    # A short write to the offsets topic loses a commit, which is GR3.
+    [(NeverSyncs, ("LO1",)), (NeverSyncsNames, ("LO1",)), (CutsShort, ("LO", "LV", "GR3"))],
 )
 def test_a_broker_that_breaks_a_promise_is_found_out(mutant, names) -> None:
     violation = first_violation(mutant, DEFAULT, range(1, 12))

@@ -44,12 +44,12 @@ def leaderless(scenario, elr=()):
 @pytest.mark.parametrize("is_corrupt", [True, False])
 def test_a_partition_is_unreadable_while_its_only_replica_in_sync_is_corrupt(is_corrupt):
     scenario = alone_in_sync(Scenario(), is_intact=not is_corrupt)
-    assert ledger_of(scenario, {1} if is_corrupt else {2}, 6).is_unreadable(KEY) == is_corrupt
+    assert ledger_of(scenario, {1} if is_corrupt else {2}, 6).may_be_unreadable(KEY) == is_corrupt
 
 
 def test_a_corrupt_leader_is_no_excuse_while_other_replicas_are_in_sync():
     scenario = Scenario().all_have(4, 4).lead(4, 4, is_intact=False)
-    assert not ledger_of(scenario, {1}, 4).is_unreadable(KEY)
+    assert not ledger_of(scenario, {1}, 4).may_be_unreadable(KEY)
 
 
 @pytest.mark.parametrize(
@@ -62,8 +62,8 @@ def test_a_corrupt_leader_is_no_excuse_while_other_replicas_are_in_sync():
 )
 def test_a_leaderless_partition_is_unreadable_if_its_only_complete_replica_is_corrupt(acknowledged_end, elr):
     scenario = leaderless(Scenario(), elr)
-    assert ledger_of(scenario, {1}, acknowledged_end).is_unreadable(KEY)
-    assert not ledger_of(scenario, {2, 3}, acknowledged_end).is_unreadable(KEY)
+    assert ledger_of(scenario, {1}, acknowledged_end).may_be_unreadable(KEY)
+    assert not ledger_of(scenario, {2, 3}, acknowledged_end).may_be_unreadable(KEY)
 
 
 @pytest.mark.parametrize("is_intact", [False, True])
