@@ -115,7 +115,8 @@ GROUPS = """
 You can override these settings for a single consumer, share or streams group, even before the group exists. Use
 `rafka group config GROUP --set KEY=VALUE` or any admin client. A change applies from the group's next request. Broker
 settings such as `group.consumer.min.session.timeout.ms` and `group.consumer.max.session.timeout.ms` limit the values
-that you can set for a group. They do not limit the broker setting in the last column, which is the default for groups.
+that you can set for a group. A group that sets no value uses the broker setting in the last column, to which these
+limits do not apply.
 """
 
 BROKER = """
@@ -131,8 +132,8 @@ IncrementalAlterConfigs:
 - Settings that Kafka can change at run time and that have no effect in Rafka, such as `num.io.threads`. Rafka only
   stores the new value.
 
-Some options of `rafka run` are shorthands for settings. An option that contradicts its setting is an error, so use
-`--set` to override a value from a file.
+Some options of `rafka run` are shorthands for settings. If you give both the option and its setting, the two
+must agree, or the command fails. To override a value from a file, use `--set` instead of the option.
 
 | option | setting |
 |---|---|
@@ -148,15 +149,16 @@ These are the other broker settings:
 REFUSED = """
 ## Refused
 
-Rafka accepts only the default value of these Kafka settings. The default follows the `=`, and is empty if nothing
-follows. A name that ends in a dot stands for all settings with
+Rafka accepts only the default value of these Kafka settings. Each item gives the reason, and then the settings as
+`name=default`. If nothing follows the `=`, the default is empty. A name that ends in a dot stands for all settings with
 that prefix.
 """
 
 HARMLESS = """
 ## Accepted, and without effect
 
-The broker starts with these Kafka settings, and logs a warning that they have no effect.
+The broker starts with these Kafka settings, and logs a warning that they have no effect. Each item gives the reason,
+and then the settings. In the reasons, "here" means in Rafka.
 """
 
 

@@ -115,8 +115,8 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         ConfigType.LIST,
         None,
         "The addresses that clients are told to use. If unset, a standalone broker (one without "
-        "process.roles) advertises the address that the client connected to. Other nodes advertise their "
-        "host.",
+        "process.roles) advertises the address that the client connected to. Other nodes advertise the "
+        "listener's host, or the machine's host name if the listener has no host.",
     ),
     Setting(
         "listener.security.protocol.map",
@@ -173,9 +173,10 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         UNPACK_LIMIT,
         ConfigType.INT,
         str(UNPACK_BYTES),
-        "The maximum size of a record that the broker decompresses, and of a batch that it recompresses for "
-        "compression.type. Topic settings cannot raise this limit. If unset, the limit is the larger of 64 "
-        "MiB and 32 times the broker's message.max.bytes at startup, up to 256 MiB. Rafka only.",
+        "The maximum size of a record that the broker decompresses, and of a batch that it recompresses "
+        "for compression.type. Topic settings cannot raise this limit. If unset, the limit is 32 times the "
+        "message.max.bytes that the broker started with, but at least 64 MiB and at most 256 MiB. Rafka "
+        "only.",
         low=1 << 20,
         high=UNPACK_BYTES_HIGH,
     ),
@@ -183,16 +184,17 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         VALIDATION_BUILD,
         ConfigType.STRING,
         "pure",
-        "Which build's behaviour record.validation=auto follows. With compiled, the broker checks all "
-        "produced records. A compiled broker sets this automatically. Rafka only.",
+        "Whether record.validation=auto behaves as in the pure Python build or as in the compiled build. "
+        "With compiled, the broker checks all produced records. A compiled broker sets this automatically. "
+        "Rafka only.",
         choices=("pure", "compiled"),
     ),
     Setting(
         "queued.max.request.bytes",
         ConfigType.LONG,
         "268435456",
-        "The memory for large requests of all connections. The broker stops reading when it is used up. "
-        "-1 means no limit.",
+        "The memory that the large requests of all connections may take together. When this memory is used "
+        "up, further requests wait. -1 means no limit.",
     ),
     Setting(
         "max.connections",
@@ -286,9 +288,8 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "offsets.topic.replication.factor",
         ConfigType.SHORT,
         "1",
-        "The replication factor of __consumer_offsets. The default of 1 is for a single broker, which "
-        "includes a broker that is the only entry in controller.quorum.voters. In any other cluster, the "
-        "default is 3.",
+        "The replication factor of __consumer_offsets. The default is 1 for a single broker, and 3 in a "
+        "cluster. A broker that is the only entry in controller.quorum.voters counts as a single broker.",
         low=1,
     ),
     Setting(
@@ -349,8 +350,8 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "metrics.topics.max",
         ConfigType.INT,
         "200",
-        "How many topics get their own series of metrics. All further topics share the label (other). "
-        "Rafka only.",
+        "How many topics get their own series of metrics. All further topics are counted together, under "
+        "the topic name `(other)`. Rafka only.",
         low=0,
         high=10_000,
     ),

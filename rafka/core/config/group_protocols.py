@@ -62,7 +62,7 @@ def _common_rows(protocol: str) -> Iterator[Setting]:
         f"group.{protocol}.assignment.interval.ms",
         ConfigType.INT,
         "1000",
-        "The shortest time between two assignments of a group.",
+        "The minimum time between two computations of a group's assignment.",
         low=0,
         dynamic=True,
     )
@@ -84,8 +84,8 @@ _VALUES: Final = table(
         "group.coordinator.rebalance.protocols",
         ConfigType.LIST,
         "classic,consumer,streams",
-        "The enabled group types. Leaving out consumer or streams disables that type. Classic and share "
-        "groups are not affected.",
+        "The enabled group types. Leaving out consumer or streams disables that type. Leaving out classic "
+        "or share has no effect.",
         choices=("classic", *GROUP_PROTOCOLS),
     ),
     _integer("consumer.max.size", INT32_MAX, "The maximum number of members in a consumer group."),
@@ -104,10 +104,10 @@ _VALUES: Final = table(
     _integer(
         "share.initialize.retry.interval.ms",
         30_000,
-        "No effect: the next heartbeat repeats a failed initialization.",
+        "No effect. If a share partition's initialization fails, the next heartbeat retries it.",
     ),
     _integer(
-        "share.delivery.count.limit", 5, "How often a record is delivered before it is archived.", 2, 10
+        "share.delivery.count.limit", 5, "How many times a record is delivered before it is archived.", 2, 10
     ),
     _integer(
         "share.record.lock.duration.ms",

@@ -71,7 +71,7 @@ OBSERVABILITY_ROWS: Final = (
         LOGGER_LEVELS,
         ConfigType.STRING,
         None,
-        "The levels of loggers at the start, such as root=WARN,rafka.request=INFO. Rafka only.",
+        "The log levels with which the node starts, such as root=WARN,rafka.request=INFO. Rafka only.",
         check=_levels,
     ),
     Setting(

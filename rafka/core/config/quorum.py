@@ -132,16 +132,16 @@ ROWS: Final = (
         INTER_BROKER_PROTOCOL,
         ConfigType.STRING,
         None,
-        f"The protocol for replication, on the listener of that name; an alternative to {INTER_BROKER}.",
+        "The security protocol for replication, which then uses the listener that is named after the "
+        f"protocol. An alternative to {INTER_BROKER}.",
         choices=PROTOCOLS,
     ),
     Setting(
         INTER_BROKER,
         ConfigType.STRING,
         None,
-        "The listener for replication. If unset, it is the first one that is not a controller listener. "
-        "On a controller-only node, it names the brokers' listener to which the node sends its audit "
-        "entries.",
+        "The listener for replication. If unset, it is the first one that is not a controller listener. A "
+        "controller-only node sends its audit entries to the brokers' listener of this name.",
     ),
     Setting(
         "controller.quorum.election.timeout.ms",

@@ -16,14 +16,15 @@ QUOTA_ROWS: Final = (
         "controller.quota.window.num",
         ConfigType.INT,
         "11",
-        "How many windows of unused controller_mutation_rate a client can save for a burst.",
+        "A client can save its unused controller_mutation_rate quota for a burst. This is the number of "
+        "time windows whose quota it can save.",
         low=1,
     ),
     Setting(
         "controller.quota.window.size.seconds",
         ConfigType.INT,
         "1",
-        "The length of each window of controller.quota.window.num.",
+        "The length of the time windows that controller.quota.window.num counts.",
         low=1,
     ),
     Setting(

@@ -44,8 +44,8 @@ RACK_ROWS: Final = (
         AUTO_LIMIT,
         ConfigType.BOOLEAN,
         "false",
-        f"Whether the controller sets {RACK_LIMIT} when all brokers of a rack are fenced, and removes it once "
-        "they have caught up. Rafka only.",
+        f"Whether the controller sets {RACK_LIMIT} when all brokers of a rack are fenced, and removes the "
+        "limit once enough racks are in sync again. Rafka only.",
         dynamic=True,
     ),
 )

@@ -39,7 +39,7 @@ MIRROR_MARKS = {
     MIRROR_NAME: "The mirror that has copied the topic.",
     MIRROR_ORIGINS: "The ids of the clusters through which the copied records have come.",
     MIRROR_SOURCE: "The id of the topic that was copied, in hexadecimal.",
-    MIRROR_STATE: "One of mirroring, stopping (during a failover) and stopped (the topic accepts writes).",
+    MIRROR_STATE: "The topic's state: mirroring, stopping (in a failover) or stopped (accepts writes).",
 }
 """The settings that only the controller writes, with their documentation."""
 SHOWN_IF_SET = frozenset((RECEIPTS, READ_ONLY, LEGAL_HOLD, DISKLESS, *MIRROR_MARKS))
@@ -318,10 +318,11 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "record.validation",
         ConfigType.STRING,
         "auto",
-        "Which produced batches the broker checks record by record. With full, it checks all. With auto, "
-        "the compiled build checks all, and the pure Python build checks batches until that takes 3 % of "
-        "one core's time. With header, it checks a batch only if another setting requires that, or if the "
-        "batch's header looks wrong, for example in its timestamps. Rafka only.",
+        "Which produced batches the broker checks record by record. With full, the broker checks every "
+        "batch. With auto, the compiled build checks every batch, and the pure Python build checks as many "
+        "as it can in 3 % of one core's time. With header, the broker checks a batch only if another "
+        "setting needs the check, or if the batch's header looks wrong, for example in its timestamps. "
+        "Rafka only.",
         choices=("auto", "full", "header"),
         synonyms=("record.validation",),
     ),
@@ -389,8 +390,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "segment.index.bytes",
         ConfigType.INT,
         "10485760",
-        "The maximum size of a segment's index. A full index rolls the segment. The value is capped at the "
-        "larger of 10 MiB and the broker's log.index.size.max.bytes at startup.",
+        "The maximum size of a segment's index. A full index rolls the segment. A topic's value is capped "
+        "at the log.index.size.max.bytes that the broker started with, or at 10 MiB if that is larger.",
         low=4,
         synonyms=("log.index.size.max.bytes",),
     ),

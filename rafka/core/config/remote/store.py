@@ -43,7 +43,8 @@ STORE_ROWS: Final = (
         STORE_URL,
         ConfigType.STRING,
         None,
-        "The object store: s3://, az:// or gs:// with a bucket and a folder, or a directory. Rafka only.",
+        "The object store. Give either a directory, or an s3://, az:// or gs:// URL with a bucket and a "
+        "folder. Rafka only.",
         check=_url,
     ),
     Setting(

@@ -44,7 +44,7 @@ TIERING_ROWS: Final = (
         ConfigType.BOOLEAN,
         "false",
         f"If true, the node refuses to start without {STORE_URL}. "
-        "Unlike in Kafka, tiered topics do not need this setting, but only that URL.",
+        "Unlike in Kafka, tiered topics work without this setting. They need only the URL.",
     ),
     Setting(
         TASK_INTERVAL,

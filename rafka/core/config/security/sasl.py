@@ -187,7 +187,10 @@ SASL_ROWS: Final = (
     _oauth("allow.unverified.audience", _BOOLEAN, "false", "Whether the expected audience may be unset."),
     _oauth("sub.claim.name", _STRING, "sub", "The claim that holds the user's name."),
     _oauth(
-        "groups.claim.name", _STRING, "groups", "The claim that lists the user's groups, or a path with dots."
+        "groups.claim.name",
+        _STRING,
+        "groups",
+        "The claim that lists the user's groups. For a nested claim, give a path such as realm_access.roles.",
     ),
     _oauth(
         "groups.claim.delimiter",
@@ -225,9 +228,9 @@ SASL_ROWS: Final = (
         RECORDING_KEY,
         _STRING,
         None,
-        "The key file that encrypts a flight recording, which records a broker's inputs for `rafka "
-        "replay`. If unset, a recording that holds secrets is encrypted with the file DIR.key, where DIR "
-        "is the recording's directory. Rafka only.",
+        "The file with the key that encrypts a flight recording (the log of a broker's inputs for `rafka "
+        "replay`). If unset, a recording that holds secrets is encrypted with the key in DIR.key, where "
+        "DIR is the recording's directory. Rafka only.",
     ),
     Setting(MAX_LIFETIME, _LONG, "604800000", "The age beyond which a token cannot be renewed.", low=1),
     Setting(RENEW_PERIOD, _LONG, "86400000", "The time after which a token needs renewal.", low=1),

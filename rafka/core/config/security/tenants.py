@@ -40,9 +40,9 @@ TENANT_ROWS: Final = (
         TENANT_LISTENERS,
         ConfigType.LIST,
         "",
-        "The listeners that serve only tenants. NAME:acme gives every client of the listener NAME the "
-        "tenant acme. NAME:@sni takes the tenant from the TLS server name, and NAME:@user from the "
-        "authenticated user. Rafka only.",
+        "The listeners that serve only tenants. With the entry NAME:acme, every client of the listener "
+        "NAME belongs to the tenant acme. NAME:@sni takes the tenant from the TLS server name, and "
+        "NAME:@user from the authenticated user. Rafka only.",
         check=_check_listeners,
     ),
     Setting(

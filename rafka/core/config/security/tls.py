@@ -64,7 +64,12 @@ TLS_CLIENT_ROWS: Final = (
     _row(
         "ssl.keystore.location", None, "A PEM or PKCS#12 file with the private key and its certificate chain."
     ),
-    _row("ssl.keystore.type", None, "Has no effect: the content tells PEM from PKCS12.", _STORE_TYPE),
+    _row(
+        "ssl.keystore.type",
+        None,
+        "Has no effect: Rafka detects PEM or PKCS#12 from the content.",
+        _STORE_TYPE,
+    ),
     _secret("ssl.keystore.password", "The password of a PKCS#12 key store."),
     _secret("ssl.keystore.key", "The private key as PEM text."),
     _secret("ssl.keystore.certificate.chain", "The certificate chain as PEM text."),
@@ -76,7 +81,12 @@ TLS_CLIENT_ROWS: Final = (
         None,
         "A PEM or PKCS#12 file of trusted certificates. If unset, the system's CAs are trusted.",
     ),
-    _row("ssl.truststore.type", None, "Has no effect: the content tells PEM from PKCS12.", _STORE_TYPE),
+    _row(
+        "ssl.truststore.type",
+        None,
+        "Has no effect: Rafka detects PEM or PKCS#12 from the content.",
+        _STORE_TYPE,
+    ),
     _secret("ssl.truststore.password", "The password of a PKCS#12 trust store."),
     _secret("ssl.truststore.certificates", "The trusted certificates as PEM text."),
     _row(
@@ -155,8 +165,8 @@ TLS_ROWS: Final = (
         METRICS_PROTOCOL,
         ConfigType.STRING,
         PLAINTEXT,
-        "With SSL, metrics.listen is served over HTTPS. Its TLS settings are those of the listener name "
-        "metrics. Rafka only.",
+        "With SSL, metrics.listen is served over HTTPS. Give its TLS settings the prefix "
+        "`listener.name.metrics.`, as for a listener. Rafka only.",
         choices=(PLAINTEXT, "SSL"),
     ),
 )
