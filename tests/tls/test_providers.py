@@ -118,7 +118,7 @@ def test_a_client_cannot_make_a_broker_resolve_a_reference():
     given = PROVIDERS | {"ssl.key.password": "${env:APP_SECRET}"}
     with testing.broker(settings=given) as broker, Admin(broker.bootstrap) as admin:
         for name, text in PROVIDERS.items():
-            with pytest.raises(BrokerError, match="never apply to a later change"):
+            with pytest.raises(BrokerError, match="but not in a change to a running node"):
                 admin.alter_configs("1", {name: text}, kind=4)
         admin.alter_configs("1", {"metric.reporters": "${env:APP_SECRET}"}, kind=4)
         described = repr(admin.describe_configs("1", kind=4))
