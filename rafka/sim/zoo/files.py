@@ -320,6 +320,7 @@ def _vouches_early(plant: Plant) -> None:
     segment_bytes=500,
     retention_ms=300,
     flush_os=False,
+    journal_bytes=0,
 )
 def _forgets_producers(plant: Plant) -> None:
     def keep(original: Any, log: Any, offset: int) -> Any:
