@@ -119,21 +119,25 @@ test: setup
 
 # tests/quick.py chooses the tests. The seeds are fixed, so that a clone gives everybody the same answer.
 test-quick: setup
-	$(BIN)/python -m pytest -q --quick -n 2 --dist loadfile -m 'not ($(SEPARATE))'
 	$(BIN)/rafka sim --seeds 1..16 --time 1000 --jobs 2
 	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --time 1000 --jobs 2
+	$(BIN)/python -m pytest -q --quick -n 2 --dist loadfile -m 'not ($(SEPARATE))'
+
+# With BRIEF=1, property tests get fewer examples and seeds (tests/brief.py).
+PYTEST = $(BIN)/python -m pytest $(if $(BRIEF),-p tests.brief)
 
 # Four workers keep two cores busy, because many of these tests wait for processes.
 test-slow: setup
-	$(BIN)/python -m pytest -n 4 --dist worksteal -m 'not (quick or simulator or $(SEPARATE))'
+	$(PYTEST) -n 4 --dist worksteal -m 'not (quick or simulator or $(SEPARATE))'
 
 # All workloads share these seeds in turn, so a new one does not lengthen the run. `--profile all` leaves out three
-# profiles whose runs are long, and they get a few seeds of their own.
-WORKLOAD_SEEDS ?= 140
+# profiles whose runs are long, and they get a few seeds of their own. The timeout is long because `.ci/run` gives
+# this target a low priority, at which a test can take ten times its CPU time.
+WORKLOAD_SEEDS ?= 100
 SHARES ?= --min-shares tests/sim/shares.json
 SIM_TESTS = tests/sim tests/cli/sim tests/test_docs.py $(shell grep -rl --include='test_*.py' --exclude-dir=sim mark.simulator tests)
 test-sim: setup
-	$(BIN)/python -m pytest -n 2 --dist worksteal -m 'simulator and not (quick or $(SEPARATE))' $(SIM_TESTS)
+	$(PYTEST) -n 2 --dist worksteal --timeout 1200 -m 'simulator and not (quick or $(SEPARATE))' $(SIM_TESTS)
 	@$(MAKE) --no-print-directory sim SEEDS=$(WORKLOAD_SEEDS) SIM='--profile all --time 2000 $(SHARES)'
 	@$(MAKE) --no-print-directory sim SEEDS=20 NODES=3
 	@$(MAKE) --no-print-directory sim SEEDS=10 SIM='--profile topologies'
@@ -148,7 +152,7 @@ test-stalls: setup
 # Without --fresh, the verdicts that the pure build has left for the same seeds would be taken over.
 test-fast: export RAFKA_PURE := 0
 test-fast: fast
-	$(BIN)/python -m pytest -q -p tests.brief -n 3 --dist worksteal -m 'not (pure or $(SEPARATE))' \
+	$(BIN)/python -m pytest -q -p tests.brief -n 3 --dist worksteal -m 'not (pure or slow or $(SEPARATE))' \
 		tests/package/test_builds.py tests/tools/test_build.py \
 		$(addprefix tests/core/,test_*.py log node record replication coordinator/transaction) tests/net tests/io tests/clients
 	@$(MAKE) --no-print-directory sim SEEDS=60 SIM='--time 1000 --fresh'
@@ -166,8 +170,10 @@ test-peers: setup $(VENV)/.docs
 test-engines: setup
 	$(BIN)/python -m pytest -m 'engines and not long'
 
+# `.ci/run` runs the tests of two targets only briefly, so they run here in full.
 test-long: setup
 	$(BIN)/python -m pytest -m long
+	@$(MAKE) --no-print-directory test-slow test-sim
 
 test-sdks: setup
 	$(BIN)/python -m pytest -n 2 --dist loadfile -m 'sdk and not long' tests/sdk

@@ -1,7 +1,7 @@
-"""A plugin for repeating the tests on another Python or build: `python -m pytest -p tests.brief`.
+"""A plugin that shortens property tests, for CI and for other Pythons and builds: `python -m pytest -p tests.brief`.
 
 Every test runs, but a property gets a quarter of its examples, and a test with a parameter `seed` gets one seed.
-`make test` and `make test-slow` run them in full.
+`make test` runs its tests in full, and `make test-long` runs the others in full.
 """
 
 from math import ceil

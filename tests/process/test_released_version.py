@@ -215,6 +215,7 @@ def test_the_way_back_from_share_groups_works_as_the_command_advises(released, t
         assert command_of(released, "consume", "jobs", "--from-beginning", "--to-end", *at).split() == ["job"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("released", [FIRST], indirect=True)
 def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(released, tmp_path):
     directory = tmp_path / "cluster"

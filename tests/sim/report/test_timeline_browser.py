@@ -193,6 +193,7 @@ def test_hovering_describes_an_item(shown, recording) -> None:
     assert first.key in shown.page.inner_text("#tip")
 
 
+@pytest.mark.long
 def test_a_large_run_draws_only_visible_items(browser, tmp_path) -> None:
     crowded = failed(1)
     step = max(crowded.outcome.virtual_ns // 50_000, 1)
