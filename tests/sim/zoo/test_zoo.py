@@ -248,7 +248,7 @@ def test_a_bug_is_shown_by_the_folder_of_a_run_that_it_breaks(tmp_path) -> None:
     case = case_from(json.loads((folder / "faults.json").read_text("utf-8")))
     assert case.run().violation == "", "the correct code is innocent"
     with planted_in_cases(BUGS["L05"]):
-        assert case.run().violation.startswith("LO1")
+        assert caught_by(case.run().violation) == KNOWN["L05"].caught_by
 
 
 def test_a_run_beyond_the_budget_is_shown_without_shrinking(tmp_path, monkeypatch) -> None:
