@@ -19,11 +19,12 @@ from rafka.core.effects import Close, Effect, Fill, Note, Pause, Reply, Resume, 
 from rafka.core.events import Connected, Disconnected, Event, Filled, Received, Requested
 from rafka.core.message import Message, encode
 from rafka.core.message.wire import put_uvarint
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, WallMs
 from rafka.net.frame import SIZE, frame_of
 from rafka.net.kafka import fetch, produce
 from rafka.net.kafka.session import KafkaProtocol, request_bytes
-from rafka.net.server import MS, Limits, Server
+from rafka.net.server import Limits, Server
 from tests.core.message.fill import damaged, message, within
 
 SERVED = {key: (api.first_version, api.last_version) for key, api in APIS.items()}

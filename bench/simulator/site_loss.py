@@ -13,12 +13,12 @@ import attrs
 
 from rafka.client import ClientEnvironment, make_producer
 from rafka.core.config.racks import AUTO_LIMIT, LEADER_RACK
+from rafka.core.time_units import MS
 from rafka.sim.clients.library_driver import LibraryClient
 from rafka.sim.clients.scripted_client import Wait
 from rafka.sim.profile import profile_of
 from rafka.sim.stretch.run import StretchRun
 from rafka.sim.world.cluster import TIMES
-from rafka.sim.world.process import MS
 
 
 class SiteLoss(StretchRun):

@@ -15,6 +15,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
+from rafka.core.backoff import Backoff
+
 STEADY_S: Final = 60.0
 """The backoff is reset after a process has run for this long."""
 TURN_S: Final = 0.1
@@ -37,14 +39,14 @@ P = TypeVar("P", bound=ProcessHandle)
 class SupervisedChild(ABC, Generic[P]):
     """A child process that is restarted when it dies. Subclasses say how to launch it."""
 
-    pauses_s: ClassVar[tuple[float, float]]
-    """The first pause before a restart, and the longest that it doubles to."""
+    backoff_s: ClassVar[Backoff[float]]
+    """The pauses before restarts."""
 
     def __init__(self) -> None:
         self.process: P | None = None
         """The running process; None before a start and between restarts."""
         self.is_stopping = self.has_ended = False
-        self.pause_s = self.pauses_s[0]
+        self.pause_s = self.backoff_s.first
         """The pause before the next restart."""
         self._start_at, self._kill_at = -math.inf, math.inf
 
@@ -83,11 +85,11 @@ class SupervisedChild(ABC, Generic[P]):
                 self._start_at, self.process = now, self.launch()
         elif (code := process.poll()) is not None:
             if now - self._start_at > STEADY_S:
-                self.pause_s = self.pauses_s[0]
+                self.pause_s = self.backoff_s.first
             self.process = None
             self.has_ended = not self.note_end(process, code) or self.is_stopping
             self._start_at = now + self.pause_s
-            self.pause_s = min(2 * self.pause_s, self.pauses_s[1])
+            self.pause_s = self.backoff_s.after(self.pause_s)
         elif now >= self._kill_at:
             self.kill(process)
 

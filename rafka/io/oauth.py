@@ -17,6 +17,7 @@ from rafka.client.drivers.oauth import TokenSource
 from rafka.client.drivers.tls import context_from
 from rafka.client.security.settings import ClientSecurity
 from rafka.clocks import monotonic_s, wall_s
+from rafka.core.backoff import Backoff
 from rafka.core.config.security.sasl import JAAS_CONFIG, OAUTH, OAUTHBEARER
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Effect, Note
@@ -28,9 +29,9 @@ from rafka.core.security.sasl.jwks import key_set
 from rafka.core.security.sasl.jwt import JwtValidator
 from rafka.core.security.sasl.settings import MechanismScope, peer_scopes
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
-MS = 1_000_000
 POLL_MS = 20
 """How often the loop looks for the result of a running fetch."""
 TIMEOUT_S = 10
@@ -141,7 +142,8 @@ class _Refresh:
     @property
     def backoff_ms(self) -> int:
         text, name = self.resource.scope.text, f"{OAUTH}jwks.endpoint.retry.backoff"
-        return min(int(text(f"{name}.ms")) << min(self.failures, 30), int(text(f"{name}.max.ms")))
+        backoff_ms = Backoff(int(text(f"{name}.ms")), int(text(f"{name}.max.ms")), doublings_max=30)
+        return backoff_ms.pause(self.failures)
 
     def run(self) -> None:
         result: tuple[Event, int] | str = "an internal error"

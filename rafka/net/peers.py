@@ -33,6 +33,7 @@ from collections.abc import Hashable
 
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.api_versions_response import ApiVersionsResponse
+from rafka.core.backoff import Backoff, with_jitter
 from rafka.core.config.quorum import UCX
 from rafka.core.effects import Ask, Close, Dial, Effect, Fill, ForeignLogin, Note, Send, Upgrade
 from rafka.core.errors import LocalProtocolError, LoginRefused, RemoteProtocolError
@@ -42,11 +43,11 @@ from rafka.core.message import Message
 from rafka.core.node.channels import BUSY_CHANNELS, SASL_PROBE
 from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
 from rafka.core.shape import field, mutable, value
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, Token
 from rafka.net.kafka import replica_fetch
 from rafka.net.kafka.client_session import RESPONSE_BYTES_MAX, ClientSession
 
-MS = 1_000_000
 NO_CONNECTION = ConnId(0)
 SWEEP = "sweep"
 JOIN_BYTES = 64 << 10
@@ -338,8 +339,8 @@ class Peers:
     def _back_off(self, lane: _Lane, reason: str, now: Now) -> None:
         self.failed += 1
         limits = self.limits
-        wait_ns = min(limits.backoff_ms << min(lane.failures, 16), limits.backoff_ms_max) * MS
-        wait_ns = wait_ns * 4 // 5 + self.entropy.below(wait_ns * 2 // 5 + 1)
+        pause_ms = Backoff(limits.backoff_ms, limits.backoff_ms_max).pause(lane.failures)
+        wait_ns = with_jitter(pause_ms * MS, self.entropy.below)
         lane.dial_at = MonoNs(now.mono + wait_ns)
         lane.failures += 1
         lane.failed = reason

@@ -32,6 +32,7 @@ from rafka.core.events import Connected, Dialled, Disconnected, Event, Filled, R
 from rafka.core.machine import Entropy, Machine
 from rafka.core.plain_produce import Acknowledge, PlainProduce
 from rafka.core.shape import field, mutable, value
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, WallMs
 from rafka.net.client_warnings import ClientWarnings
 from rafka.net.memory_pool import STALLED_MS, MemoryPool
@@ -40,7 +41,6 @@ from rafka.net.session import ClientRequest, Session, WireProtocol
 if TYPE_CHECKING:
     from rafka.net.peers import Peers
 
-MS = 1_000_000
 W = TypeVar("W", bound=WireProtocol)
 
 

@@ -2,9 +2,9 @@
 
 from rafka.core.node.node import Node
 from rafka.core.node.services import services_of
+from rafka.core.time_units import SECOND
 from rafka.core.types import Now
 from rafka.observe import catalogue as of
-from rafka.observe.node import NS
 from rafka.observe.page import Page
 
 RESULTS = ("authenticated", "reauthenticated", "failed", "timed_out", "expired")
@@ -22,4 +22,4 @@ def put_authentication(page: Page, node: Node, now: Now) -> None:
     page.begin(of.JWKS_AGE)
     for name, validator in sasl.validators.items() if sasl else ():
         if validator.fetched_at is not None:
-            page.sample((now.mono - validator.fetched_at) / NS, name)
+            page.sample((now.mono - validator.fetched_at) / SECOND, name)

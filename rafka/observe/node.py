@@ -20,6 +20,7 @@ from rafka.core.node.node import Node
 from rafka.core.raft.roles import Follower, Leader
 from rafka.core.record.compression import CODEC_NAMES
 from rafka.core.record.stream import CpuSteps
+from rafka.core.time_units import SECOND
 from rafka.core.types import Uuid
 from rafka.net.kafka.meter import Meter
 from rafka.observe import catalogue as of
@@ -27,8 +28,7 @@ from rafka.observe.page import HISTOGRAM_NS, SAMPLE_NS, Page
 from rafka.observe.tally import CodecCounters
 from rafka.observe.topic_labels import OTHER, TopicLabels
 
-NS = 1_000_000_000
-TIMES = tuple((index, repr((1 << index) / NS)) for index in range(14, 37))
+TIMES = tuple((index, repr((1 << index) / SECOND)) for index in range(14, 37))
 """Buckets of durations: 2^14 ns to 2^36 ns, which is 16 µs to 69 s."""
 SIZES = tuple((index, repr(float((1 << index) - 1))) for index in range(7, 25))
 """Buckets of batch sizes: below 128 bytes to below 16 MiB, so up to 127, 255, … bytes."""
@@ -49,7 +49,7 @@ def put_requests(page: Page, meters: Mapping[int, Meter], node: Node) -> None:
     page.begin(of.REQUESTS)
     for name, meter in used:
         if meter.durations.counts:
-            page.histogram(meter.durations.counts, meter.durations.total / NS, TIMES, name)
+            page.histogram(meter.durations.counts, meter.durations.total / SECOND, TIMES, name)
     page.begin(of.ERRORS)
     handler_errors = {"Produce": node.produces.errors, "Fetch": node.fetches.errors}
     for name, meter in used:
@@ -167,7 +167,7 @@ def put_codecs(page: Page, work: Mapping[tuple[str, int, str], CodecCounters]) -
     }
     page.begin(of.CODEC_SECONDS)
     for texts, counters in done.items():
-        page.sample(counters.cpu_ns / NS, *texts)
+        page.sample(counters.cpu_ns / SECOND, *texts)
     page.begin(of.CODEC_PLAIN)
     for texts, counters in done.items():
         page.sample(counters.plain_bytes, *texts)

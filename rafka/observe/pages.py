@@ -8,6 +8,7 @@ from rafka.core.config.observability import METRICS_PASSWORD, METRICS_USER
 from rafka.core.node.node import Node
 from rafka.core.node.services import services_of
 from rafka.core.record.stream import CpuSteps
+from rafka.core.time_units import SECOND
 from rafka.core.types import Now
 from rafka.net.http import HttpRequest, HttpResponse
 from rafka.net.kafka.session import KafkaProtocol
@@ -20,7 +21,6 @@ from rafka.observe.clients import put_clients
 from rafka.observe.lag import put_lag, put_mirrors
 from rafka.observe.node import (
     LAGS_PER_TOPIC,
-    NS,
     PARTITION_NS,
     TIMES,
     put_codecs,
@@ -156,7 +156,7 @@ class Pages:
         operations = self._tally.store.items()
         page.begin(of.STORE_REQUESTS)
         for op, counters in operations:
-            page.histogram(counters.durations.counts, counters.durations.total / NS, TIMES, op)
+            page.histogram(counters.durations.counts, counters.durations.total / SECOND, TIMES, op)
         page.begin(of.STORE_FAILURES)
         for op, counters in operations:
             for failure, count in counters.failures.items():
@@ -181,11 +181,11 @@ class Pages:
         page.one(of.RECEIVED, tally.received_bytes)
         page.one(of.SENT, tally.sent_bytes)
         page.begin(of.TURNS)
-        page.histogram(tally.turns.counts, tally.turns.total / NS, TIMES)
-        page.one(of.LONGEST_TURN, tally.longest_turn.value / NS)
+        page.histogram(tally.turns.counts, tally.turns.total / SECOND, TIMES)
+        page.one(of.LONGEST_TURN, tally.longest_turn.value / SECOND)
         page.begin(of.SYNCS)
         for kind, syncs in zip(KINDS, tally.syncs, strict=True):
-            page.histogram(syncs.counts, syncs.total / NS, TIMES, kind)
+            page.histogram(syncs.counts, syncs.total / SECOND, TIMES, kind)
         page.begin(of.SYNC_FAILURES)
         for kind, failures in zip(KINDS, tally.sync_failures, strict=True):
             page.sample(failures, kind)

@@ -30,11 +30,11 @@ from rafka.core.record.compression import ZSTD
 from rafka.core.recording.frozen import unwrapped
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import SECOND
 from rafka.core.types import Buffer, ConnId, MonoNs, Now, Uuid, request_id
 from rafka.net.compression import Compression
 
-NS: Final = 1_000_000_000
-SEARCH_NS_PER_SECOND: Final = NS // 20
+SEARCH_NS_PER_SECOND: Final = SECOND // 20
 """The time that decompressing and searching batches may take."""
 SEARCHED_BYTES_MAX: Final = 4 << 20
 HEADERS_MAX: Final = 1000
@@ -78,7 +78,7 @@ class _Allowance:
 
     def refill(self, now_ns: int) -> bool:
         """Add the amount for the time since the last call, and return whether any is left."""
-        self.left = min(self._per_second, self.left + (now_ns - self._at_ns) * self._per_second / NS)
+        self.left = min(self._per_second, self.left + (now_ns - self._at_ns) * self._per_second / SECOND)
         self._at_ns = now_ns
         return self.left >= 1
 

@@ -9,6 +9,7 @@ causes only a delay. No loop remembers more than when to run next.
 
 from typing import Final
 
+from rafka.core.backoff import Backoff
 from rafka.core.machine import Entropy
 from rafka.formats.settings.errors import SettingError
 from rafka.operator.api import OWN_KINDS, ApiFailure, NamespaceApi, at, send
@@ -74,7 +75,7 @@ def run_task(task: OperatorTask, api: NamespaceApi, entropy: Entropy) -> Operato
 
 
 def _backoff_ms(repetitions: int, most_ms: int) -> int:
-    return min(RETRY_MS << min(repetitions, 10), most_ms)
+    return Backoff(RETRY_MS, most_ms).pause(repetitions)
 
 
 def _namespace(api: NamespaceApi) -> OperatorSteps[None]:

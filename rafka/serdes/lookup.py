@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 from uuid import UUID
 
+from rafka.core.backoff import Backoff
 from rafka.core.errors import RafkaError
 from rafka.schemas.client import RegistryClient, subject_path
 from rafka.schemas.errors import RegistryCode, RegistryError
@@ -15,7 +16,7 @@ from rafka.schemas.source import SchemaSource
 from rafka.serdes.errors import RegistryUnavailable, Unreadable, Unwritable
 
 T = TypeVar("T")
-PAUSE_MAX_S = 5.0
+BACKOFF_S = Backoff(0.1, 5.0)
 UNKNOWN_MAX = 10_000
 
 
@@ -70,7 +71,7 @@ class SchemaLookup:
             async with RegistryClient(self._url, token=self._token, tls=self._tls) as client:
                 return await question(client)
 
-        deadline, pause_s = time.monotonic() + self._patience_s, 0.1
+        deadline, pause_s = time.monotonic() + self._patience_s, BACKOFF_S.first
         while True:
             try:
                 with ThreadPoolExecutor(1) as pool:
@@ -83,4 +84,4 @@ class SchemaLookup:
             except RafkaError as error:  # a malformed URL or token
                 raise RegistryUnavailable(str(error)) from None
             time.sleep(pause_s)
-            pause_s = min(2 * pause_s, PAUSE_MAX_S)
+            pause_s = BACKOFF_S.after(pause_s)

@@ -23,6 +23,7 @@ import attrs
 
 from rafka.core.errors import RafkaError
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.sim.faults import LEVELS, LIGHT, hint
 from rafka.sim.knob_ranges import knob_defaults, knob_error
 from rafka.sim.oracles.history_check import NAME
@@ -30,7 +31,6 @@ from rafka.sim.profile import Profile
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.run import Outcome, Prepare, Wrap, run
 from rafka.sim.workloads.table import fault_kinds
-from rafka.sim.world.process import MS
 from rafka.sim.world.trace import TraceEntry
 
 __all__ = ["Case", "CaseError", "Shrunk", "case_of", "shrink"]

@@ -18,7 +18,6 @@ from rafka.client.batches.produce import produce_request, results_of
 from rafka.client.errors import AuthenticationFailed, CertificateRejected, NotAuthorized, Unanswered, check
 from rafka.client.machine import ClientMachine
 from rafka.client.network.discovery import fetch_metadata
-from rafka.client.network.network_client import MS
 from rafka.client.network.topology import metadata_request
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
@@ -30,6 +29,7 @@ from rafka.core.machine import Entropy
 from rafka.core.metadata.topics.names import MEASUREMENTS_TOPIC, PROBE_TOPIC
 from rafka.core.record.builder import build_batch
 from rafka.core.shape import evolve
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, WallMs
 from rafka.net.compression import Compression
 from rafka.slo.measurements import CLUSTER, Measurements, ProbeRound, Subjects

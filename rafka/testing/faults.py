@@ -21,6 +21,7 @@ from rafka.core.effects import Close, Effect, Note, Reply
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.events import Connected, Disconnected, Event, Requested
 from rafka.core.node.node import Node
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now
 from rafka.testing.aims import ResponseEdit, failed_fetch, names_group, names_topic, paths_to, without_topic
 from rafka.testing.arguments import need_count
@@ -28,7 +29,6 @@ from rafka.testing.clock import Clock, is_members_heartbeat, with_rejoin
 from rafka.testing.groups.watch import ConsumerWatch
 from rafka.testing.refusals import refusal
 
-MS = 1_000_000
 ALWAYS = 1 << 62
 HELPER_CLIENT_ID = "rafka-testing"
 

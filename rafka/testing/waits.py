@@ -3,11 +3,12 @@
 from collections.abc import Iterator
 
 from rafka.clocks import monotonic_s, sleep
+from rafka.core.backoff import Backoff
 from rafka.core.errors import RafkaError
 
 TIMEOUT_S = 30.0
 """The limit for a start, a failover or a request. It is generous because CI machines stall."""
-PAUSE_S_MIN, PAUSE_S_MAX = 0.001, 0.025
+BACKOFF_S = Backoff(0.001, 0.025)
 
 
 class WaitTimeout(RafkaError, AssertionError):
@@ -16,9 +17,9 @@ class WaitTimeout(RafkaError, AssertionError):
 
 def attempts(timeout_s: float = TIMEOUT_S) -> Iterator[None]:
     """Yield at once, then after growing pauses. The last attempt begins after the deadline."""
-    deadline, pause_s = monotonic_s() + timeout_s, PAUSE_S_MIN
+    deadline, pause_s = monotonic_s() + timeout_s, BACKOFF_S.first
     while monotonic_s() < deadline:
         yield
         sleep(pause_s)
-        pause_s = min(2 * pause_s, PAUSE_S_MAX)
+        pause_s = BACKOFF_S.after(pause_s)
     yield

@@ -3,6 +3,7 @@
 import pytest
 
 import rafka.testing
+from rafka.core.backoff import Backoff
 
 
 @pytest.fixture
@@ -16,8 +17,7 @@ def _short_waits(monkeypatch):
     """Shorten the idle waits of workers in this process. Those of `rafka connect run` keep their own."""
     for name, wait in {
         "loops.POLL_S": 0.04,
-        "policy.PAUSE_S_MIN": 0.02,
-        "policy.PAUSE_S_MAX": 0.5,
+        "policy.BACKOFF_S": Backoff(0.02, 0.5),
         "kafka.FETCH_WAIT_MS": 40,
         "kafka.HEARTBEAT_MS": 200,
     }.items():

@@ -26,6 +26,7 @@ from rafka.connect.positions import OffsetLedger
 from rafka.connect.supervisor.child import ConnectorProcess, RunSettings
 from rafka.connect.testing import SinkHarness, SourceHarness
 from rafka.connect.worker.policy import ATTEMPTS_MAX, CULPRITS_MAX
+from rafka.core.backoff import Backoff
 from tests.connect.services import wait_until
 from tests.connect.support import values
 
@@ -108,7 +109,7 @@ def test_a_process_that_keeps_crashing_without_progress_fails(tmp_path, monkeypa
         return subprocess.Popen(["false"], **pipes)
 
     monkeypatch.setattr("rafka.connect.supervisor.child.start_python", crash)
-    monkeypatch.setattr(ConnectorProcess, "pauses_s", (0, 0))
+    monkeypatch.setattr(ConnectorProcess, "backoff_s", Backoff(0, 0))
     pipeline = parse_pipeline(tmp_path / "p.toml", 'source = { type = "http" }\nsink = { type = "topic" }')
     with selectors.DefaultSelector() as selector:
         child = ConnectorProcess(pipeline, 0, RunSettings(ConnectCluster(""), "0", print), selector)

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from rafka.core.backoff import Backoff
 from rafka.hosting import supervisor
 from rafka.hosting.supervisor import SupervisedChild, Supervisor
 
@@ -36,7 +37,7 @@ class Stubborn:
 
 
 class Child(SupervisedChild):
-    pauses_s = 1, 4
+    backoff_s = Backoff(1, 4)
 
     def __init__(self):
         super().__init__()

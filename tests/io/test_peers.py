@@ -6,10 +6,11 @@ import pytest
 
 from rafka.core.effects import Listen, Stop
 from rafka.core.events import Answered, Listening, Terminated, Unanswered
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs
 from rafka.hosting.ports import steady_port
 from rafka.net.kafka.session import KafkaProtocol
-from rafka.net.peers import MS, PeerLimits, Peers
+from rafka.net.peers import PeerLimits, Peers
 from rafka.net.server import Server
 from tests.io.support import REAL, made
 from tests.net.test_peers import Chance

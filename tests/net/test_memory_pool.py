@@ -11,11 +11,12 @@ from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.effects import Close, Effect, Fill, Note, Pause, Reply, Resume, Unread
 from rafka.core.events import Connected, Disconnected, Event, Filled, Received
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, WallMs
 from rafka.net.frame import SIZE
 from rafka.net.kafka.session import request_bytes
 from rafka.net.memory_pool import STALLED_MS
-from rafka.net.server import MS, Limits, Server
+from rafka.net.server import Limits, Server
 from tests.net.test_server import PROTOCOL, Node
 
 KIB = 1 << 10

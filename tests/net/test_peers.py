@@ -13,9 +13,10 @@ from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.effects import Ask, Close, Dial, Fill, Note, Send
 from rafka.core.events import Answered, Dialled, Disconnected, Filled, Received, Unanswered
 from rafka.core.message import encode
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, Token, WallMs
 from rafka.net.frame import Frames, frame_of
-from rafka.net.peers import MS, PeerLimits, Peers
+from rafka.net.peers import PeerLimits, Peers
 
 LIST_GROUPS, VERSIONS = 16, 18
 SERVED = [ApiVersion(api_key=LIST_GROUPS, min_version=0, max_version=5)]

@@ -19,9 +19,10 @@ from rafka.core.events import (
     Unanswered,
 )
 from rafka.core.machine import Outbox
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, WallMs
 from rafka.net.kafka.session import KafkaProtocol
-from rafka.net.peers import MS, PeerLimits, Peers
+from rafka.net.peers import PeerLimits, Peers
 from rafka.net.server import PeersFactory, Server
 from tests.net.test_peers import Chance
 

@@ -16,10 +16,11 @@ from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
 from rafka.core.effects import Close, Effect, Fill, Note, Pause, Reply, Resume, Send, Sync, Unread
 from rafka.core.events import Connected, Disconnected, Event, Filled, Received, Requested, Synced
 from rafka.core.message import decode
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, File, MonoNs, Now, Token, WallMs
 from rafka.net.frame import SIZE, Frames
 from rafka.net.kafka.session import KafkaProtocol, request_bytes
-from rafka.net.server import MS, Limits, Server
+from rafka.net.server import Limits, Server
 
 ONE, TWO = ConnId(1), ConnId(2)
 PROTOCOL = KafkaProtocol({16: (0, 5), 18: (0, 4), 19: (2, 7), 22: (0, 4)})

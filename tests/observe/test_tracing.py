@@ -17,10 +17,11 @@ from rafka.core.errors import RafkaError
 from rafka.core.node.node import Node
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.recording.frozen import freeze, thaw
+from rafka.core.time_units import SECOND
 from rafka.io.broker import _check_tracing
 from rafka.io.span_exporter import traced
 from rafka.net.compression import Compression
-from rafka.observe.tracing import NS, TracedNode, TraceSampler
+from rafka.observe.tracing import TracedNode, TraceSampler
 from tests.cli.process import rafka, running, until
 from tests.clients.support import producer_of, read, send
 from tests.core.node.brokers import Cluster
@@ -79,9 +80,9 @@ def test_ratio_rate_and_time_limit_the_traces():
     now = 0
     limited = TraceSampler(1, 10, lambda: now)
     assert [len(limited.parents(batch)) for _ in range(3)] == [8, 2, 0]
-    now = NS // 2
+    now = SECOND // 2
     assert len(limited.parents(batch)) == 5
-    slow = TraceSampler(1, 100, count(0, NS // 10).__next__)
+    slow = TraceSampler(1, 100, count(0, SECOND // 10).__next__)
     assert [len(slow.parents(batch)) for _ in range(2)] == [8, 0]
 
 

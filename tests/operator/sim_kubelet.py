@@ -15,6 +15,7 @@ from rafka.core.node.quorum.bootstrap import quorum_config_of, voters_in
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.node.startup import Stage
 from rafka.core.raft.voters import NO_VOTERS
+from rafka.core.time_units import MS
 from rafka.core.types import Uuid
 from rafka.formats.timestamps import ms_of
 from rafka.net.assembly import peers_of, protocol_of
@@ -25,7 +26,6 @@ from rafka.operator.manifests import SETTINGS, derived_id
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.world.broker import CheckedBroker
 from rafka.sim.world.disk import SimDisk
-from rafka.sim.world.process import MS
 from tests.operator.pods import BROKEN_IMAGE, BROKEN_SETTING, ZONE, pod_status, variables_of, zone_of
 
 NODES_MAX = 5

@@ -4,11 +4,11 @@ import json
 from collections import Counter
 
 from rafka.client.admin import AdminMachine
+from rafka.core.time_units import MS
 from rafka.operator.api import NamespaceApi
 from rafka.operator.steps import ApiRequest, ApiResponse, ClusterScript, NextEvent, Rest, TaskNote, WakeTask
 from rafka.operator.tasks import ROOT, run_task
 from rafka.sim.clients.library_driver import LibraryClient
-from rafka.sim.world.process import MS
 from tests.operator.api_model import matches, parse
 
 FAULTS = (

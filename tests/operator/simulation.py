@@ -17,6 +17,7 @@ from collections import Counter
 from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.producer.machine import ProducerMachine
 from rafka.client.settings import ProducerSettings
+from rafka.core.time_units import MS
 from rafka.net.compression import Compression
 from rafka.operator.steps import ClusterScript
 from rafka.operator.tasks import RESYNC_MS
@@ -24,7 +25,6 @@ from rafka.sim.clients.library_driver import LibraryClient
 from rafka.sim.clients.scripted_client import Wait
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 from tests.operator import scenarios
 from tests.operator.api_model import ApiModel

@@ -19,11 +19,12 @@ from rafka.core.events import (
     Terminated,
     Written,
 )
+from rafka.core.time_units import MS
 from rafka.core.types import File, MonoNs, Token
 from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.faults import HEAVY
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.world.process import MS, WALL_MS, HostLatencies
+from rafka.sim.world.process import WALL_MS, HostLatencies
 from rafka.sim.world.world import World
 
 LOG = File("log")

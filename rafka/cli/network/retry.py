@@ -12,6 +12,7 @@ from typing import TypeVar
 from rafka.cli.network.errors import TRANSIENT, Unavailable
 from rafka.cli.terminal.progress import CLEAR_LINE
 from rafka.client.errors import meaning
+from rafka.core.backoff import Backoff
 
 T = TypeVar("T")
 
@@ -25,7 +26,7 @@ START_S = 10.0
 """The time to wait for a new topic or leader."""
 CREATION_S = 5.0
 """The time to wait for an automatically created topic."""
-PAUSE_S, PAUSE_MAX_S = 0.1, 1.0
+BACKOFF_S = Backoff(0.1, 1.0)
 """The first and the longest backoff: Kafka's `retry.backoff.ms` and `retry.backoff.max.ms`."""
 NOTICE_AFTER_S = 1.0
 
@@ -36,7 +37,7 @@ class RetryTimer:
     def __init__(self, limit_s: float, began_s: float | None = None) -> None:
         self._began_s = time.monotonic() if began_s is None else began_s
         self._limit_s = limit_s
-        self._pause_s = PAUSE_S
+        self._pause_s = BACKOFF_S.first
         self._is_announced = False
 
     def wait(self, why: str) -> bool:
@@ -52,7 +53,7 @@ class RetryTimer:
             sys.stderr.write(f"{clear}asking again for up to {self._limit_s:.0f} s: {why}\n")
             sys.stderr.flush()
         time.sleep(min(self._pause_s, self._limit_s - waited_s))
-        self._pause_s = min(self._pause_s * 2, PAUSE_MAX_S)
+        self._pause_s = BACKOFF_S.after(self._pause_s)
         return True
 
 

@@ -29,6 +29,7 @@ from typing import IO, ClassVar, Final
 import click
 
 from rafka.cli.main import main
+from rafka.core.backoff import Backoff
 from rafka.core.config.advertised import with_advertised_hosts
 from rafka.core.config.quorum import BOOTSTRAP, BROKER, CLUSTER_ID, CONTROLLER_NAMES, OFFSETS_REPLICAS, ROLES
 from rafka.core.config.security.listeners import override_name
@@ -62,7 +63,7 @@ LAST_OUTPUT_S: Final = 5.0
 class Worker(SupervisedChild[Popen[bytes]]):
     """The process of one worker, which is a broker."""
 
-    pauses_s: ClassVar[tuple[float, float]] = 1.0, 1.0
+    backoff_s: ClassVar[Backoff[float]] = Backoff(1.0, 1.0)
     _forwarder: threading.Thread
 
     def __init__(

@@ -7,9 +7,9 @@ from rafka.client.consumer.position_lookup import Positions
 from rafka.client.errors import is_retriable
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.machine import ClientMachine
-from rafka.client.network.network_client import MS
 from rafka.client.outputs import Pending
 from rafka.client.settings import ConsumerSettings
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
 

@@ -21,7 +21,6 @@ from rafka.client.errors import ClientError, Closed, CommitFailed, Fenced, NoOff
 from rafka.client.group.member import ConsumerMembership
 from rafka.client.group.protocol import MemberAssignment
 from rafka.client.machine import ClientMachine
-from rafka.client.network.network_client import MS
 from rafka.client.network.offset_lookup import await_metadata, list_offsets
 from rafka.client.offsets import ConsumedOffsets, OffsetAndTimestamp, Position, TopicPartition
 from rafka.client.outputs import Pending
@@ -29,6 +28,7 @@ from rafka.client.script import Steps, Until
 from rafka.client.settings import EARLIEST, RESETS, ClientSettings, ConsumerSettings, check_consumer
 from rafka.core.machine import Entropy
 from rafka.core.record.compression import Codecs
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
 if TYPE_CHECKING:

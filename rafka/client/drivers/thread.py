@@ -17,9 +17,9 @@ from typing import Any, TypeVar, cast
 from rafka.client.drivers.base import LINGER_S, NEVER, ClientDriver
 from rafka.client.drivers.system import SYSTEM, ClientClock
 from rafka.client.machine import DrivenMachine
-from rafka.client.network.network_client import MS
 from rafka.client.outputs import Pending
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import Buffer, MonoNs
 
 T = TypeVar("T")

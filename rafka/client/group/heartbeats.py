@@ -22,7 +22,7 @@ from rafka.client.errors import (
 )
 from rafka.client.group.coordinator import GROUP_LANE, CoordinatorClient
 from rafka.client.group.protocol import MemberAssignment
-from rafka.client.network.network_client import MS, NetworkClient
+from rafka.client.network.network_client import NetworkClient
 from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.offsets import Position, TopicPartition
 from rafka.client.outputs import Pending
@@ -35,6 +35,7 @@ from rafka.core.api.share_group_heartbeat_response import ShareGroupHeartbeatRes
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Uuid
 
 JOIN: Final = 0

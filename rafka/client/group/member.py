@@ -21,7 +21,7 @@ from rafka.client.group.protocol import (
     subscription_of,
 )
 from rafka.client.network.discovery import fetch_metadata
-from rafka.client.network.network_client import MS, NetworkClient
+from rafka.client.network.network_client import NetworkClient
 from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.outputs import Pending
 from rafka.client.script import Sleep, Steps, call
@@ -37,6 +37,7 @@ from rafka.core.api.leave_group_response import LeaveGroupResponse
 from rafka.core.api.sync_group_request import SyncGroupRequest, SyncGroupRequestAssignment
 from rafka.core.api.sync_group_response import SyncGroupResponse
 from rafka.core.errors import ErrorCode
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
 JOIN_GRACE_MS = 5_000

@@ -38,13 +38,14 @@ from rafka.client.script import GENERAL
 from rafka.client.security.refusals import missing_login, refusal_of, sasl_probe
 from rafka.client.settings import ClientSettings, addresses_of
 from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.backoff import Backoff, with_jitter
 from rafka.core.errors import LocalProtocolError, ProtocolError
 from rafka.core.machine import Entropy
 from rafka.core.message import Message
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 from rafka.net.kafka.client_session import ClientSession, throttle_ms
 
-MS: Final = 1_000_000
 PROBE_AFTER: Final = 3
 """The number of connections that end at their first request before a new client suspects SASL."""
 
@@ -166,9 +167,8 @@ class NetworkClient:
 
     def backoff_ns(self, failures: int) -> int:
         """Return the backoff after a number of consecutive failures, counting at least one."""
-        base = self.settings.backoff_ms << min(max(failures, 1) - 1, 16)
-        bounded = min(base, self.settings.backoff_max_ms) * MS
-        return bounded * 4 // 5 + self.entropy.below(bounded * 2 // 5 + 1)
+        backoff_ms = Backoff(self.settings.backoff_ms, self.settings.backoff_max_ms)
+        return with_jitter(backoff_ms.pause(max(failures - 1, 0)) * MS, self.entropy.below)
 
     # ---- events --------------------------------------------------------------------------------------
 

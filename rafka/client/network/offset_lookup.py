@@ -6,8 +6,9 @@ from rafka.client.errors import AuthenticationFailed, ClientError, check, is_ret
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.offsets import OffsetAndTimestamp, TopicPartition, ask_leaders
 from rafka.client.script import Sleep, Steps, persist
+from rafka.core.backoff import Backoff
 
-LOOK_MS, LOOK_MS_MAX = 4, 250
+BACKOFF_MS = Backoff(4, 250)
 """The first and the longest interval of polling for metadata."""
 
 
@@ -32,7 +33,7 @@ def await_metadata(cluster: NetworkClient, names: Iterable[str]) -> Steps[None]:
             for name in missing:
                 if name in topics and cluster.topology.version > version_at_start:
                     check(topics[name].error, name)
-            yield Sleep(min(LOOK_MS << min(polls, 10), LOOK_MS_MAX))
+            yield Sleep(BACKOFF_MS.pause(polls))
             polls += 1
     finally:
         for name in missing:

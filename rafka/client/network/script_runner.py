@@ -4,11 +4,12 @@ from typing import Any, Final, Generic, TypeVar
 
 from rafka.client.errors import ClientError, TimedOut
 from rafka.client.network.link import InFlightRequest
-from rafka.client.network.network_client import MS, NetworkClient
+from rafka.client.network.network_client import NetworkClient
 from rafka.client.outputs import ClientOutbox, Pending
 from rafka.client.script import Sleep, Step, Steps, Until
 from rafka.core.errors import RafkaError
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
 T = TypeVar("T")

@@ -35,7 +35,6 @@ from rafka.client.errors import (
 )
 from rafka.client.machine import ClientMachine
 from rafka.client.network.link import InFlightRequest
-from rafka.client.network.network_client import MS
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.producer import batches
@@ -59,6 +58,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
 from rafka.core.record.columns import RecordColumns
 from rafka.core.record.compression import Codecs
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
 if TYPE_CHECKING:

@@ -28,7 +28,7 @@ from rafka.client.errors import (
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.group.requests import TRANSACTION_KEY
 from rafka.client.network.discovery import fetch_metadata
-from rafka.client.network.network_client import MS, NetworkClient
+from rafka.client.network.network_client import NetworkClient
 from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.offsets import ConsumedOffsets
 from rafka.client.outputs import ClientOutbox, Pending
@@ -38,6 +38,7 @@ from rafka.client.producer.transaction_requests import TransactionRequests
 from rafka.client.script import Steps
 from rafka.client.settings import ProducerSettings
 from rafka.core.errors import ErrorCode
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
 NOT_ATTEMPTED: Final = (ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)

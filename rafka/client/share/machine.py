@@ -15,7 +15,6 @@ from rafka.client.errors import ClientError, Closed
 from rafka.client.group.heartbeats import HeartbeatMembership
 from rafka.client.group.protocol import MemberAssignment
 from rafka.client.machine import ClientMachine
-from rafka.client.network.network_client import MS
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.script import Steps, Until
@@ -24,6 +23,7 @@ from rafka.client.share.records import AcknowledgeKind, ShareRecord
 from rafka.client.share.session import LockedRecord, ShareInbox, ShareSessionClient
 from rafka.core.machine import Entropy
 from rafka.core.record.compression import Codecs
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Uuid
 
 NOT_LOCKED = "its lock has expired, the connection was lost, or it was acknowledged before"

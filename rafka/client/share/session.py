@@ -14,7 +14,7 @@ from rafka.client.batches.fetcher import FETCH_LANE
 from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.errors import BrokerError, ClientError, CommitFailed, Unsupported, is_retriable
 from rafka.client.network.link import InFlightRequest
-from rafka.client.network.network_client import MS, NetworkClient
+from rafka.client.network.network_client import NetworkClient
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import ClientOutbox, Pending
 from rafka.client.settings import ACQUIRE_MODES, ShareConsumerSettings
@@ -33,6 +33,7 @@ from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Uuid
 
 OPEN: Final = 0

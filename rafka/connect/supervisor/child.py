@@ -19,6 +19,7 @@ from rafka.connect.cluster import ConnectCluster
 from rafka.connect.pipeline.file import ConnectPipeline
 from rafka.connect.worker.policy import ATTEMPTS_MAX
 from rafka.connect.worker.process import STOP_S
+from rafka.core.backoff import Backoff
 from rafka.formats.units import counted, size_text
 from rafka.hosting.python_process import start_python
 from rafka.hosting.supervisor import STEADY_S, SupervisedChild
@@ -45,7 +46,7 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
     `status` has the state of the current process, and counters that are summed over all restarts.
     """
 
-    pauses_s: ClassVar[tuple[float, float]] = 0.5, 60.0
+    backoff_s: ClassVar[Backoff[float]] = Backoff(0.5, 60.0)
 
     def __init__(
         self, pipeline: ConnectPipeline, index: int, settings: RunSettings, selector: selectors.BaseSelector

@@ -14,8 +14,9 @@ from rafka.client.errors import ClientError
 from rafka.connect.connector import ConnectorBase
 from rafka.connect.errors import ConnectionBroken, FatalError, RetriableError, UnexplainedError
 from rafka.connect.records import RecordOrigin
+from rafka.core.backoff import Backoff
 
-PAUSE_S_MIN, PAUSE_S_MAX = 0.2, 30.0
+BACKOFF_S = Backoff(0.2, 30.0)
 ATTEMPTS_MAX = 10
 """With the pauses between them, they last 81 s."""
 CULPRITS_MAX = 3
@@ -62,7 +63,7 @@ class FailurePolicy:
     """Remembers a task's failures from one life of its connector to the next."""
 
     def __init__(self) -> None:
-        self._pause_s = PAUSE_S_MIN
+        self._pause_s = BACKOFF_S.first
         self._attempts = self._rejections = 0
         self._writing: list[RecordOrigin] = []
         """The records that the sink is writing now, or was writing when it failed."""
@@ -88,7 +89,7 @@ class FailurePolicy:
 
     def note_progress(self) -> None:
         """Forget the failures so far, unless they are those of a record that is still to be written."""
-        self._pause_s = PAUSE_S_MIN
+        self._pause_s = BACKOFF_S.first
         if not self._suspects or self._suspects != set(map(_place, self._writing)):
             self._attempts = 0
 
@@ -99,14 +100,15 @@ class FailurePolicy:
         # Bisecting makes progress, so it does not use up the attempts.
         elif len(self._writing) > 1:
             self._suspects = set(map(_place, self._writing))
-            self._attempts, self._pause_s = 0, PAUSE_S_MIN
+            self._attempts, self._pause_s = 0, BACKOFF_S.first
         else:
             self._suspects = set(map(_place, self._writing)) or self._suspects
             self._attempts += 1
             if self._attempts >= ATTEMPTS_MAX:
                 self._give_up(error)
         self._writing = []
-        pause_s, self._pause_s = self._pause_s, min(2 * self._pause_s, PAUSE_S_MAX)
+        pause_s = self._pause_s
+        self._pause_s = BACKOFF_S.after(pause_s)
         return pause_s
 
     def _give_up(self, error: UnexplainedError) -> None:
@@ -119,4 +121,4 @@ class FailurePolicy:
             ) from error
         self.culprits[coordinates] = f"the connection broke each time that it was written: {error}"
         self._rejections += 1
-        self._attempts, self._pause_s = 0, PAUSE_S_MIN
+        self._attempts, self._pause_s = 0, BACKOFF_S.first

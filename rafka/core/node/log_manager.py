@@ -20,6 +20,7 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript, run
 from rafka.core.shape import field, mutable
 from rafka.core.sweep import Sweep
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
 if TYPE_CHECKING:
@@ -29,7 +30,6 @@ FIRST_MS = 30_000
 """The delay of the first retention check, as in Kafka, unless the interval is shorter."""
 LOGS_AT_ONCE = 8
 """The number of logs that retention works on at once; each costs two syncs."""
-MS = 1_000_000
 LOG_NS, SEGMENT_NS, PRODUCER_NS = 4_000, 700, 150
 """The estimated CPU time of looking at a log, and at each of its segments and producers."""
 

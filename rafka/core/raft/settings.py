@@ -4,8 +4,7 @@ Source: Kafka's `QuorumConfig` (controller.quorum.*) and `MetadataLogConfig`.
 """
 
 from rafka.core.shape import value
-
-MS = 1_000_000
+from rafka.core.time_units import MS
 
 
 @value

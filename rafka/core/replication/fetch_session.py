@@ -32,9 +32,9 @@ from rafka.core.machine import Entropy
 from rafka.core.replication.leader import RemoteReplica
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import ZERO_UUID, MonoNs, Now, Ticket
 
-MS = 1_000_000
 INT32_MAX = (1 << 31) - 1
 INITIAL_EPOCH = 0
 FINAL_EPOCH = -1

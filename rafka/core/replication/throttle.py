@@ -12,9 +12,8 @@ forget with every leader epoch that they are in sync.
 
 from rafka.core.config.throttled import Quota
 from rafka.core.shape import mutable
+from rafka.core.time_units import SECOND
 from rafka.core.types import MonoNs, Now
-
-NANO = 1_000_000_000
 
 
 @mutable
@@ -36,15 +35,15 @@ class Throttle:
         self._refill(quota.rate, now)
         if self._owed <= 0:
             return None
-        return MonoNs(now.mono + min(-(-self._owed // max(quota.rate, 1)), NANO))
+        return MonoNs(now.mono + min(-(-self._owed // max(quota.rate, 1)), SECOND))
 
     def record(self, size_bytes: int, quota: Quota | None, partition: int, now: Now) -> None:
         """Record replicated bytes, if the quota covers the local replica."""
         if quota is not None and quota.covers(partition, self.node_id):
             self._refill(quota.rate, now)
-            self._owed += size_bytes * NANO
+            self._owed += size_bytes * SECOND
 
     def _refill(self, rate: int, now: Now) -> None:
         since_ns = now.mono - self._mono
-        self._owed = max(self._owed - rate * since_ns, -rate * NANO)
+        self._owed = max(self._owed - rate * since_ns, -rate * SECOND)
         self._mono = now.mono

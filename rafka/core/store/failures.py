@@ -3,7 +3,9 @@
 import errno
 from enum import IntEnum
 
+from rafka.core.backoff import Backoff
 from rafka.core.events import DiskEvent, Failed
+from rafka.core.time_units import MS
 
 
 class StoreFailure(IntEnum):
@@ -32,4 +34,4 @@ def failure_of(answer: DiskEvent) -> StoreFailure | None:
 
 def backoff_ns(failures: int) -> int:
     """Return the pause after so many failures in a row: 0, then from 100 ms, doubling up to 6.4 s."""
-    return 50_000_000 << min(failures, 7) if failures else 0
+    return Backoff(100 * MS, 6_400 * MS).pause(failures - 1) if failures else 0

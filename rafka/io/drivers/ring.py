@@ -28,6 +28,7 @@ from struct import Struct
 from typing import Protocol
 
 from rafka.compiled import FINDER
+from rafka.core.time_units import SECOND
 
 SETUP, ENTER = 425, 426
 SETUP_CQSIZE = 1 << 3
@@ -64,7 +65,6 @@ Completion = tuple[int, int, int]
 _SQE = Struct("<BBHiQQIIQQQQ")
 _CQE = Struct("<QiI")
 _TIMESPEC = Struct("<qq")
-_SECOND_NS = 1_000_000_000
 _PARAMS_SIZE = 120
 
 
@@ -205,7 +205,7 @@ class Ring:
         elif wait_ns == 0:
             result = self._syscall(ENTER, self.fd, count, 0, ENTER_GETEVENTS, None, None)
         else:
-            _TIMESPEC.pack_into(self._timespec, 0, wait_ns // _SECOND_NS, wait_ns % _SECOND_NS)
+            _TIMESPEC.pack_into(self._timespec, 0, wait_ns // SECOND, wait_ns % SECOND)
             flags = ENTER_GETEVENTS | ENTER_EXT_ARG
             result = self._syscall(ENTER, self.fd, count, 1, flags, self._arg_at, self._arg_size)
         if result < 0:

@@ -18,11 +18,12 @@ from rafka.core.errors import LoginRefused
 from rafka.core.machine import Address, Entropy
 from rafka.core.security.sasl.client import RENEW_MS_MIN, RENEW_PERCENT, ClientMechanism, mechanism_of
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.core.types import Buffer, MonoNs
 from rafka.native.errors import BrokenProtocol, LoginFailed, refusal
 from rafka.native.machine.encoding import string_of
 from rafka.native.machine.responses import BrokerResponse, ResponseParser, leading, number_in, text_in
-from rafka.native.machine.scheduler import MS, ClientAlarm, NativeCall, Procedure, ProcedureScheduler
+from rafka.native.machine.scheduler import ClientAlarm, NativeCall, Procedure, ProcedureScheduler
 from rafka.native.settings import CREDIT_MAX, NativeClientSettings
 
 KEEPALIVE_MS: Final = 3_000

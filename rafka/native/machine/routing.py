@@ -11,12 +11,14 @@ from typing import Final, TypeAlias
 from rafka.client.errors import ClientError, TimedOut, Unanswered
 from rafka.client.offsets import TopicPartition
 from rafka.client.settings import addresses_of
+from rafka.core.backoff import Backoff, with_jitter
 from rafka.core.machine import Address
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs
 from rafka.native.errors import BrokenProtocol, NotFound, Refused, code_in
 from rafka.native.machine.connection import NativeContext, NativeLink
 from rafka.native.machine.responses import BrokerResponse
-from rafka.native.machine.scheduler import MS, NativeCall, Procedure
+from rafka.native.machine.scheduler import NativeCall, Procedure
 
 Destination: TypeAlias = TopicPartition | str | None
 """The leader of a partition, the coordinator of a group, or any broker."""
@@ -86,8 +88,8 @@ class NativeRouter:
         way.
         """
         settings = self.context.settings
-        base = min(settings.backoff_ms << min(failures - 1, 16), settings.backoff_max_ms) * MS
-        return base * 4 // 5 + self.context.entropy.below(base * 2 // 5 + 1)
+        pause_ms = Backoff(settings.backoff_ms, settings.backoff_max_ms).pause(failures - 1)
+        return with_jitter(pause_ms * MS, self.context.entropy.below)
 
     def close_lane(self, lane: object, error: ClientError) -> None:
         """End the connections of a lane."""

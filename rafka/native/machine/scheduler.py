@@ -12,17 +12,17 @@ A procedure runs only inside `tick`, so it never sees another part of the machin
 import heapq
 from collections import deque
 from collections.abc import Callable, Generator
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Generic, TypeAlias, TypeVar
 
 import attrs
 
 from rafka.client.errors import ClientError, TimedOut
 from rafka.client.outputs import ClientOutbox, Pending
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, WallMs
 from rafka.native.machine.responses import BrokerResponse
 
 T = TypeVar("T")
-MS: Final = 1_000_000
 
 
 @attrs.define(eq=False)

@@ -13,6 +13,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending, WriteResult
 from rafka.client.partitioner import partition_of
 from rafka.client.receipts import InvalidProof
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs
 from rafka.native.errors import Unproven
 from rafka.native.machine.appends import (
@@ -27,7 +28,7 @@ from rafka.native.machine.maps import partition_count
 from rafka.native.machine.proofs import ProofChecker
 from rafka.native.machine.responses import BrokerResponse, text_in
 from rafka.native.machine.routing import NativeRouter
-from rafka.native.machine.scheduler import MS, Procedure, ProcedureTask
+from rafka.native.machine.scheduler import Procedure, ProcedureTask
 from rafka.native.values import Appendable, Appended, Position, Where
 
 

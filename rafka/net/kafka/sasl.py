@@ -32,6 +32,7 @@ from rafka.core.node.authentication.sasl import Authentication
 from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, Subject
 from rafka.core.security.sasl.settings import SaslListener
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now
 from rafka.net.client_warnings import ClientWarnings
 from rafka.net.kafka.session import API_VERSIONS, KafkaProtocol, KafkaSession
@@ -40,7 +41,6 @@ from rafka.net.login import POLL_MS, REAUTH_PAUSE_MS, ConnectionLogin
 SASL_HANDSHAKE: Final = API_KEYS["SaslHandshake"]
 SASL_AUTHENTICATE: Final = API_KEYS["SaslAuthenticate"]
 API_VERSIONS_MAX: Final = 4
-MS: Final = 1_000_000
 POLL_NS: Final = POLL_MS * MS
 """How often a deferred login is retried, and how often a connection that waits for its last responses is checked."""
 

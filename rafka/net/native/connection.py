@@ -25,12 +25,12 @@ from rafka.core.plain_produce import PlainHead, PlainProduce
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
 from rafka.core.shape import evolve, field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import ZERO_UUID, ConnId, MonoNs, Now
 from rafka.net.native.arguments import PartitionName
 from rafka.net.native.syntax import sentence
 from rafka.net.session import ClientRequest
 
-MS: Final = 1_000_000
 TIMEOUT_MS: Final = 30_000
 _PRODUCE_VERSION: Final = 12
 _AT_END: Final = AppendOptions(compares_repeats=True)

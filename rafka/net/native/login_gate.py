@@ -7,8 +7,9 @@ from typing import Final
 from rafka.core.config.security.sasl import LOGIN_TIMEOUT
 from rafka.core.machine import NEVER, bind
 from rafka.core.security.sasl.login import Subject
+from rafka.core.time_units import MS
 from rafka.net.login import REAUTH_PAUSE_MS, ConnectionLogin
-from rafka.net.native.connection import MS, Continuation, NativeConnection
+from rafka.net.native.connection import Continuation, NativeConnection
 
 EARLY_COMMANDS_MAX: Final = 16
 _EXPIRED: Final = "expired", "the session has expired, and the client did not log in again"

@@ -22,10 +22,11 @@ from rafka.core.machine import Entropy
 from rafka.core.node.node import Node
 from rafka.core.security.acl.model import AclOperation, AclPermission, PatternType
 from rafka.core.stored.access_control_entry_record import AccessControlEntryRecord
+from rafka.core.time_units import MS
 from rafka.core.types import Now
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.world.broker import CheckedBroker
-from rafka.sim.world.process import MS, Boot
+from rafka.sim.world.process import Boot
 
 PREFIX: Final = "guarded-"
 """The prefix of the guarded topics. Each is written only by the user who has the topic's name."""

@@ -10,12 +10,13 @@ from typing import Final
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.events import KeysFetched
 from rafka.core.node.services import services_of
+from rafka.core.time_units import MS
 from rafka.core.types import ZERO_UUID
 from rafka.sim.authentication.client import LoginClient, node_on
 from rafka.sim.authentication.issuer import SimIssuer
 from rafka.sim.authentication.settings import LISTENER, PORT, SESSION_MS, with_sasl_listener
 from rafka.sim.clients.broker_route import BrokerRoute, RoutedClients
-from rafka.sim.clients.scripted_client import MS, DropConnection, SimClient, Wait, WorkloadScript
+from rafka.sim.clients.scripted_client import DropConnection, SimClient, Wait, WorkloadScript
 from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.fault_profiles import SURVIVABLE, Profile
 from rafka.sim.faults import KINDS

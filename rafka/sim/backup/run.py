@@ -38,6 +38,7 @@ from rafka.core.node.services import services_of
 from rafka.core.raft.voters import NO_VOTERS
 from rafka.core.record.builder import Record
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
+from rafka.core.time_units import MS
 from rafka.sim.authentication.client import node_on
 from rafka.sim.backup import counters
 from rafka.sim.backup.counters import Counters
@@ -53,7 +54,7 @@ from rafka.sim.runs import single_node
 from rafka.sim.runs.multi_host import STEP_MS
 from rafka.sim.runs.single_node import SETTLE_MS
 from rafka.sim.world.disk import DiskCopy
-from rafka.sim.world.process import MS, WALL_MS
+from rafka.sim.world.process import WALL_MS
 from rafka.sim.world.store import STORE_FAULTS
 
 _WRITTEN_TOGETHER: Final = (

@@ -11,8 +11,8 @@ hides other bugs.
 
 from collections.abc import Sequence
 
+from rafka.core.time_units import MS
 from rafka.sim.world.host import Host
-from rafka.sim.world.process import MS
 
 
 def minority(hosts: int) -> int:

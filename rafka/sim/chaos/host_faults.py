@@ -16,12 +16,13 @@ from functools import lru_cache
 
 from rafka.core.effects import Effect, Listen, Rename, Send, Sync, SyncDir, Truncate, Unlink, Write
 from rafka.core.node.startup import CANNOT_START
+from rafka.core.time_units import MS
 from rafka.sim.chaos.budget import FaultBudget
 from rafka.sim.faults import Source
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.host import Host
 from rafka.sim.world.host_link import HostConnection
-from rafka.sim.world.process import MS, EffectHook, SimProcess
+from rafka.sim.world.process import EffectHook, SimProcess
 
 DOWN_NS = 30 * MS
 SLOW_REBOOT_NS = 4_000 * MS

@@ -10,6 +10,7 @@ host_faults.py and partitions.py, and adds client faults, rolling restarts and t
 
 from collections.abc import Callable, Iterable
 
+from rafka.core.time_units import MS
 from rafka.sim.chaos.budget import FaultBudget, minority
 from rafka.sim.chaos.host_faults import HostFaults
 from rafka.sim.chaos.partitions import NetworkPartitions
@@ -18,7 +19,6 @@ from rafka.sim.faults import Source
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.host import Host
 from rafka.sim.world.host_link import HostConnection
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 
 NEMESIS_MS = 50

@@ -10,13 +10,13 @@ single host. The host keeps its metadata log: a voter that forgets its votes and
 from collections.abc import Callable
 
 from rafka.core.node.restart.incarnations import INCARNATIONS
+from rafka.core.time_units import MS
 from rafka.sim.chaos.nemesis import NEMESIS_MS, Nemesis
 from rafka.sim.oracles.journals import JournalReader, is_journal_file
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.broker import METADATA
 from rafka.sim.world.disk import DiskCopy, SimDisk
 from rafka.sim.world.host import Host
-from rafka.sim.world.process import MS
 
 RETURN_NS = 4_000 * MS
 """The longest time until a host returns."""

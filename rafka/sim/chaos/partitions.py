@@ -9,11 +9,11 @@ Analysis of Network-Partitioning Failures in Cloud Systems (OSDI 2018).
 
 from collections.abc import Callable, Iterable, Sequence
 
+from rafka.core.time_units import MS
 from rafka.sim.chaos.budget import FaultBudget
 from rafka.sim.faults import Source
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.links import LinkPath
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 
 CUT_NS = 5_000 * MS

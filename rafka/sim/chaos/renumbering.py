@@ -6,8 +6,8 @@ settings name the new addresses, and their disks the old ones. Clients know the 
 
 from collections.abc import Callable
 
+from rafka.core.time_units import MS
 from rafka.sim.chaos.nemesis import NEMESIS_MS, Nemesis
-from rafka.sim.world.process import MS
 
 
 class Renumbering:

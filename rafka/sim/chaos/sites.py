@@ -6,13 +6,13 @@ A cut either isolates a site, or blocks only the direction from it to one other 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from rafka.core.time_units import MS
 from rafka.sim.chaos.nemesis import NEMESIS_MS, Nemesis
 from rafka.sim.chaos.partitions import CUT_NS
 from rafka.sim.faults import kinds_of
 from rafka.sim.knobs import Knob
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.host import Host
-from rafka.sim.world.process import MS
 
 ROUND_TRIP: Final = Knob("site_round_trip_ms", "The round trip between two sites.", default=50, highest=200)
 STRANDS: Final = Knob(

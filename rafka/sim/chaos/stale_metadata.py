@@ -10,6 +10,7 @@ Random faults almost never produce these timings. No built-in profile has these 
 import attrs
 
 from rafka.core.metadata.image import BrokerImage, Image
+from rafka.core.time_units import MS
 from rafka.core.types import Uuid
 from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.chaos.partitions import between
@@ -17,7 +18,6 @@ from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.host import Host
 from rafka.sim.world.host_link import HostConnection
 from rafka.sim.world.links import LinkCut
-from rafka.sim.world.process import MS
 
 LATE_NS = 2_500 * MS
 """The longest delay."""

@@ -20,9 +20,10 @@ from rafka.client.producer.batches import Delivery
 from rafka.client.producer.machine import ProducerMachine
 from rafka.client.settings import EARLIEST, ConsumerSettings, ProducerSettings
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig
+from rafka.core.time_units import MS
 from rafka.sim.clients.library import DELIVERY_MS, FETCH_WAIT_MS, settings_of
 from rafka.sim.clients.library_driver import LibraryClient, TimedWait, User
-from rafka.sim.clients.scripted_client import MS, Wait
+from rafka.sim.clients.scripted_client import Wait
 from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.oracles.allowances import MOVED_CLOCK
 from rafka.sim.oracles.ledger import Violation

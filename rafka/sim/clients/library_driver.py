@@ -23,8 +23,9 @@ from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Dial, FetchToken, HangUp, Pending, Settled, Transmit
 from rafka.core.machine import Address
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, WallMs
-from rafka.sim.clients.scripted_client import MS, Wait
+from rafka.sim.clients.scripted_client import Wait
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.disk_scheduler import VirtualClock
 from rafka.sim.world.network import SimConnection

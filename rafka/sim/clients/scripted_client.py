@@ -19,11 +19,11 @@ from typing import Any, Protocol, TypeAlias
 from rafka.core.machine import Address
 from rafka.core.message import Message
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.net.kafka.client_session import ClientSession
 from rafka.sim.world.disk_scheduler import VirtualClock
 from rafka.sim.world.network import Peer, SimConnection
 
-MS = 1_000_000
 REDIAL_MS = 20
 
 

@@ -16,8 +16,8 @@ from typing import Final
 
 import attrs
 
+from rafka.core.time_units import MS
 from rafka.sim.clients.consumer import ReadPartition
-from rafka.sim.clients.scripted_client import MS
 from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.oracles.allowances import DEPOSED_COORDINATOR, UNSYNCED_ASSIGNMENTS
 from rafka.sim.oracles.ledger import Violation

@@ -11,8 +11,9 @@ from typing import Final
 
 from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.core.time_units import MS
 from rafka.sim.clients.broker_route import BrokerRoute, RoutedClients
-from rafka.sim.clients.scripted_client import MS, SimClient, Wait, WorkloadScript, WorkloadSubscript
+from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.consumer_groups.classic_protocol import JoinScript
 from rafka.sim.consumer_groups.consumer_protocol import HeartbeatScript

@@ -17,6 +17,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.requests.partition_queries import EARLIEST, LATEST
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.time_units import MS
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.clients.shared_state import SharedState
@@ -31,7 +32,6 @@ from rafka.sim.tiering.oracle import ABORTED
 from rafka.sim.tiering.requests import creation, deletion, listed, send, trimmed
 from rafka.sim.tiering.workload import BROKER_SETTINGS as TIERING_SETTINGS
 from rafka.sim.workloads.interface import Workload, WorkloadClients
-from rafka.sim.world.process import MS
 from rafka.sim.world.store import STORE_FAULTS
 from rafka.sim.world.world import World
 

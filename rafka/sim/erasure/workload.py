@@ -32,6 +32,7 @@ from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.requests import proof_request
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.hashing import record_hash
+from rafka.core.time_units import MS
 from rafka.core.types import File, Uuid
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import (
@@ -52,7 +53,6 @@ from rafka.sim.tiering.requests import listed as listed_offset
 from rafka.sim.tiering.requests import send as send_batch
 from rafka.sim.tiering.workload import BROKER_SETTINGS
 from rafka.sim.workloads.interface import Workload, WorkloadClients
-from rafka.sim.world.process import MS
 from rafka.sim.world.store import STORE_FAULTS
 from rafka.sim.world.world import World
 

@@ -20,12 +20,13 @@ from rafka.core.grouping import grouped
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.record.builder import build_batch
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.net.compression import Compression
 from rafka.sim.clients.library_driver import WALL_MS
 from rafka.sim.clients.scripted_client import Wait, WorkloadScript, ask
 from rafka.sim.mirrors.site import MIRROR, OperatedCluster
 from rafka.sim.world.cluster import PORT, cluster
-from rafka.sim.world.process import MS, HostLatencies
+from rafka.sim.world.process import HostLatencies
 from rafka.sim.world.world import World
 
 T = TypeVar("T")

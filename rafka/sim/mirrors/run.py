@@ -20,6 +20,7 @@ from rafka.client.mirrors.verify import verify
 from rafka.client.offsets import Position, TopicPartition
 from rafka.core.machine import Entropy
 from rafka.core.shape import evolve
+from rafka.core.time_units import MS
 from rafka.core.types import Now
 from rafka.net.compression import Compression
 from rafka.sim.chaos.nemesis import NEMESIS_MS, Nemesis
@@ -49,7 +50,7 @@ from rafka.sim.workloads.interface import Wrap
 from rafka.sim.world.broker import CheckedBroker
 from rafka.sim.world.cluster import PORT, cluster
 from rafka.sim.world.host import Host
-from rafka.sim.world.process import MS, Boot
+from rafka.sim.world.process import Boot
 from rafka.sim.world.world import Stuck, World
 
 NAMES: Final = ("east", "west", "north")

@@ -16,10 +16,10 @@ from rafka.client.outputs import Pending
 from rafka.client.script import Steps
 from rafka.core.node.node import Node
 from rafka.core.node.startup import Stage
+from rafka.core.time_units import MS
 from rafka.sim.clients.library_driver import LibraryClient, User, UserStep
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.cluster import PORT
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 
 T = TypeVar("T")

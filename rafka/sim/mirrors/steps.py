@@ -24,6 +24,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
 from rafka.core.node.mirrors import fetcher
 from rafka.core.node.quorum.restored_copy import RESTORED
+from rafka.core.time_units import MS
 from rafka.core.types import Uuid
 from rafka.net.compression import Compression
 from rafka.sim.mirrors.clients import BUSY, IDLE, PLACES
@@ -33,7 +34,6 @@ from rafka.sim.mirrors.site import MIRROR, OperatedCluster
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.transactions.oracle import BALANCES, JOURNAL
-from rafka.sim.world.process import MS
 
 T = TypeVar("T")
 LIMIT_MS: Final = fetcher.TIMEOUT_MS + 20_000

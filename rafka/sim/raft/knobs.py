@@ -8,8 +8,9 @@ from typing import Any
 
 import attrs
 
-from rafka.core.raft.settings import MS, RaftSettings
+from rafka.core.raft.settings import RaftSettings
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.sim.random_streams import RandomStream
 
 FAULTS = {

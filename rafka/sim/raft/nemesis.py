@@ -22,6 +22,7 @@ from rafka.core.raft.messages import (
     VoteResponse,
 )
 from rafka.core.raft.voters import NO_VOTERS, ReplicaKey, Voter, VoterSet
+from rafka.core.time_units import SECOND
 from rafka.sim.raft.disk import RaftDisk
 from rafka.sim.raft.member import RaftHost
 from rafka.sim.raft.world import START, STRIKE, TIMER, RaftWorld
@@ -51,7 +52,6 @@ TIMED = (
     "transfer",
 )
 """The kinds of fault that strike at random times. Each is the name of a method of `RaftNemesis`."""
-SECOND = 1_000_000_000
 
 
 class RaftNemesis:

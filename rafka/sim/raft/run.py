@@ -10,8 +10,8 @@ import traceback
 from collections.abc import Mapping
 from typing import Any
 
-from rafka.core.raft.settings import MS
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.sim.raft.knobs import RaftKnobs, draw_knobs
 from rafka.sim.raft.nemesis import RaftNemesis
 from rafka.sim.raft.oracle import RaftViolation

@@ -27,10 +27,11 @@ from rafka.core.receipts.documents import ProofDocument
 from rafka.core.receipts.tree import HashTree
 from rafka.core.record.builder import Record
 from rafka.core.record.hashing import record_hash
+from rafka.core.time_units import MS
 from rafka.sim.authentication.client import node_on
 from rafka.sim.oracles.allowances import RECEIPTS_AFTER_LOSS
 from rafka.sim.oracles.ledger import Ledger, Violation, without_indexes
-from rafka.sim.world.process import MS, SimProcess
+from rafka.sim.world.process import SimProcess
 from rafka.sim.world.world import World
 
 ABORTED: Final = b"aborted"

@@ -38,6 +38,7 @@ from rafka.core.metadata.image import TOPIC
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.requests import proof_request
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.time_units import MS
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.clients.shared_state import SharedState
@@ -49,7 +50,6 @@ from rafka.sim.random_streams import RandomStream
 from rafka.sim.receipts.oracle import ABORTED, ReceiptOracle
 from rafka.sim.transactions.workload import BROKER_SETTINGS as TRANSACTION_SETTINGS
 from rafka.sim.workloads.interface import Workload, WorkloadClients
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 
 TRIMMED, COMPACTED, SWITCHED, UNCLEAN = "re-trimmed", "re-compacted", "re-switched", "re-unclean"

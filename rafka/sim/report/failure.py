@@ -19,6 +19,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.sim.faults import InjectedFault, Kind
 from rafka.sim.oracles.history_check import header_of
 from rafka.sim.report.invariants import meaning
@@ -27,7 +28,6 @@ from rafka.sim.report.timeline import page
 from rafka.sim.run import Outcome, Wrap
 from rafka.sim.shrink import Case, Shrunk, entity_of, first_parting, kind_of, line_of
 from rafka.sim.workloads.table import fault_kinds
-from rafka.sim.world.process import MS
 
 TRACE_LINES = 400
 WIDTH = 108

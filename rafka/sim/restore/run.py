@@ -18,6 +18,7 @@ import attrs
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.node.quorum.restored_copy import RESTORED
+from rafka.core.time_units import MS
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import Wait, WorkloadScript
 from rafka.sim.knobs import Knobs
@@ -34,7 +35,7 @@ from rafka.sim.workloads.interface import WorkloadClients
 from rafka.sim.world.broker import broker
 from rafka.sim.world.disk import DiskCopy
 from rafka.sim.world.host import Host
-from rafka.sim.world.process import MS, Boot
+from rafka.sim.world.process import Boot
 
 PARTITIONS: Final = [(JOURNAL, 0), (JOURNAL, 1)]
 KEYS: Final = [f"{topic}-{index}" for topic, index in (*PARTITIONS, (EVENTS, 0))]

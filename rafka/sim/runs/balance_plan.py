@@ -30,6 +30,7 @@ from rafka.core.api.create_topics_request import (
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.image import Image
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.sim.chaos.budget import minority
 from rafka.sim.clients.library import LibraryProducer, settings_of
 from rafka.sim.clients.library_driver import LibraryClient, User
@@ -42,7 +43,6 @@ from rafka.sim.random_streams import RandomStream
 from rafka.sim.run import Outcome, run
 from rafka.sim.runs.cluster import ReplicatedRun
 from rafka.sim.runs.single_node import SETTLE_EVENTS, SETTLE_MS
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 
 NODES_MAX = 7

@@ -30,6 +30,7 @@ from rafka.core.node.quorum.config import QuorumConfig
 from rafka.core.node.startup import Stage
 from rafka.core.raft.roles import Leader
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterSet
+from rafka.core.time_units import MS
 from rafka.core.types import Now, Uuid
 from rafka.net.assembly import peers_of, protocol_of
 from rafka.net.compression import Compression
@@ -59,7 +60,7 @@ from rafka.sim.world.broker import METADATA, CheckedBroker, beyond_bounds, with_
 from rafka.sim.world.cluster import CLUSTER, PORT, node_settings
 from rafka.sim.world.disk import SimDisk
 from rafka.sim.world.host import Host
-from rafka.sim.world.process import MS, Boot
+from rafka.sim.world.process import Boot
 from rafka.sim.world.world import World
 
 OPERATOR_TIMEOUT_MS = 2_000

@@ -20,6 +20,7 @@ import attrs
 
 from rafka.core.effects import DiskEffect, List, Read
 from rafka.core.events import DiskEvent
+from rafka.core.time_units import MS
 from rafka.sim.clients.producer import ScriptedProducer
 from rafka.sim.faults import EVERYWHERE
 from rafka.sim.knobs import Knobs
@@ -27,7 +28,7 @@ from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.runs.single_node import Run
 from rafka.sim.world.disk import SECTOR_BYTES, Inode, SimDisk
 from rafka.sim.world.host import Host
-from rafka.sim.world.process import MS, Boot, HostLatencies
+from rafka.sim.world.process import Boot, HostLatencies
 from rafka.sim.world.world import Stuck, World
 
 IMAGES = 300

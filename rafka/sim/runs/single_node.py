@@ -22,6 +22,7 @@ import attrs
 from rafka.core.api.create_topics_request import CreatableTopic
 from rafka.core.node.node import Node
 from rafka.core.shape import evolve
+from rafka.core.time_units import MS
 from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.clients.admin import set_up, topics_of
 from rafka.sim.clients.compaction import KeyedReader, keyed_of
@@ -43,7 +44,7 @@ from rafka.sim.workloads.interface import WorkloadClients, Wrap
 from rafka.sim.workloads.table import switched_on
 from rafka.sim.world.broker import broker
 from rafka.sim.world.host import Host
-from rafka.sim.world.process import MS, Boot
+from rafka.sim.world.process import Boot
 from rafka.sim.world.world import Stuck, World
 
 SETTLE_MS = 180_000

@@ -33,8 +33,9 @@ from rafka.core.message import Message
 from rafka.core.metadata.image import TOPIC
 from rafka.core.node.cluster.forwarder import error_codes
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.time_units import MS
 from rafka.sim.clients.broker_route import BrokerRoute, RoutedClients
-from rafka.sim.clients.scripted_client import MS, Wait, WorkloadScript, WorkloadSubscript
+from rafka.sim.clients.scripted_client import Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.fault_profiles import SURVIVABLE, Profile
 from rafka.sim.knobs import Knob

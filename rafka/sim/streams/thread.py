@@ -23,8 +23,9 @@ from rafka.core.api.streams_group_heartbeat_request import (
 from rafka.core.api.streams_group_heartbeat_response import StreamsGroupHeartbeatResponse
 from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId, roles_of, task_lists
 from rafka.core.errors import ErrorCode
+from rafka.core.time_units import MS
 from rafka.sim.clients.broker_route import BrokerRoute
-from rafka.sim.clients.scripted_client import MS, Wait, WorkloadScript
+from rafka.sim.clients.scripted_client import Wait, WorkloadScript
 from rafka.sim.oracles.allowances import DEPOSED_COORDINATOR
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.streams.oracle import StreamsOracle, ThreadView

@@ -30,6 +30,7 @@ from rafka.core.metadata.image import BROKER, Image
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.quorum.bootstrap import controller_endpoints
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterSet
+from rafka.core.time_units import MS
 from rafka.core.types import Now, Uuid
 from rafka.net.assembly import peers_of, protocol_of
 from rafka.net.compression import Compression
@@ -48,7 +49,7 @@ from rafka.sim.world.broker import CheckedBroker
 from rafka.sim.world.cluster import CLUSTER, CONTROLLERS
 from rafka.sim.world.disk import SimDisk
 from rafka.sim.world.host import Host
-from rafka.sim.world.process import MS, Boot
+from rafka.sim.world.process import Boot
 from rafka.sim.world.world import World
 
 SITES: Final = {"east": (1, 2), "west": (3, 4)}

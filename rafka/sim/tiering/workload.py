@@ -29,6 +29,7 @@ from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.requests import proof_request
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.hashing import record_hash
+from rafka.core.time_units import MS
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.clients.shared_state import SharedState
@@ -43,7 +44,6 @@ from rafka.sim.tiering.oracle import ABORTED, BRIEF, KEPT, QUIET, TRIMMED, UNCLE
 from rafka.sim.tiering.requests import creation, deletion, listed, send, trimmed
 from rafka.sim.transactions.workload import BROKER_SETTINGS as TRANSACTION_SETTINGS
 from rafka.sim.workloads.interface import Workload, WorkloadClients
-from rafka.sim.world.process import MS
 from rafka.sim.world.store import STORE_FAULTS
 from rafka.sim.world.world import World
 

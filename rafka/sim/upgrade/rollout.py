@@ -20,6 +20,7 @@ from rafka.core.metadata.features import (
 from rafka.core.metadata.nodes.releases import previous_release
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.shape import evolve
+from rafka.core.time_units import MS
 from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients
 from rafka.sim.clients.scripted_client import Wait, WorkloadScript, WorkloadSubscript
@@ -28,7 +29,6 @@ from rafka.sim.random_streams import RandomStream
 from rafka.sim.runs.single_node import SETTLE_MS
 from rafka.sim.world.disk import Inode
 from rafka.sim.world.host import Host
-from rafka.sim.world.process import MS
 
 PAUSE_MS: Final = 900
 """The longest pause between two restarts."""

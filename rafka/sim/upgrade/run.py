@@ -14,6 +14,7 @@ from rafka.core.machine import Entropy
 from rafka.core.metadata.features import RELEASE_0_2
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.quorum.config import QuorumConfig
+from rafka.core.time_units import MS
 from rafka.core.types import Now, Uuid
 from rafka.net.assembly import limits_of, peers_of, protocol_of
 from rafka.net.compression import Compression
@@ -28,7 +29,7 @@ from rafka.sim.upgrade.rollout import Rollout, is_serving
 from rafka.sim.world.broker import IDENTITY, CheckedBroker, beyond_bounds, with_journal
 from rafka.sim.world.cluster import CLUSTER, PORT
 from rafka.sim.world.host import Host
-from rafka.sim.world.process import MS, Boot, CheckedMachine
+from rafka.sim.world.process import Boot, CheckedMachine
 
 
 class _TwoReleases(Run):

@@ -14,12 +14,12 @@ from typing import Any, Protocol
 
 from rafka.core.effects import DiskEffect, MakeDir, Read, Rename, Sync, Write
 from rafka.core.events import DiskEvent, Failed, Loaded, Synced, Written
+from rafka.core.time_units import MS
 from rafka.core.types import NO_ANSWER
 from rafka.sim.faults import FaultSchedule, Source, no_faults
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.disk import SECTOR_BYTES, SimDisk
 
-MS = 1_000_000
 FULL_NS = 1_500 * MS
 """The longest time that the disk stays full."""
 LYING_NS = 2_000 * MS

@@ -7,6 +7,7 @@ random streams and faults, so that events on one host do not shift the draws of 
 from collections.abc import Callable
 from typing import Protocol
 
+from rafka.core.time_units import MS
 from rafka.sim.faults import FaultSchedule, Source
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.disk import SimDisk
@@ -14,7 +15,6 @@ from rafka.sim.world.disk_scheduler import DiskFaults
 from rafka.sim.world.process import (
     DAY_MS,
     DRIFT,
-    MS,
     Boot,
     EffectHook,
     HostLatencies,

@@ -7,8 +7,9 @@ close arrives after all bytes sent before it.
 The dialling end exists from the start and can queue data. It is established once the other host has accepted.
 """
 
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId
-from rafka.sim.world.network import MS, Direction, Network, Quality, SimConnection
+from rafka.sim.world.network import Direction, Network, Quality, SimConnection
 from rafka.sim.world.process import ProcessHost
 
 WINDOW_BYTES = 256 * 1024

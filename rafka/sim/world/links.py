@@ -12,12 +12,13 @@ import attrs
 
 from rafka.core.events import Dialled
 from rafka.core.machine import Address
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.host import Host
 from rafka.sim.world.host_link import HostConnection
 from rafka.sim.world.network import Direction, Quality
-from rafka.sim.world.process import MS, ProcessEnvironment, SimProcess
+from rafka.sim.world.process import ProcessEnvironment, SimProcess
 from rafka.sim.world.sites import Sites
 from rafka.sim.world.trace import CONNECTED
 

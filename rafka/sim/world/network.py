@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from rafka.core.events import Filled, NetEvent, Received
+from rafka.core.time_units import MS
 from rafka.core.types import SLICE_FAILED, Buffer, ConnId, FileSlice, Piece
 from rafka.sim.faults import FaultSchedule, Source, no_faults
 from rafka.sim.random_streams import RandomStream
@@ -24,7 +25,6 @@ from rafka.sim.world.disk import Inode, SimDisk
 from rafka.sim.world.disk_scheduler import VirtualClock
 from rafka.sim.world.trace import RECEIVED, SENT, Trace
 
-MS = 1_000_000
 UNSENT_MAX = 1 << 20
 """A connection with more bytes waiting than this is not read."""
 LATE_NS = 40 * MS

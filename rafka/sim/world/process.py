@@ -30,6 +30,7 @@ from rafka.core.effects import (
 from rafka.core.events import Connected, Dialled, Disconnected, Event, KeysFetched, Listening, Terminated
 from rafka.core.machine import Entropy, Machine
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.disk import OPS, SimDisk
@@ -38,7 +39,6 @@ from rafka.sim.world.network import ConnectionFaults, Network, Peer, SimConnecti
 from rafka.sim.world.store import SimStore
 from rafka.sim.world.trace import ANSWERED, CONNECTED, ENDED, NOTED, PERFORMED, TURN, Trace
 
-MS = 1_000_000
 STOP_GRACE_NS = 1_000 * MS
 WALL_MS = 1_700_000_000_000
 """The wall time at which every simulation begins."""

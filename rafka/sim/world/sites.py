@@ -10,7 +10,8 @@ A connection takes its routes when it is dialled. Whatever has no site is near t
 
 from collections.abc import Iterable
 
-from rafka.sim.world.network import MS, Route
+from rafka.core.time_units import MS
+from rafka.sim.world.network import Route
 
 
 class Sites:

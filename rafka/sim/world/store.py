@@ -25,11 +25,12 @@ from rafka.core.effects import (
 from rafka.core.events import DiskEvent, Done, Entry, Failed, Listed, Loaded
 from rafka.core.record.crc32c import crc32c
 from rafka.core.store.failures import StoreFailure
+from rafka.core.time_units import MS
 from rafka.core.types import File, FileSlice
 from rafka.sim.faults import FaultSchedule, Source, kinds_of
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.disk import SimDisk
-from rafka.sim.world.disk_scheduler import MS, VirtualClock
+from rafka.sim.world.disk_scheduler import VirtualClock
 
 SLOW_NS = 3_000 * MS
 SPELL_NS = 5_000 * MS

@@ -19,6 +19,7 @@ from itertools import count
 from typing import Any
 
 from rafka.core.machine import Address
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId
 from rafka.sim.clients.scripted_client import ScriptedClient, SimClient, WorkloadScript
 from rafka.sim.faults import FaultSchedule, InjectedFault
@@ -27,7 +28,7 @@ from rafka.sim.world.disk import SimDisk
 from rafka.sim.world.host import Host
 from rafka.sim.world.links import Links
 from rafka.sim.world.network import ConnectionFaults, Peer, SimConnection
-from rafka.sim.world.process import MS, Boot, HostLatencies, SimProcess
+from rafka.sim.world.process import Boot, HostLatencies, SimProcess
 from rafka.sim.world.sites import Sites
 from rafka.sim.world.store import SimStore
 from rafka.sim.world.trace import STRUCK, Trace

@@ -17,6 +17,8 @@ from typing import Any, Final, Literal, NamedTuple
 
 import attrs
 
+from rafka.core.backoff import Backoff
+
 CallOrder = Literal["key", "partition"]
 BACKOFF_MAX_MS: Final = 30_000
 
@@ -131,7 +133,7 @@ class CallQueue:
             return
         rule, counts = call.rule, self.counts[call.step]
         if isinstance(outcome.error, rule.retry_on) and call.failures < rule.retries:
-            pause_ms = max(min(rule.backoff_ms << min(call.failures, 32), BACKOFF_MAX_MS), rule.backoff_ms)
+            pause_ms = Backoff(rule.backoff_ms, max(rule.backoff_ms, BACKOFF_MAX_MS)).pause(call.failures)
             heappush(self._resting, (now_ms + pause_ms, next(self._serials), call))
             call.failures += 1
             counts.retried += 1

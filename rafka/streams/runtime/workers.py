@@ -12,6 +12,7 @@ from multiprocessing.connection import Connection
 from multiprocessing.context import SpawnProcess
 from typing import Any, ClassVar
 
+from rafka.core.backoff import Backoff
 from rafka.core.errors import RafkaError
 from rafka.formats.address import join_address
 from rafka.hosting.supervisor import TURN_S, SupervisedChild, Supervisor
@@ -35,7 +36,7 @@ class _Worker(SupervisedChild[_Spawned]):
     RafkaError.
     """
 
-    pauses_s: ClassVar[tuple[float, float]] = 0.1, 30.0
+    backoff_s: ClassVar[Backoff[float]] = Backoff(0.1, 30.0)
     _failures: Connection
 
     def __init__(self, target: str, number: int, options: dict[str, Any]) -> None:

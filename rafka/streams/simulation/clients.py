@@ -14,12 +14,12 @@ from rafka.client.script import Sleep, Steps, persist
 from rafka.client.settings import ClientSettings, ProducerSettings
 from rafka.core.errors import ErrorCode
 from rafka.core.record.reader import RecordRow
+from rafka.core.time_units import MS
 from rafka.core.types import Now
 from rafka.net.compression import Compression
 from rafka.sim.clients.library_driver import LibraryClient, User
 from rafka.sim.clients.scripted_client import Wait
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 from rafka.streams.operators.operation import OutputRow
 from rafka.streams.plan import TopologyPlan

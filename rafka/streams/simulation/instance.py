@@ -13,11 +13,11 @@ from typing import Final
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Dial, HangUp, Output, Transmit
 from rafka.core.api.streams_group_heartbeat_request import StreamsGroupHeartbeatRequest
+from rafka.core.time_units import MS
 from rafka.core.types import Now
 from rafka.sim.clients.library_driver import LibraryClient, User
 from rafka.sim.faults import Source
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 from rafka.streams.calls.host import FunctionHost
 from rafka.streams.calls.queue import CallOutcome, PendingCall

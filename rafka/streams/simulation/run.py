@@ -14,13 +14,13 @@ import attrs
 from rafka.client.outputs import Pending
 from rafka.client.script import Steps
 from rafka.client.settings import ClientSettings
+from rafka.core.time_units import MS
 from rafka.net.compression import Compression
 from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.clients.library_driver import LibraryClient, User
 from rafka.sim.faults import KINDS, OFF
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.workloads.interface import Wrap
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import Stuck, World
 from rafka.streams.calls.host import FunctionHost
 from rafka.streams.calls.resources import StreamResource

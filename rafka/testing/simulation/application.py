@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any, NoReturn, Protocol
 
 from rafka.core.errors import ConfigError
+from rafka.core.time_units import MS
 from rafka.sim.chaos.nemesis import NEMESIS_MS
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 from rafka.testing.simulation.loop import SimulatedLoop, UserProcess
 from rafka.testing.simulation.plan import OF_APPLICATIONS

@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator
 from contextvars import Context, ContextVar, copy_context
 from typing import Any, NoReturn, Protocol
 
+from rafka.core.time_units import MS
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.cluster import PORT
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 from rafka.testing.simulation.hashes import numbered
 from rafka.testing.simulation.transport import SimulatedTransport

@@ -21,13 +21,14 @@ from rafka.client.aio import Admin
 from rafka.core.node.node import Node
 from rafka.core.node.startup import Stage
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.fault_profiles import Profile
 from rafka.sim.outcome import Outcome
 from rafka.sim.profile import levels_of
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.cluster import cluster
-from rafka.sim.world.process import MS, WALL_MS, Boot, HostLatencies
+from rafka.sim.world.process import WALL_MS, Boot, HostLatencies
 from rafka.sim.world.world import Stuck, World
 from rafka.testing.simulation import isolation, places
 from rafka.testing.simulation.application import ProcessFaults, is_failed_check

@@ -36,6 +36,7 @@ from rafka.core.api.offset_fetch_response import (
     OffsetFetchResponsePartitions,
     OffsetFetchResponseTopics,
 )
+from rafka.core.backoff import Backoff
 
 TOPIC_ID = bytes(range(16))
 EARLIEST, LATEST = 10, 50
@@ -295,7 +296,7 @@ def test_a_reset_that_does_not_say_where_to_is_a_usage_error(billing, arguments)
 
 
 def test_a_coordinator_that_is_starting_is_asked_again(billing, monkeypatch):
-    monkeypatch.setattr(retry, "PAUSE_S", 0)
+    monkeypatch.setattr(retry, "BACKOFF_S", Backoff(0, 0))
     ready = billing.answers["FindCoordinatorRequest"]
     early = FindCoordinatorResponse(coordinators=[Coordinator(key="billing", error_code=15)])
     answers = iter([early, early, ready])

@@ -8,13 +8,13 @@ import pytest
 from rafka.client.errors import Unanswered, Unsupported
 from rafka.client.machine import ClientMachine
 from rafka.client.network.link import InFlightRequest
-from rafka.client.network.network_client import MS
 from rafka.client.outputs import Dial, HangUp, Transmit
 from rafka.client.settings import ClientSettings, SecurityOptions, addresses_of
 from rafka.core.api.describe_cluster_request import DescribeClusterRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.errors import ConfigError, ErrorCode
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, WallMs
 from tests.client.model import Cluster, Luck, Net
 

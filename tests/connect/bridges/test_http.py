@@ -17,6 +17,7 @@ from rafka.connect.connectors.http.signatures import is_signed, signing_key
 from rafka.connect.connectors.http.sink import HttpSink, retry_after_s
 from rafka.connect.connectors.http.source import WebhookSource
 from rafka.connect.testing import SinkHarness, SourceHarness, _Killed, check_sink
+from rafka.core.backoff import Backoff
 from rafka.hosting import connection_limit, http_server
 from rafka.hosting.ports import steady_port
 from tests.connect.bridges.servers import certify, is_listening, task_of, topic
@@ -166,7 +167,7 @@ def test_unsafe_settings_are_refused(settings):
 
 
 def test_a_signed_sink_waits_for_its_server_and_feeds_it_exactly_once(broker, tmp_path, monkeypatch):
-    monkeypatch.setattr(sink, "PAUSE_S", 0.01)
+    monkeypatch.setattr(sink, "BACKOFF_S", Backoff(0.01, 30.0))
     port, first, second = steady_port(), unique(), unique()
     broker.produce(first, *map(str, range(6)))
     sending = task_of(
@@ -199,7 +200,7 @@ def test_https_with_a_clients_certificate(tmp_path):
 @pytest.fixture
 def receiver(monkeypatch):
     """A server that answers with the statuses in `script`, then with 204."""
-    monkeypatch.setattr(sink, "PAUSE_S", 0)
+    monkeypatch.setattr(sink, "BACKOFF_S", Backoff(0, 30.0))
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self):

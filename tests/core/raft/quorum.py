@@ -18,8 +18,9 @@ from rafka.core.raft.effects import (
 )
 from rafka.core.raft.raft import PersistentState, Raft
 from rafka.core.raft.roles import NEVER
-from rafka.core.raft.settings import MS, RaftSettings
+from rafka.core.raft.settings import RaftSettings
 from rafka.core.raft.voters import NO_VOTERS, ReplicaKey, Voter, VoterEndpoint, VoterSet
+from rafka.core.time_units import MS
 
 START = 1_000 * MS
 

@@ -31,8 +31,9 @@ from rafka.core.raft.messages import (
     VoteResponse,
 )
 from rafka.core.raft.raft import PersistentState, Raft
-from rafka.core.raft.settings import MS, RaftSettings
+from rafka.core.raft.settings import RaftSettings
 from rafka.core.raft.voters import Voter, VoterEndpoint
+from rafka.core.time_units import MS
 from tests.core.raft.quorum import START, Fixed, Quorum, key, voter_set
 
 

@@ -25,13 +25,13 @@ from rafka.core.events import (
     Synced,
     Terminated,
 )
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, File, MonoNs, Token
 from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.check.judge import judge
 from rafka.sim.check.reader import read
 from rafka.sim.faults import HEAVY
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 from tests.sim.world.scripted_machine import EVEN, PORT
 

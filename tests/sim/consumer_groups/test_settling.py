@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from rafka.core.config.settings import Settings
-from rafka.sim.clients.scripted_client import MS
+from rafka.core.time_units import MS
 from rafka.sim.consumer_groups import workload
 from rafka.sim.oracles.ledger import Violation
 

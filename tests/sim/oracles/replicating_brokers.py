@@ -19,6 +19,7 @@ from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.startup import Stage
 from rafka.core.record.batch import size_at
 from rafka.core.record.builder import Record, build_batch, records_of
+from rafka.core.time_units import MS
 from rafka.core.types import File, MonoNs, Token, Uuid
 from rafka.net.assembly import peers_of, protocol_of
 from rafka.net.compression import Compression
@@ -32,7 +33,6 @@ from rafka.sim.oracles.node_probe import NodeProbe
 from rafka.sim.oracles.replication import ReplicationOracle
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.broker import CheckedBroker
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 from tests.core.metadata.cluster import Cluster as Controlled
 

@@ -19,8 +19,8 @@ from rafka.core.raft.effects import (
     TruncateLog,
 )
 from rafka.core.raft.messages import FetchRequest, SnapshotId, VoteResponse
-from rafka.core.raft.settings import MS
 from rafka.core.raft.voters import NO_VOTERS, ReplicaKey
+from rafka.core.time_units import MS
 from rafka.sim.raft.disk import RaftDisk
 from rafka.sim.raft.knobs import FAULTS, draw_knobs
 from rafka.sim.raft.many import run_many

@@ -9,11 +9,11 @@ import pytest
 from rafka.core.log.directory import IDENTITY
 from rafka.core.record.batch import patch
 from rafka.core.record.builder import build_batch
+from rafka.core.time_units import MS
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.runs import cluster
 from rafka.sim.runs.cluster import LONG_REST_MS, REST_MS, ReplicatedRun
 from rafka.sim.world.disk import Inode
-from rafka.sim.world.process import MS
 from tests.sim.oracles.test_corrupt_replicas import SEGMENT, alone_in_sync, leaderless
 from tests.sim.oracles.test_oracles import KEY, Scenario, breaks
 

@@ -7,7 +7,8 @@ tenants compete for it.
 from statistics import quantiles
 
 from rafka.core.events import Received
-from rafka.sim.clients.scripted_client import MS, ScriptedClient, Wait
+from rafka.core.time_units import MS
+from rafka.sim.clients.scripted_client import ScriptedClient, Wait
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.tenants.client import creation, produce_request
 from rafka.sim.tenants.listeners import TenantNetwork, tenant_change, with_tenant_listeners

@@ -1,6 +1,6 @@
 """Random crashes of a world with one host, for tests that have no nemesis."""
 
-from rafka.sim.world.process import MS
+from rafka.core.time_units import MS
 
 
 def schedule_crashes(world, times, *, within_ms, power=0.5):

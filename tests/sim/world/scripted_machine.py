@@ -2,8 +2,9 @@
 
 from rafka.core.effects import Listen, Stop
 from rafka.core.events import Received, Terminated
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Token
-from rafka.sim.world.process import MS, HostLatencies
+from rafka.sim.world.process import HostLatencies
 from rafka.sim.world.world import World
 
 EVEN = HostLatencies(disk_ns=10_000, net_ns=10_000, turn_ns=1_000)

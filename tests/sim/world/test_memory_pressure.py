@@ -5,10 +5,11 @@ import pytest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.effects import Listen, Reply
 from rafka.core.events import Requested
+from rafka.core.time_units import MS
 from rafka.core.types import Token
 from rafka.net.server import Limits, Server
 from rafka.sim.faults import HEAVY
-from rafka.sim.world.process import MS, HostLatencies
+from rafka.sim.world.process import HostLatencies
 from rafka.sim.world.world import World
 from tests.net.test_memory_pool import FRAME_MAX, KIB, ROOM, request
 from tests.net.test_server import PROTOCOL, Node

@@ -2,8 +2,8 @@
 
 from rafka.core.effects import Close, Dial, Send
 from rafka.core.events import Dialled, Disconnected
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId
-from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 from tests.sim.world.scripted_machine import DIALLED, PORT, ScriptedMachine, ScriptedWorld
 

@@ -5,7 +5,6 @@ from types import SimpleNamespace
 import pytest
 
 from rafka.client.group.coordinator import CoordinatorClient
-from rafka.client.network.network_client import MS
 from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import ClientOutbox
@@ -16,6 +15,7 @@ from rafka.core.api.offset_fetch_response import (
     OffsetFetchResponseTopics,
 )
 from rafka.core.errors import ErrorCode
+from rafka.core.time_units import MS
 from rafka.core.types import Now
 from rafka.streams.runtime.engine.housekeeping import StreamsHousekeeping
 from rafka.streams.runtime.engine.settings import StreamsSettings

@@ -1,7 +1,7 @@
 """A simulation reads an application's output only when no broker can report old end offsets."""
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
-from rafka.sim.world.process import MS
+from rafka.core.time_units import MS
 from rafka.streams.simulation.application import SimulatedApplication
 from rafka.streams.simulation.clients import SimulationAuditor
 from rafka.streams.simulation.run import StreamsRun, StreamsSchedule

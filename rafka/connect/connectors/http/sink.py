@@ -36,11 +36,12 @@ from rafka.connect import (
 from rafka.connect.connectors.endpoints import TlsFiles, check_url, header_text, identified, network_failure
 from rafka.connect.connectors.http.signatures import signing_key, standard_signature
 from rafka.connect.settings import check_range
+from rafka.core.backoff import Backoff
 from rafka.core.config.security.secret import HIDDEN
 
 ATTEMPTS = 5
 """After this many failed attempts for one record, all lanes pause and the connector's status shows the wait."""
-PAUSE_S, PAUSE_S_MAX = 0.1, 30.0
+BACKOFF_S = Backoff(0.1, 30.0)
 RETRY_AFTER_S_MAX = 3600.0
 BATCH_S, BATCH_RECORDS_MAX = 5.0, 1000
 ANSWER_BYTES_MAX = 64 << 10
@@ -198,7 +199,7 @@ class HttpSink(SinkConnector):
 
     def write(self, batch: SinkBatch) -> None:
         began = time.monotonic()
-        lanes, pause_s = self._lanes(batch), PAUSE_S
+        lanes, pause_s = self._lanes(batch), BACKOFF_S.first
         while lanes := [lane for lane in lanes if lane]:
             self._has_failed.clear()
             with ThreadPoolExecutor(len(lanes)) as pool:
@@ -212,7 +213,7 @@ class HttpSink(SinkConnector):
                     raise error
             if errors:
                 self._pause(str(errors[0]), pause_s)
-                pause_s = min(2 * pause_s, PAUSE_S_MAX)
+                pause_s = BACKOFF_S.after(pause_s)
         # Batches stay short in time, so a slow server neither stalls the group nor gets many repeats.
         rate = sum(map(len, batch.offsets.values())) / max(time.monotonic() - began, 0.001)
         self.batch_records = max(1, min(int(rate * BATCH_S), 2 * self.batch_records, BATCH_RECORDS_MAX))
@@ -259,8 +260,8 @@ class HttpSink(SinkConnector):
         """Wait at least as long as the server has asked, in steps short enough to stay in the consumer group."""
         while True:
             asked_s = self._quiet_until - time.monotonic()
-            self.context.wait(reason, min(asked_s, PAUSE_S_MAX) if asked_s > 0 else pause_s)
-            if asked_s <= PAUSE_S_MAX:
+            self.context.wait(reason, min(asked_s, BACKOFF_S.longest) if asked_s > 0 else pause_s)
+            if asked_s <= BACKOFF_S.longest:
                 return
 
     def _send_all(self, lane: deque[_Outgoing], batch: SinkBatch) -> None:
@@ -284,7 +285,7 @@ class HttpSink(SinkConnector):
         for attempt in range(ATTEMPTS):
             if time.monotonic() < self._quiet_until:
                 break
-            if attempt and self.context.stopping.wait(PAUSE_S * 2 ** (attempt - 1)):
+            if attempt and self.context.stopping.wait(BACKOFF_S.pause(attempt - 1)):
                 break
             try:
                 response, text = self._send(outgoing)

@@ -25,8 +25,10 @@ from pyiceberg.transforms import IdentityTransform, Transform
 
 from rafka.connect import FatalError, RetriableError
 from rafka.connect.connectors.iceberg.data_files import write_data_files
+from rafka.core.backoff import Backoff
 
 ATTEMPTS_MAX = 10
+BACKOFF_S = Backoff(0.01, 1.28)
 PIPELINE = "rafka.pipeline"
 """The property of a snapshot that says who wrote it."""
 NEW_TABLE = {
@@ -181,7 +183,7 @@ class IcebergTable:
                 commit.commit_transaction()
             except (exceptions.CommitFailedException, exceptions.NoSuchTableError):
                 orphaned_files = snapshot._written_manifests + snapshot._written_manifest_lists
-                time.sleep(random.uniform(0, 0.01 * 2 ** min(attempt, 7)))  # noqa: S311
+                time.sleep(random.uniform(0, BACKOFF_S.pause(attempt)))  # noqa: S311
                 self.load()
                 continue
             if len(written := set(snapshot._written_manifests)) > 1:  # a merge has made one of them needless

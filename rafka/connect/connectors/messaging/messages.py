@@ -20,6 +20,7 @@ from rafka.connect import (
 )
 from rafka.connect.connectors.endpoints import TlsFiles, header_text, identified
 from rafka.connect.settings import check_host, check_range
+from rafka.core.backoff import Backoff
 
 TIMEOUT_S = 30.0
 """How long a server may take to answer."""
@@ -29,7 +30,7 @@ PLACEHOLDER = re.compile(r"\{(\w*)\}")
 ESCAPED = re.compile("[\udc80-\udcff]")
 HEADER_BYTES_MAX = 32 << 10
 OMISSIONS_MAX = 20
-PAUSE_S_MIN, PAUSE_S_MAX = 0.01, 2.0
+BACKOFF_S = Backoff(0.01, 2.0)
 CAREFUL_S = 60.0
 """For this long after a refusal, only one message per partition is in flight at a time."""
 MessageRefusal: TypeAlias = RetriableError | RejectedRecord | None
@@ -194,18 +195,18 @@ class MessageSender:
 
     def send(self, messages: Iterable[OutgoingMessage], batch: SinkBatch) -> None:
         """Return when each message is taken or rejected."""
-        waiting, pause_s = list(messages), PAUSE_S_MIN
+        waiting, pause_s = list(messages), BACKOFF_S.first
         while waiting:
             is_careful = self.is_ordered or time.monotonic() < self._careful_until
             sent, later = _heads(waiting) if is_careful else (waiting, [])
             again, reason = self._send_once(sent, batch)
             waiting = again + later
             if len(again) < len(sent):
-                pause_s = PAUSE_S_MIN
+                pause_s = BACKOFF_S.first
             if again:
                 self._careful_until = time.monotonic() + CAREFUL_S
                 self._context.wait(reason, pause_s)
-                pause_s = min(2 * pause_s, PAUSE_S_MAX)
+                pause_s = BACKOFF_S.after(pause_s)
 
     def _send_once(self, sent: list[OutgoingMessage], batch: SinkBatch) -> tuple[list[OutgoingMessage], str]:
         """Return the messages to send again, and why."""

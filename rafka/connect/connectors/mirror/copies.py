@@ -29,6 +29,7 @@ from rafka.client.reports.records import fetch_batches, next_record
 from rafka.client.script import Steps
 from rafka.connect import FatalError, RecordOrigin, RetriableError
 from rafka.connect.connectors.mirror.topics import lift_rules, make_room
+from rafka.core.backoff import Backoff
 from rafka.core.errors import ErrorCode
 from rafka.core.record.builder import Record
 from rafka.core.record.compression import CODEC_NAMES
@@ -45,7 +46,8 @@ PRODUCE_TIMEOUT_MS = 15_000
 TOO_LARGE = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
 REFUSALS = (*TOO_LARGE, ErrorCode.INVALID_RECORD)
 """The errors with which a topic's current settings may refuse older records of the original."""
-REFUSED_ATTEMPTS, REFUSED_PAUSE_S = 8, 0.05
+REFUSED_ATTEMPTS = 8
+REFUSED_BACKOFF_S = Backoff(0.05, 6.4)
 """A changed setting takes a moment to reach the leader."""
 
 
@@ -191,7 +193,7 @@ class CopyWriter:
                 return
             for partition, batch in batches.items():
                 self._loosen(partition.topic, outcomes[partition], len(batch))
-            if self._stopping.wait(REFUSED_PAUSE_S * 2**attempt):
+            if self._stopping.wait(REFUSED_BACKOFF_S.pause(attempt)):
                 raise RetriableError("stopped while a copy refused its records")
         partition = next(iter(batches))
         raise FatalError(

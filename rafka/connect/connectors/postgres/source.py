@@ -36,6 +36,7 @@ from rafka.connect.connectors.postgres.tables import TableCatalogue
 from rafka.connect.connectors.postgres.values import ColumnReaders
 from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.records import SourceBatch, SourcePositions
+from rafka.core.backoff import Backoff
 
 WAL, SERVER, CATALOGUE = "wal", "server", "catalogue"
 UNSEEN_S = 0.001
@@ -191,7 +192,7 @@ class PostgresSource(SourceConnector):
                 self._stored.get(WAL, {}).get("lsn", "0/0")
             )  # a commit may wait for that
             self.context.stopping.wait(self._pause_s)
-            self._pause_s = min(2 * self._pause_s, timeout_s)
+            self._pause_s = Backoff(UNSEEN_S, timeout_s).after(self._pause_s)
         else:
             self._pause_s = UNSEEN_S
         if time.monotonic() >= self._heartbeat_at:

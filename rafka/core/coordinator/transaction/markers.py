@@ -11,6 +11,7 @@ from rafka.core.api.write_txn_markers_request import (
     WriteTxnMarkersRequest,
 )
 from rafka.core.api.write_txn_markers_response import WriteTxnMarkersResponse
+from rafka.core.backoff import Backoff
 from rafka.core.coordinator.transaction.metadata import (
     BUMPING_VERSION,
     TransactionMetadata,
@@ -21,10 +22,10 @@ from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.metadata.image import NO_LEADER, Image
+from rafka.core.time_units import MS, SECOND
 from rafka.core.types import MonoNs, Now
 
-BACKOFF_NS: Final = 10_000_000
-BACKOFF_NS_MAX: Final = 1_000_000_000
+BACKOFF_NS: Final = Backoff(10 * MS, SECOND)
 _FINAL_CODES: Final = (ErrorCode.NONE, ErrorCode.INVALID_PRODUCER_EPOCH)
 """A partition that has seen a later epoch of the producer will never take the marker."""
 
@@ -52,7 +53,7 @@ class PendingMarkers:
         self.state = state
         self.missing: dict[TxnPartition, int] = dict.fromkeys(state.partitions, NO_LEADER)
         self.retry_at: MonoNs | None = None
-        self._backoff_ns = BACKOFF_NS
+        self._backoff_ns = BACKOFF_NS.first
 
     def due_requests(
         self, image: Image, coordinator_epoch: int, now: Now
@@ -91,7 +92,7 @@ class PendingMarkers:
     def _back_off(self, now: Now) -> None:
         if self.retry_at is None:
             self.retry_at = MonoNs(now.mono + self._backoff_ns)
-            self._backoff_ns = min(2 * self._backoff_ns, BACKOFF_NS_MAX)
+            self._backoff_ns = BACKOFF_NS.after(self._backoff_ns)
 
     def _request(self, partitions: list[TxnPartition], coordinator_epoch: int) -> WriteTxnMarkersRequest:
         state = self.state

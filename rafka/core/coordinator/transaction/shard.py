@@ -52,9 +52,9 @@ from rafka.core.metadata.features import TRANSACTION_FEATURE
 from rafka.core.metadata.image import Image
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
 from rafka.core.shape import field, mutable, value
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Offset
 
-MS: Final = 1_000_000
 PARK_NS: Final = 500 * MS
 PARKED_MAX: Final = 1_000
 """The requests that may wait for one id."""

@@ -27,9 +27,8 @@ from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
 from rafka.core.metadata.nodes.log_reports import UNREADABLE
 from rafka.core.metadata.partitions.partition_change import PartitionChange
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs
-
-MS = 1_000_000
 
 
 def demote_shortened(draft: Draft, request: BrokerHeartbeatRequest) -> None:

@@ -24,9 +24,9 @@ from rafka.core.node.context import NodeContext
 from rafka.core.script import Script, run, until
 from rafka.core.shape import field, mutable
 from rafka.core.store.failures import backoff_ns
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Uuid
 
-MS: Final = 1_000_000
 LISTING_MS_MAX: Final = 3_600_000
 """The store is listed at least this often, and four times in the retention time."""
 FAILURES_REPORTED: Final = 6

@@ -21,9 +21,9 @@ from rafka.core.node.backup.steps import BackupStep, step_of
 from rafka.core.node.context import NodeContext
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
-MS: Final = 1_000_000
 HOLD_NS: Final = 1_000 * MS
 """The longest that a round lets commits wait."""
 PROOF_NS: Final = 5_000 * MS

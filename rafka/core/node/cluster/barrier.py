@@ -16,8 +16,9 @@ from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Outbox
 from rafka.core.metadata.features import versions_request
 from rafka.core.node import channels
-from rafka.core.node.quorum.raft_manager import MS, RaftManager
+from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Token
 
 WAIT_MS_MAX: Final = channels.BARRIER.timeout_ms

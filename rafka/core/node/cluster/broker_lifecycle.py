@@ -30,6 +30,7 @@ from rafka.core.api.broker_heartbeat_response import BrokerHeartbeatResponse
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest, Feature
 from rafka.core.api.broker_registration_request import Listener as Endpoint
 from rafka.core.api.broker_registration_response import BrokerRegistrationResponse
+from rafka.core.backoff import Backoff
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.errors import ErrorCode, code_of
 from rafka.core.events import Answered, PeerEvent
@@ -40,9 +41,9 @@ from rafka.core.node import channels
 from rafka.core.node.cluster.clock_skew import ClusterClock
 from rafka.core.node.reporter import ControllerLocator
 from rafka.core.shape import mutable, value
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Token, Uuid
 
-MS: Final = 1_000_000
 PAUSE_MS_MIN: Final = channels.HEARTBEAT.backoff_ms
 """The first backoff after a failure. It doubles up to the heartbeat interval."""
 SOON_MS: Final = 50
@@ -429,7 +430,7 @@ class BrokerLifecycle:
         """Schedule a retry with exponential backoff. NOT_CONTROLLER resets the backoff, as elections are brief."""
         if code is ErrorCode.NOT_CONTROLLER:
             self._failures = 0
-        pause_ms = min(PAUSE_MS_MIN << min(self._failures, 16), self.times.heartbeat_ms)
+        pause_ms = Backoff(PAUSE_MS_MIN, self.times.heartbeat_ms).pause(self._failures)
         self._failures += 1
         self._due = self._not_before = _after(now, pause_ms)
 

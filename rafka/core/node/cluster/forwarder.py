@@ -37,9 +37,9 @@ from rafka.core.node.cluster.envelope_sender import envelope_from
 from rafka.core.node.reporter import ControllerLocator
 from rafka.core.node.routing.forward_errors import unanswered
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, Token, request_id
 
-MS: Final = 1_000_000
 TIMEOUT_MS: Final = channels.ENVELOPES.timeout_ms
 FIRST_CONN: Final = ConnId(-(1 << 62))
 """Ids of virtual connections count up from here; those of outgoing connections count down from -1."""

@@ -15,8 +15,6 @@ A node forwards even if it is the active controller itself, so that a request is
 single node does not import this module.
 """
 
-from typing import Final
-
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.quorum import BROKER, CONTROLLER
 from rafka.core.config.settings import Listener, Settings
@@ -47,9 +45,8 @@ from rafka.core.node.replicas.offline_replicas import OfflineReplicas
 from rafka.core.node.restart.high_watermarks import HighWatermarks
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, Uuid
-
-MS: Final = 1_000_000
 
 
 @mutable(repr=False)

@@ -21,6 +21,7 @@ let such clients time out.
 from collections.abc import Mapping
 from typing import Final
 
+from rafka.core.backoff import Backoff
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Close
 from rafka.core.events import PeerEvent, Requested, Unanswered
@@ -32,10 +33,10 @@ from rafka.core.node.cluster.broker_lifecycle import BrokerLifecycle
 from rafka.core.node.partitions import Partitions
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import SECOND
 from rafka.core.types import ConnId, MonoNs, Now, Token
 
-PAUSE_NS_MIN: Final = 1_000_000_000
-PAUSE_NS_MAX: Final = 60_000_000_000
+BACKOFF_NS: Final = Backoff(SECOND, 60 * SECOND)
 PROBE_NS: Final = channels.ISOLATION_PROBE.timeout_ms * 1_000_000
 """A broker that has not refused a probe within this time counts as silent."""
 ATTEMPTS_MAX: Final = 5
@@ -73,7 +74,7 @@ class IsolationDetector:
     """When the current round of probes began; None: there is none."""
     _silent: set[int] = field(factory=set)
     """The brokers that have not refused the probe, and so may be leaders."""
-    _pause_ns: int = PAUSE_NS_MIN
+    _pause_ns: int = BACKOFF_NS.first
     """The interval after the next round of disconnects."""
     _questions: dict[tuple[str, str | None], int] = field(factory=dict)
     """Discovery requests since the last round of disconnects, by host and client id."""
@@ -84,14 +85,14 @@ class IsolationDetector:
         pause_ns = self._pause_ns
         if self._has_contact(now):
             self._set_cut_off(is_cut_off=False)
-            self._probed_ns, self._pause_ns = None, PAUSE_NS_MIN
-            pause_ns = max(self.lifecycle.heard_ns - since, PAUSE_NS_MIN)
+            self._probed_ns, self._pause_ns = None, BACKOFF_NS.first
+            pause_ns = max(self.lifecycle.heard_ns - since, BACKOFF_NS.first)
         elif self._probed_ns is None:
             self._probe(now)
             pause_ns = PROBE_NS
         else:
             self._set_cut_off(is_cut_off=bool(self._silent))
-            self._probed_ns, self._pause_ns = None, min(2 * self._pause_ns, PAUSE_NS_MAX)
+            self._probed_ns, self._pause_ns = None, BACKOFF_NS.after(self._pause_ns)
         self.out.alarms.set(self.tick, MonoNs(now.mono + pause_ns))
 
     def _has_contact(self, now: Now) -> bool:
@@ -159,7 +160,7 @@ class IsolationDetector:
         attempts = self._questions[client_key] = self._questions.get(client_key, 0) + 1
         if attempts >= ATTEMPTS_MAX:
             return False
-        if self._has_contact(now):  # the next tick may be PAUSE_NS_MAX away
+        if self._has_contact(now):  # the next tick may be a minute away
             self.tick(now)
             return False
         self.out.effects.append(Close(event.conn, CLOSE_REASON))

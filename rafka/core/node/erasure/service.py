@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from rafka.core.api.describe_erasures_request import DescribeErasuresRequest
 from rafka.core.api.describe_erasures_response import DescribeErasuresResponse, PartitionErasure
+from rafka.core.backoff import Backoff
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.config.setting import INT64_MAX
@@ -40,18 +41,17 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run, until
 from rafka.core.shape import mutable
 from rafka.core.sweep import Sweep
+from rafka.core.time_units import MS
 from rafka.core.types import NO_ANSWER, ZERO_UUID, MonoNs, Now, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.backup.service import BackupService
 
-MS: Final = 1_000_000
 BUSY_NS: Final = 50 * MS
 IDLE_NS: Final = 1_000 * MS
 """The time between two checks of the replicas. BUSY_NS applies instead while a replica has work."""
-RETRY_NS: Final = 200 * MS
-DOUBLINGS_MAX: Final = 8
-"""How often the pause after a failed step, which starts at RETRY_NS, is doubled at most."""
+BACKOFF_NS: Final = Backoff(200 * MS, 51_200 * MS)
+"""The pauses after failed steps."""
 VISIT_NS: Final = 10_000
 """The estimated CPU time of checking one replica."""
 _DIRECTORY: Final = re.compile(r"(.*)-([0-9]+)(?:\.([0-9a-f]{32})-(?:delete|stray))?")
@@ -200,7 +200,7 @@ class ErasureService:
                 self._node.out.note("error", "erasure failed", log=log.directory, reason=str(result))
             if isinstance(result, CorruptRecord) and not isinstance(result, TooLarge):
                 log.mark_damaged()
-            work.retry_at = now.mono + (RETRY_NS << min(work.failures, DOUBLINGS_MAX))
+            work.retry_at = now.mono + BACKOFF_NS.pause(work.failures)
             work.failures += 1
         work.problem = "" if result is None else str(result)
         if work.eraser is not None and log.erasure.progress == work.eraser.goal:

@@ -22,9 +22,9 @@ from rafka.core.node.lag import legacy
 from rafka.core.node.lag.messages import OFFSETS_MAX, OffsetLag, ReadOffset, lag_request, lags_in
 from rafka.core.node.lag.reader import LagReader, OffsetLags
 from rafka.core.sweep import Sweep
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Token
 
-_MS: Final = 1_000_000
 _OFFSET_NS: Final = 1_000
 """The estimated CPU time of finding the leader to ask about one offset."""
 
@@ -81,7 +81,7 @@ class LagMonitor:
 
     def _schedule(self, now: Now) -> None:
         """Start the next round after the interval."""
-        self.coordinators.out.alarms.set(self._start_round, MonoNs(now.mono + self.interval_ms * _MS))
+        self.coordinators.out.alarms.set(self._start_round, MonoNs(now.mono + self.interval_ms * MS))
 
     def on_end(self, _now: Now) -> None:
         """Start no more measurements."""
@@ -143,7 +143,7 @@ class LagMonitor:
         del queue[-OFFSETS_MAX:]
         if queue:
             # Continue in a later turn of the node, so that many offsets do not delay other work.
-            self.coordinators.out.alarms.set(bind(self._ask, leader), MonoNs(now.mono + _MS))
+            self.coordinators.out.alarms.set(bind(self._ask, leader), MonoNs(now.mono + MS))
         else:
             del self._queues[leader]
 

@@ -34,9 +34,9 @@ from rafka.core.replication.follower import NO_EPOCH
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.script import run
 from rafka.core.shape import mutable
+from rafka.core.time_units import MS
 from rafka.core.types import Buffer, Now, Uuid
 
-MS: Final = 1_000_000
 BACKOFF_NS: Final = 200_000_000
 BATCH_BYTES: Final = 16 << 10
 """Every this many bytes of a batch count as one more batch against the budget of `step`."""

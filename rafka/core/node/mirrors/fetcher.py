@@ -20,6 +20,7 @@ from rafka.core.machine import Address
 from rafka.core.node.mirrors.copier import BACKOFF_NS, PartitionCopier
 from rafka.core.node.mirrors.source import IF_RESTORED, SourceCluster
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import Now, Token, TopicIdPartition
 
 WAIT_MS: Final = 500
@@ -35,7 +36,6 @@ QUICK_MS, SLOW_MS = 2_000, 6_000
 IDS_FROM: Final = 13
 """The first version of Fetch that names topics by id."""
 EARLIEST, LATEST = -2, -1
-MS: Final = 1_000_000
 
 
 @mutable(repr=False)

@@ -22,11 +22,11 @@ from rafka.core.node.mirrors.rounds import Rounds
 from rafka.core.node.mirrors.source import IF_RESTORED, SourceCluster
 from rafka.core.node.mirrors.topic_rounds import TopicRounds
 from rafka.core.replication.partition import NO_NODE, Partition
+from rafka.core.time_units import SECOND
 from rafka.core.types import MonoNs, Now, TopicIdPartition
 
 BATCHES_A_TURN: Final = 400
 """The most batches that a link appends in one turn of the node, so that other work is not delayed."""
-SECOND_NS: Final = 1_000_000_000
 FETCHES_A_SECOND: Final = 8
 """With a bandwidth limit, one fetch may take at most one second's bytes divided by this number."""
 
@@ -238,8 +238,8 @@ class MirrorLink:
     def _fetched(self, size_bytes: int, now: Now) -> None:
         self.fetched_bytes += size_bytes
         if self._bytes_per_second:
-            began = max(self._spent_until, now.mono - SECOND_NS // FETCHES_A_SECOND)
-            self._spent_until = began + size_bytes * SECOND_NS // self._bytes_per_second
+            began = max(self._spent_until, now.mono - SECOND // FETCHES_A_SECOND)
+            self._spent_until = began + size_bytes * SECOND // self._bytes_per_second
         self._pump_soon(now)
 
     def _pump(self, now: Now) -> None:

@@ -15,9 +15,9 @@ from rafka.core.message import Message
 from rafka.core.node import channels
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.source import SourceCluster
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Token
 
-MS: Final = 1_000_000
 HURRY_MS: Final = 100
 """The interval after a round that has left work undone."""
 FULL_EVERY: Final = 10

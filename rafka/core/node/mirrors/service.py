@@ -23,9 +23,9 @@ from rafka.core.metadata.mirrors.model import Mirror, MirrorFact, fact, source_i
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.link import MirrorLink
 from rafka.core.replication.partition import Partition
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
-MS = 1_000_000
 PROBLEMS_MAX = 100
 
 

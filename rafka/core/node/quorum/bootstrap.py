@@ -22,12 +22,13 @@ from rafka.core.metadata.bootstrap_records import FIRST_LEVELS
 from rafka.core.metadata.records import encode
 from rafka.core.node.quorum.config import BOOTSTRAP_FILE, DIRECTORY, QuorumConfig, alone
 from rafka.core.raft.messages import SnapshotId
-from rafka.core.raft.settings import MS, RaftSettings
+from rafka.core.raft.settings import RaftSettings
 from rafka.core.raft.storage.files import snapshot_file
 from rafka.core.raft.storage.quorum_state import uuid_in
 from rafka.core.raft.storage.records import snapshot_bytes
 from rafka.core.raft.voters import NO_VOTERS, ReplicaKey, Voter, VoterEndpoint, VoterSet
 from rafka.core.stored.feature_level_record import FeatureLevelRecord
+from rafka.core.time_units import MS
 from rafka.core.types import Uuid
 
 FIRST_VOTERS_FILE: Final = snapshot_file(DIRECTORY, SnapshotId(0, 0))

@@ -48,9 +48,9 @@ from rafka.core.raft.voters import ReplicaKey, Voter
 from rafka.core.record.builder import records_of
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, Token
 
-MS: Final = 1_000_000
 SNAPSHOT_RETRY_NS: Final = 60_000 * MS
 SUPERSEDED: Final = "`rafka quorum rewrite` has replaced the metadata that this node had: start it again"
 _FOR_LEADERS: Final = (API_KEYS["Fetch"], API_KEYS["FetchSnapshot"], API_KEYS["UpdateRaftVoter"])

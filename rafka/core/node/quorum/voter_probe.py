@@ -12,10 +12,11 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Address
 from rafka.core.node import channels
-from rafka.core.node.quorum.raft_manager import MS, RaftManager
+from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.raft.messages import BeginQuorumEpochRequest
 from rafka.core.raft.voters import ReplicaKey
 from rafka.core.raft.wire import requests, responses
+from rafka.core.time_units import MS
 from rafka.core.types import Now, Token
 
 

@@ -26,11 +26,12 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import Address, bind
 from rafka.core.message import Message
-from rafka.core.node.quorum.raft_manager import MS, RaftManager
+from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.quorum.voter_probe import VoterProbe
 from rafka.core.raft import description, membership
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint
 from rafka.core.raft.wire.requests import only_partition
+from rafka.core.time_units import MS
 from rafka.core.types import ZERO_UUID, Now, Uuid
 
 MESSAGES: Final = {

@@ -22,7 +22,7 @@ from rafka.core.errors import CorruptRecord, ErrorCode, RafkaError
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.node import channels
 from rafka.core.node.broker_client import BrokerClient
-from rafka.core.node.receipts.keeper import BROKEN, RETRY_NS, SECOND, CopiedLeaves, TreeKeeper, guarded
+from rafka.core.node.receipts.keeper import BROKEN, RETRY_NS, CopiedLeaves, TreeKeeper, guarded
 from rafka.core.receipts.batches import ProofRefusal
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.incidents import IncidentKind, TreeIncident
@@ -31,6 +31,7 @@ from rafka.core.receipts.tree import ENTRY, HashTree, edge_in
 from rafka.core.replication.partition import NO_NODE
 from rafka.core.script import Script, run
 from rafka.core.shape import mutable, value
+from rafka.core.time_units import SECOND
 from rafka.core.types import Now
 
 COMPARE_NS: Final = 5 * SECOND

@@ -34,9 +34,9 @@ from rafka.core.record.compression import Codecs
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, T, run, until
 from rafka.core.shape import field, mutable, value
+from rafka.core.time_units import SECOND
 from rafka.core.types import Now
 
-SECOND: Final = 1_000_000_000
 SAVE_NS: Final = 30 * SECOND
 """With SAVE_TILES, it bounds the work after a restart."""
 SAVE_TILES: Final = 1024

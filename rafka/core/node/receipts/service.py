@@ -29,7 +29,7 @@ from rafka.core.metadata.configs.receipts import has_receipts, public_keys, tree
 from rafka.core.metadata.image import RECOVERING
 from rafka.core.node.context import NodeContext
 from rafka.core.node.receipts.copier import TreeCopier, answer_replica
-from rafka.core.node.receipts.keeper import SECOND, ReceiptCounts, TreeKeeper, guarded
+from rafka.core.node.receipts.keeper import ReceiptCounts, TreeKeeper, guarded
 from rafka.core.node.receipts.prover import NOT_LEADER, WAIT_MS_MAX, Prover, receipts_are_off
 from rafka.core.node.receipts.publisher import FactPublisher
 from rafka.core.node.requests.partition_queries import LATEST
@@ -41,6 +41,7 @@ from rafka.core.script import run
 from rafka.core.shape import value
 from rafka.core.sweep import Sweep
 from rafka.core.tenant.names import tenant_id, visible_name
+from rafka.core.time_units import SECOND
 from rafka.core.types import MonoNs, Now, TopicIdPartition
 
 IDLE_NS: Final = SECOND

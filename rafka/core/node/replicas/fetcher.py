@@ -31,6 +31,7 @@ from rafka.core.api.fetch_request import (
 from rafka.core.api.fetch_response import FetchResponse, PartitionData
 from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from rafka.core.api.list_offsets_response import ListOffsetsResponse
+from rafka.core.backoff import Backoff
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Address, Outbox, bind
@@ -50,9 +51,9 @@ from rafka.core.replication.partition import Partition
 from rafka.core.replication.throttle import Throttle
 from rafka.core.script import run
 from rafka.core.shape import field, mutable, value
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, TopicIdPartition, Uuid
 
-MS = 1_000_000
 SYNC_WAIT_NS = 500 * MS
 SOON_MS = 10
 BATCHES_A_TURN = 200
@@ -408,7 +409,7 @@ class ReplicaFetcher:
         if data.error_code:
             pause_ms = self.settings.backoff_ms
             if data.error_code in _LEADER_BEHIND:
-                pause_ms = min(2 * self._early.get(partition, SOON_MS // 2), pause_ms)
+                pause_ms = Backoff(SOON_MS, pause_ms).after(self._early.get(partition, 0))
                 self._early[partition] = pause_ms
             self.delay(partition, now, pause_ms)
             return

@@ -34,6 +34,7 @@ from rafka.core.replication.throttle import Throttle
 from rafka.core.script import Script, StartedScript, run
 from rafka.core.shape import field, mutable, value
 from rafka.core.sweep import Sweep
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Uuid
 
 CHECKPOINT_NS = 50_000_000
@@ -41,7 +42,6 @@ CHECKPOINT_NS = 50_000_000
 RENEW_NS = 10_000_000_000
 """The interval between attempts to reopen a failed log."""
 UNCLEAN = "no replica was known to be complete: acknowledged records from this offset on may be lost"
-MS = 1_000_000
 ISR_CHECK_NS = 2_000
 """The estimated CPU time of looking for the lagging followers of one partition."""
 

@@ -31,9 +31,9 @@ from rafka.core.metadata.image import TOPIC
 from rafka.core.metadata.topics.creation import PARTITIONS_MAX, USE_DEFAULT
 from rafka.core.node.routing.stages import TAKEN, RequestStages, StageOrder
 from rafka.core.shape import field, mutable, value
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now
 
-MS: Final = 1_000_000
 DIVIDING_MS: Final = 5_000
 """How long a request without a timeout is served in parts; one with a timeout gets half of that timeout.
 

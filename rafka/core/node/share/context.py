@@ -3,16 +3,17 @@
 from collections import Counter
 from typing import Final
 
+from rafka.core.backoff import Backoff
 from rafka.core.history.store import HistoryStore
 from rafka.core.machine import Outbox
 from rafka.core.metadata.image import Image
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
-_BACKOFF_MIN_NS: Final = 20_000_000
-_DOUBLINGS_MAX: Final = 6
+_BACKOFF_NS: Final = Backoff(20 * MS, 1_280 * MS)
 
 
 @mutable
@@ -41,4 +42,4 @@ class ShareContext:
 
 def retry_time(failures: int, now: Now) -> MonoNs:
     """Return the time of the next attempt after consecutive failures."""
-    return MonoNs(now.mono + (_BACKOFF_MIN_NS << min(failures, _DOUBLINGS_MAX)))
+    return MonoNs(now.mono + _BACKOFF_NS.pause(failures))

@@ -19,6 +19,7 @@ from typing import Final
 from rafka.core.api.erase_records_request import EraseRecordsRequest
 from rafka.core.api.update_extents_request import UpdateExtentsRequest
 from rafka.core.api.update_extents_response import UpdateExtentsResponse
+from rafka.core.backoff import Backoff
 from rafka.core.coordinator.extents.shard import REMOVALS_MAX, ExtentOperation
 from rafka.core.effects import OBJECTS_MAX, ListObjects, PutObject, Unlink, Write
 from rafka.core.errors import CorruptRecord, ErrorCode, StorageError
@@ -38,10 +39,10 @@ from rafka.core.script import Script
 from rafka.core.shape import evolve, field, mutable
 from rafka.core.store.extents import Extent, Extents, ObjectId, folder_of, object_id_of
 from rafka.core.store.layout import ExtentIndex, index_in
+from rafka.core.time_units import MS
 from rafka.core.types import File, FileSlice, Now
 
-PAUSE_NS: Final = 200_000_000
-DOUBLINGS_MAX: Final = 7
+BACKOFF_NS: Final = Backoff(200 * MS, 25_600 * MS)
 
 
 @mutable(repr=False)
@@ -105,7 +106,7 @@ class StoreEraser:
     def stepped(self, now: Now) -> None:
         """Pause after a step that has failed, or that waits for others."""
         if self._must_pause:
-            self.retry_at = now.mono + (PAUSE_NS << min(self._pauses, DOUBLINGS_MAX))
+            self.retry_at = now.mono + BACKOFF_NS.pause(self._pauses)
             self._pauses += 1
             self._must_pause = False
 

@@ -32,10 +32,10 @@ from rafka.core.replication.partition import Partition
 from rafka.core.store.bundles import BundleId
 from rafka.core.store.extents import ObjectId
 from rafka.core.sweep import Sweep
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
 VISIT_NS: Final = 30_000
-MS: Final = 1_000_000
 LOADS_MAX: Final = 16
 
 

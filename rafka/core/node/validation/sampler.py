@@ -9,16 +9,16 @@ The budget is a token bucket, kept as the time at which it is full again. See do
 
 from rafka.core.record.stream import Bounds
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import SECOND
 from rafka.core.types import ConnId
 
-SECOND_NS = 1_000_000_000
 SHARE = 33
 """Samples take one part in this many of the time."""
-BURST_NS = SECOND_NS
-RESERVE_NS = SECOND_NS
-DEBT_NS_MAX = 10 * SECOND_NS
-RECENT_NS = 10 * SECOND_NS
-PAUSE_NS = SECOND_NS // 10
+BURST_NS = SECOND
+RESERVE_NS = SECOND
+DEBT_NS_MAX = 10 * SECOND
+RECENT_NS = 10 * SECOND
+PAUSE_NS = SECOND // 10
 SAMPLE_BOUNDS = Bounds(batch_bytes=16 << 20, record_bytes=16 << 20)
 SAMPLE_RECORDS_MAX = 100_000
 

@@ -22,12 +22,12 @@ from rafka.core.message import Message
 from rafka.core.raft import messages as raft
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.core.types import ZERO_UUID, Uuid
 
 TOPIC: Final = "__cluster_metadata"
 TOPIC_ID: Final = Uuid(bytes(15) + b"\1")
 """Kafka's reserved id of the metadata topic."""
-MS: Final = 1_000_000
 FETCH_BYTES_MAX: Final = 8 << 20
 """The size limit of a fetch response, which its first batch may exceed (Kafka's batch limit)."""
 

@@ -28,10 +28,10 @@ from rafka.core.api.share_group_heartbeat_request import ShareGroupHeartbeatRequ
 from rafka.core.api.share_group_heartbeat_response import ShareGroupHeartbeatResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import bind
+from rafka.core.time_units import MS
 from rafka.core.types import Uuid, uuid_text
 from rafka.net.native.arguments import Arguments, HashedPosition, PartitionName
 from rafka.net.native.commands.command import NativeCommand, referral
-from rafka.net.native.connection import MS
 from rafka.net.native.refusals import Refused, check, only
 
 SILENCE_MS_MAX: Final = 30_000

@@ -12,11 +12,11 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from rafka.client.group.coordinator import CoordinatorClient
-from rafka.client.network.network_client import MS
 from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.core.coordinator.group.streams.tasks import TaskId
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 from rafka.streams.plan import SubtopologyPlan
 from rafka.streams.runtime.engine.feeds import NEVER

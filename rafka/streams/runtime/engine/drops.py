@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from rafka.client.network.network_client import MS
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs
 from rafka.formats.units import counted
 from rafka.streams.operators.operation import DropReport

@@ -17,10 +17,11 @@ from rafka.client.batches.fetch import FetchLimits
 from rafka.client.batches.fetcher import FETCH_GRACE_MS, BatchFetcher
 from rafka.client.batches.reader import BatchReader
 from rafka.client.network.link import InFlightRequest
-from rafka.client.network.network_client import MS, NetworkClient
+from rafka.client.network.network_client import NetworkClient
 from rafka.client.offsets import Position, TopicPartition
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.record.compression import Codecs
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Uuid
 
 READ_COMMITTED: Final = 1

@@ -3,7 +3,6 @@
 from collections.abc import Collection, Mapping
 
 from rafka.client.group.coordinator import CoordinatorClient
-from rafka.client.network.network_client import MS
 from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
@@ -14,6 +13,7 @@ from rafka.core.api.delete_records_request import (
     DeleteRecordsTopic,
 )
 from rafka.core.api.delete_records_response import DeleteRecordsResponse
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 from rafka.streams.runtime.engine.offsets import committed_offsets
 from rafka.streams.runtime.engine.settings import StreamsSettings

@@ -20,7 +20,6 @@ from typing import Final, NamedTuple
 
 from rafka.client.errors import BrokerError, ClientError, Closed
 from rafka.client.machine import ClientMachine
-from rafka.client.network.network_client import MS
 from rafka.client.offsets import ConsumedOffsets, Position, TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.script import Sleep, Steps
@@ -29,6 +28,7 @@ from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.machine import Entropy
 from rafka.core.record.compression import Codecs
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 from rafka.serdes.errors import RegistryUnavailable
 from rafka.streams.calls.queue import CallOutcome, CallQueue, PendingCall

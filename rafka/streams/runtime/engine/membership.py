@@ -27,6 +27,7 @@ from rafka.core.api.streams_group_heartbeat_request import (
     TaskOffset,
 )
 from rafka.core.api.streams_group_heartbeat_response import StreamsGroupHeartbeatResponse
+from rafka.core.backoff import Backoff
 from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId, roles_of, task_lists
 from rafka.core.coordinator.group.streams.topology import REFUSED_BY_POLICY, StreamsStatus
 from rafka.core.errors import ErrorCode
@@ -148,7 +149,7 @@ class StreamsMembership:
             if REFUSED_BY_POLICY in self.obstacle:
                 raise BrokerError(ErrorCode.POLICY_VIOLATION, f"group {self.group.group_id}", self.obstacle)
             pause_ms = max(min(self._interval_ms, answer.heartbeat_interval_ms), 1)
-            self._interval_ms = min(2 * self._interval_ms, LONGEST_INTERVAL_MS)
+            self._interval_ms = Backoff(FIRST_INTERVAL_MS, LONGEST_INTERVAL_MS).after(self._interval_ms)
             self._is_resting = True
             yield Sleep(pause_ms)
             self._is_resting = False

@@ -23,8 +23,8 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from rafka.client.network.network_client import MS
 from rafka.client.offsets import TopicPartition
+from rafka.core.time_units import MS
 from rafka.core.types import Now
 from rafka.streams.plan import SubtopologyPlan
 from rafka.streams.runtime.engine.channels import FeedChannels

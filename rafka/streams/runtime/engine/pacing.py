@@ -7,7 +7,7 @@ the driver tells it how long each piece has taken.
 from collections.abc import Sequence
 from typing import Final, TypeVar
 
-from rafka.client.network.network_client import MS
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
 T = TypeVar("T")

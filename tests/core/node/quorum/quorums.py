@@ -25,10 +25,11 @@ from rafka.core.node.quorum.raft_manager import DIRECTORY, RaftManager
 from rafka.core.node.requests.quorum import QuorumHandler
 from rafka.core.raft.messages import NO_LEADER
 from rafka.core.raft.roles import Leader
-from rafka.core.raft.settings import MS, RaftSettings
+from rafka.core.raft.settings import RaftSettings
 from rafka.core.raft.voters import NO_VOTERS, ReplicaKey, Voter, VoterEndpoint, VoterSet
 from rafka.core.script import StartedScript, run
 from rafka.core.stored.topic_record import TopicRecord
+from rafka.core.time_units import MS
 from rafka.core.types import NO_ANSWER, ConnId, MonoNs, NodeId, Now, Uuid, WallMs
 from rafka.sim.world.disk import SimDisk
 from tests.core.node.world import KEYS, key_of

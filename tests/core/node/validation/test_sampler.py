@@ -3,9 +3,10 @@
 import pytest
 
 from rafka.core.errors import ErrorCode
-from rafka.core.node.validation.sampler import SECOND_NS, Sampler
+from rafka.core.node.validation.sampler import Sampler
 from rafka.core.record.builder import records_of
 from rafka.core.record.compression import ZSTD
+from rafka.core.time_units import SECOND
 from rafka.net.compression import Compression
 from tests.core.node.requests.test_fetch import Topic, rows
 from tests.core.node.requests.test_partition_queries import MAX_TIMESTAMP, listed, place
@@ -88,8 +89,8 @@ def test_log_append_time_overrules_timestamp_limits():
 
 def test_samples_take_three_percent_of_the_time():
     sampler, spent, cost = Sampler(), 0, 2_000_000
-    for step, now in enumerate(range(0, 60 * SECOND_NS, cost)):
+    for step, now in enumerate(range(0, 60 * SECOND, cost)):
         if sampler.wants(step % 7, now):
             sampler.charge(step % 7, cost, now)
             spent += cost
-    assert spent / (60 * SECOND_NS) == pytest.approx(0.03, abs=0.002)
+    assert spent / (60 * SECOND) == pytest.approx(0.03, abs=0.002)

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
+from rafka.core.backoff import Backoff
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.coordinator.group.share.calls import PartitionCalls
@@ -13,7 +14,7 @@ from rafka.core.shape import mutable
 from rafka.core.types import Now
 
 OPERATION_TIMEOUT_MS: Final = 10_000
-_BACKOFF_MAX_MS: Final = 500
+_BACKOFF_MS: Final = Backoff(10, 500)
 
 
 @mutable(repr=False)
@@ -28,7 +29,7 @@ class ShareOperation:
     """The client's request that waits for this operation, if any."""
     is_done: bool = False
     _unanswered: int = 0
-    _backoff_ms: int = 5
+    _backoff_ms: int = 0
 
     def start(self, update: GroupUpdate) -> None:
         """Send the first requests, once the records of this update are committed."""
@@ -52,7 +53,7 @@ class ShareOperation:
             if not self.calls.missing():
                 self.finish(update)
             elif not self._unanswered:
-                self._backoff_ms = min(2 * self._backoff_ms, _BACKOFF_MAX_MS)
+                self._backoff_ms = _BACKOFF_MS.after(self._backoff_ms)
                 self.store.schedule(self._send, self._backoff_ms, update)
         return update.decision()
 

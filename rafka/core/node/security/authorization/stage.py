@@ -24,7 +24,7 @@ from rafka.core.metadata.configs.protections import has_unguarded_controller
 from rafka.core.metadata.decision import Refusal
 from rafka.core.metadata.image import BROKER_LOGGER
 from rafka.core.node.broker_client import LOCAL_CONN
-from rafka.core.node.quorum.raft_manager import MS, RaftManager
+from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.routing.refusals import array_of
 from rafka.core.node.routing.stages import RequestStages
 from rafka.core.node.security.authorization import rights
@@ -36,6 +36,7 @@ from rafka.core.security.acl.authorizer import Authorizer
 from rafka.core.security.acl.decision import AccessDecision, DefaultRule
 from rafka.core.security.acl.model import CLUSTER_NAME
 from rafka.core.shape import mutable
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, request_id
 
 _RULES: Final = {key: ACCESS_RULES[rule.api.name] for key, rule in RULES.items()}

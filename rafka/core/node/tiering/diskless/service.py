@@ -16,12 +16,13 @@ from rafka.core.node.context import NodeContext
 from rafka.core.node.tiering.client import ExtentClient
 from rafka.core.node.tiering.diskless.replay import BundleReader, TailReplay
 from rafka.core.node.tiering.diskless.writer import BundleWriter
-from rafka.core.node.tiering.service import MS, VISIT_NS, TieringService
+from rafka.core.node.tiering.service import VISIT_NS, TieringService
 from rafka.core.node.validation.takeovers import Takeovers
 from rafka.core.replication.leader import STALLED_NS, StoreCommits
 from rafka.core.replication.partition import Partition
 from rafka.core.store.bundles import BundlePiece
 from rafka.core.sweep import Sweep
+from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Uuid
 
 
