@@ -1,6 +1,10 @@
-"""Appends: assign offsets to batches and queue them. Only memory changes here; `writer.py` writes and syncs.
+"""Appends to a partition's log: assigning offsets to batches, and queueing the batches for the disk.
 
-`disk_errors.py` rolls an append back if the disk is full. Source: KIP-98, KIP-101; Kafka's `UnifiedLog`.
+Only memory changes here. `writer.py` writes and syncs the queue, and `disk_errors.py` rolls an append back if the
+disk is full. A *mirrored* log is the copy of a partition of another cluster, and keeps that partition's offsets and
+leader epochs.
+
+Sources: KIP-98, KIP-101; Kafka's `UnifiedLog`.
 """
 
 from collections.abc import Sequence
@@ -17,8 +21,8 @@ from rafka.core.types import Now
 def lead(log: LogState, epoch: int) -> None:
     """Record that leader epoch `epoch` starts at the log end offset, even if it never gets a record.
 
-    Otherwise a replica with records of an epoch in between would not learn that they diverge from this log.
-    A mirrored log has only its source's epochs, which tell the same.
+    Otherwise a replica with records of an epoch in between would not learn that they diverge from this log. A
+    mirrored log records nothing here: it has only the epochs of its source, which reveal a divergence just as well.
     """
     log.is_copying = False
     if epoch > log.epochs.latest and not log.config.is_mirrored:
@@ -33,7 +37,7 @@ def append(log: LogState, batches: Sequence[Batch], leader_epoch: int, now: Now)
     """
     assert log.refuses(now) is None
     log.is_copying = False
-    first = offset = log.log_end_offset
+    first_offset = offset = log.log_end_offset
     if leader_epoch > log.epochs.latest:
         _begin_epoch(log, leader_epoch, offset)
     for batch in batches:
@@ -48,15 +52,17 @@ def append(log: LogState, batches: Sequence[Batch], leader_epoch: int, now: Now)
         if header.attributes & TRANSACTIONAL:
             log.track_transactions().update(view, header, offset)
         offset = last_offset + 1
-    return first
+    return first_offset
 
 
 def append_plain(
     log: LogState, view: memoryview, last_offset_delta: int, max_timestamp: int, leader_epoch: int, now: Now
 ) -> int:
-    """Append one batch on the fast path and return its offset; -1: nothing was done, and `append` must decide.
+    """Append one batch on the fast path and return its offset.
 
-    The caller has read the header and updates the producer state.
+    The result is -1 if the batch may need a new segment or a new leader epoch, or if the log refuses appends.
+    Nothing has changed then, and the caller must take the general path, `append`. The caller has read the batch's
+    header, and updates the producer state itself.
     """
     segment = log.active
     limits = log.roll_limits
@@ -90,7 +96,9 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_
     Each batch starts at the log end offset, or after a gap that the leader's compaction left, and its epoch is not
     below the latest. An offset in a gap belongs to the next batch, so there are no gaps between segments.
 
-    is_leader: of a mirrored log. Its batches arrive plain, and their gaps hide nothing that a follower has.
+    `is_leader` is set by the leader of a mirrored log, which copies from another cluster. Its batches arrive
+    unencrypted. Their gaps do not raise the removal offset (`compaction/removals.py`), because no follower can have
+    a record that this leader never received.
     """
     assert log.refuses(now) is None
     log.is_copying = not is_leader
@@ -98,19 +106,20 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_
         view, header = batch
         if is_leader and log.config.encryption_key_ids and header.count and not header.is_control:
             view, header = log.encrypt(view)
-        offset, end = header.base_offset, log.log_end_offset
-        assert offset >= end, "an offset is not appended twice"
+        offset, log_end_offset = header.base_offset, log.log_end_offset
+        assert offset >= log_end_offset, "an offset is not appended twice"
         assert header.leader_epoch >= log.epochs.latest, "epochs do not go back"
         if header.leader_epoch > log.epochs.latest:
             _begin_epoch(log, header.leader_epoch, offset)
         segment = roll.segment_for(log, header, offset, now.wall)
         if header.attributes & CODEC_MASK == ENCRYPTED:
             log.has_copied_encrypted = True
-        if log.needs_originals and (offset > end or not header.is_intact):
+        # A gap or a batch with missing records shows that compaction got here before this replica did.
+        if log.needs_originals and (offset > log_end_offset or not header.is_intact):
             log.mark_altered(max(log.altered_offset, offset if header.is_intact else header.last_offset + 1))
         if not is_leader:
-            log.removals.appended(header, end)
-        if offset > end:
+            log.removals.appended(header, log_end_offset)
+        if offset > log_end_offset:
             log.tail.truncate(0)
             segment.dense = None  # both assume that a batch begins at the offset after the previous one
         _enqueue(log, segment, view, offset, header.last_offset, header.max_timestamp)
@@ -122,28 +131,31 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_
 def _enqueue(
     log: LogState, segment: Segment, view: memoryview, offset: int, last_offset: int, max_timestamp: int
 ) -> None:
-    """Add a batch that has its offset to the tail, the indexes, the chain and the write queue."""
+    """Add a batch that has its offset to the tail, the indexes, the checksum chain and the write queue."""
     queue = log.queue
     if queue and queue[-1].segment is segment:
-        chunk = queue[-1]
+        write = queue[-1]
     else:
-        chunk = PendingWrite(segment, segment.size_bytes)
-        queue.append(chunk)
+        write = PendingWrite(segment, segment.size_bytes)
+        queue.append(write)
     size_bytes = len(view)
-    interval = log.config.index_interval_bytes
-    position = segment.add(last_offset, size_bytes, max_timestamp, interval)
+    index_interval_bytes = log.config.index_interval_bytes
+    position = segment.add(last_offset, size_bytes, max_timestamp, index_interval_bytes)
     log.tail.add(offset, position)
-    if size_bytes > interval and segment.positions and segment.positions[-1] == position:
+    # After a batch larger than the index interval, the next batch is indexed too. Within such a range a read finds
+    # its batch from the index alone.
+    if size_bytes > index_interval_bytes and segment.positions and segment.positions[-1] == position:
         segment.mark_dense(position)
-    chunk.chain = segment.chain = summed(view[:PREFIX_BYTES], segment.chain)
+    write.chain = segment.chain = summed(view[:PREFIX_BYTES], segment.chain)
     if segment.size_bytes >= segment.link_at:
         segment.link(last_offset + 1)
-    chunk.buffers.append(view)
-    chunk.size_bytes += size_bytes
-    chunk.end_offset = log.log_end_offset = last_offset + 1
+    write.buffers.append(view)
+    write.size_bytes += size_bytes
+    write.end_offset = log.log_end_offset = last_offset + 1
 
 
 def _begin_epoch(log: LogState, epoch: int, offset: int) -> None:
     if log.epochs.latest >= 0:
+        # A change of the leader epoch makes a recovery point due at once.
         log.points.due_at = 0
     log.epochs.begin(epoch, offset)

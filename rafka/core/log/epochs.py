@@ -7,7 +7,7 @@ from bisect import bisect_left, bisect_right
 
 
 class Epochs:
-    """Entries (epoch, first offset), both strictly increasing."""
+    """The leader epoch cache of one log: a list of (epoch, first offset), in which both increase strictly."""
 
     __slots__ = ("before", "entries")
 
@@ -55,18 +55,18 @@ class Epochs:
 
     def knows(self, epoch: int) -> bool:
         """Return whether `epoch` has an entry or is the epoch of the last deleted record."""
-        return epoch == self.before or any(known == epoch for known, _ in self.entries)
+        return epoch == self.before or any(entry_epoch == epoch for entry_epoch, _ in self.entries)
 
     def end(self, epoch: int, log_end_offset: int) -> tuple[int, int]:
-        """Answer OffsetForLeaderEpoch: the largest epoch <= `epoch`, and where it ended; (-1, -1): unknown."""
+        """Answer OffsetForLeaderEpoch: return the largest epoch <= `epoch` and its end offset; (-1, -1) if unknown."""
         if epoch > self.latest or epoch < 0:
             return -1, -1
-        end = log_end_offset
-        for known, start in reversed(self.entries):
-            if known <= epoch:
-                return known, end
-            end = start
-        return epoch, end  # older than all entries, so it ended at the first entry or earlier
+        end_offset = log_end_offset
+        for entry_epoch, start_offset in reversed(self.entries):
+            if entry_epoch <= epoch:
+                return entry_epoch, end_offset
+            end_offset = start_offset
+        return epoch, end_offset  # older than all entries, so it ended at the first entry or earlier
 
 
 def _start(entry: tuple[int, int]) -> int:

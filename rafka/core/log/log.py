@@ -1,15 +1,16 @@
 """The interface of one partition's log: every operation, with the module that implements it.
 
-`state.py` has the fields and the plain queries. A function over that state is bound here as a method, so the
-interface costs no call. An operation that returns a `Script` does its work when the caller runs the script.
+`state.py` has the fields and the plain queries. The operations are functions over that state. They are bound here
+as methods, so the interface costs no extra call. An operation that returns a `Script` (a generator that yields disk
+operations) does its work when the caller runs the script. A *turn* is one pass of the broker's event loop.
 
-Every read goes through `Log`; the package `read` is private. A read may run beside appends, truncation, compaction and
-retention, and sees only written batches. The caller applies the high watermark.
+Every read goes through `Log`; the package `read` is private. A read may run beside appends, truncation, compaction
+and retention, and sees only written batches. The caller applies the high watermark.
 
-Batches, headers and summaries belong to the caller, and the log never changes them. Locations, scans and slices only
-point into the log's files. They hold while `generation` stays the same and the log starts at or before their offset,
-so a caller that keeps one beyond the turn checks both before it uses it. A slice is sent from its file, unless
-`needs_load` says that `load` must turn it into bytes.
+Batches, headers and summaries belong to the caller, and the log never changes them. Locations, scans and slices
+only point into the log's files. They are valid while `generation` stays the same and the log starts at or before
+their offset, so a caller that keeps one beyond the turn checks both before it uses it. A slice is sent from its
+file, unless `needs_load` says that `load` must turn it into bytes.
 
 A tiered log has older records in the object store, from `earliest_offset` up to `log_start_offset`. The reads that
 `tiered/reads.py` implements reach them, and Fetch asks `remote` itself. A failure there never sets `is_damaged`.
@@ -131,8 +132,8 @@ class Log(LogState):
         assert self.log_start_offset <= self.durable_offset <= self.written_offset <= self.log_end_offset
         assert self.synced_offset <= self.syncing_offset
         assert self.journalled_offset <= self.framed_offset <= self.written_offset
-        bases = [segment.base_offset for segment in self.segments]
-        assert all(map(lt, bases, bases[1:])), "segments are in order"
+        base_offsets = [segment.base_offset for segment in self.segments]
+        assert all(map(lt, base_offsets, base_offsets[1:])), "segments are in order"
         assert self.active is None or self.active is self.segments[-1]
         if self.log_start_offset < self.log_end_offset:
-            assert bases[0] <= self.log_start_offset, "the segments cover the log start offset"
+            assert base_offsets[0] <= self.log_start_offset, "the segments cover the log start offset"

@@ -20,6 +20,7 @@ from rafka.core.shape import value
 
 BATCHES_KEPT = 5
 SEQUENCES = 1 << 31
+"""The number of different sequences, at which they wrap."""
 
 BatchMetadata = tuple[int, int, int]
 """The first sequence, last sequence and base offset of a batch."""
@@ -29,17 +30,17 @@ ProducerStateEntry = tuple[int, tuple[BatchMetadata, ...], int]
 
 @value
 class Duplicate:
-    """A batch with the same numbers is in the log already, at `base_offset`."""
+    """The answer of `check` to a retry: a batch with the same epoch and sequences is in the log at `base_offset`."""
 
     base_offset: int
 
 
 _NONE_AWAITED: dict[int, tuple[int, int, int]] = {}
-"""Shared by all partitions, and never changed."""
+"""The empty dict that all partitions share until they await a batch. It is never changed."""
 
 
 class Producers:
-    """The producers of one partition."""
+    """The state of the idempotent producers of one partition."""
 
     __slots__ = ("_awaited", "_states", "_undo", "is_changed")
 
@@ -48,8 +49,13 @@ class Producers:
         """Whether the state has changed since the newest snapshot."""
         self._states: dict[int, ProducerStateEntry] = {}
         self._undo: list[tuple[int, int, ProducerStateEntry | None]] = []
+        """For each batch that is not written yet: its base offset, its producer id and that producer's previous
+        entry.
+        """
         self._awaited = _NONE_AWAITED
-        """For unknown producers: the epoch, the earliest missing sequence, and its wall-clock time in ms."""
+        """By id of an unknown producer, the batch that must come next because it was refused or lost: its epoch,
+        its first sequence, and a wall-clock time in ms for expiry.
+        """
 
     def __len__(self) -> int:
         return len(self._states)
@@ -66,22 +72,25 @@ class Producers:
             is_early = _follows(header.base_sequence, awaited[1])
             return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER if is_early else None
         epoch, batches, _ = state
-        first = header.base_sequence
+        first_sequence = header.base_sequence
         if header.producer_epoch < epoch:
             return ErrorCode.INVALID_PRODUCER_EPOCH
         if header.producer_epoch > epoch:
-            return None if first == 0 else ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-        if first == ((batches[-1][1] + 1) % SEQUENCES if batches else 0):  # none: a marker began the epoch
+            return None if first_sequence == 0 else ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+        if first_sequence == (
+            (batches[-1][1] + 1) % SEQUENCES if batches else 0
+        ):  # none: a marker began the epoch
             return None
-        last = (first + header.last_offset_delta) % SEQUENCES
-        for seen in batches:
-            if seen[0] == first and seen[1] == last:
-                return Duplicate(seen[2])
+        last_sequence = (first_sequence + header.last_offset_delta) % SEQUENCES
+        for batch in batches:
+            if batch[0] == first_sequence and batch[1] == last_sequence:
+                return Duplicate(batch[2])
         return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
     def refused(self, header: Header, wall_ms: int) -> None:
         """Record a batch that was refused before `check`, so that an unknown producer's next cannot overtake it."""
         producer = header.producer_id
+        # 0x20 is the attribute of a control batch.
         if producer >= 0 and producer not in self._states and not header.attributes & 0x20:
             self._await(producer, header.producer_epoch, header.base_sequence, wall_ms)
 
@@ -93,15 +102,19 @@ class Producers:
         state = self._states.get(header.producer_id)
         if state is None or (header.is_transactional and header.producer_epoch < state[0]):
             return False
-        durable = [base_offset for _, _, base_offset in state[1] if base_offset < durable_offset]
-        return not durable or header.base_offset in durable  # none: a crash may lose all remembered batches
+        durable_offsets = [base_offset for _, _, base_offset in state[1] if base_offset < durable_offset]
+        return (
+            not durable_offsets or header.base_offset in durable_offsets
+        )  # none: a crash may lose all remembered batches
 
     def update(self, header: Header, base_offset: int, wall_ms: int) -> None:
         """Note a batch that passed `check` and now has its offset."""
         producer = header.producer_id
         if producer < 0:
             if self._states and header.resets_producers:
-                self._undo += [(base_offset, key, entry) for key, entry in self._states.items()]
+                self._undo += [
+                    (base_offset, producer_id, entry) for producer_id, entry in self._states.items()
+                ]
                 self._states, self.is_changed = {}, True
             return
         state = self._states.get(producer)
@@ -109,9 +122,9 @@ class Producers:
         same_epoch = state is not None and state[0] == header.producer_epoch
         batches = state[1] if state is not None and same_epoch else ()
         if not header.attributes & 0x20:
-            first = header.base_sequence
-            seen = (first, (first + header.last_offset_delta) % SEQUENCES, base_offset)
-            batches = batches[1 - BATCHES_KEPT :] + (seen,)  # noqa: RUF005  # a star makes a list first
+            first_sequence = header.base_sequence
+            newest = (first_sequence, (first_sequence + header.last_offset_delta) % SEQUENCES, base_offset)
+            batches = batches[1 - BATCHES_KEPT :] + (newest,)  # noqa: RUF005  # a star makes a list first
         self._states[producer] = (header.producer_epoch, batches, wall_ms)
         self.is_changed = True
         if self._awaited:
@@ -137,30 +150,33 @@ class Producers:
         """Undo the batches from `offset` on. None of them was confirmed as written."""
         undo = self._undo
         while undo and undo[-1][0] >= offset:
-            _, producer, former = undo.pop()
-            if former is None:
+            _, producer, previous = undo.pop()
+            if previous is None:
                 epoch, batches, wall_ms = self._states.pop(producer)
                 if batches:
                     self._await(producer, epoch, batches[0][0], wall_ms)
             else:
-                self._states[producer] = former
+                self._states[producer] = previous
 
     def load(self, states: dict[int, ProducerStateEntry]) -> None:
         """Replace the state by that of a snapshot."""
         self._states = states
         self._undo.clear()
         if self._awaited:
-            self._awaited = {k: awaited for k, awaited in self._awaited.items() if k not in states}
+            self._awaited = {
+                producer: awaited for producer, awaited in self._awaited.items() if producer not in states
+            }
         self.is_changed = False
 
     def truncate(self, offset: int) -> dict[int, int]:
         """Forget the batches from `offset` on, which were truncated.
 
-        Returns the producers that have no remembered batch left but may have older ones, with their last append time.
+        The result has the producers that have no remembered batch left but may have older batches in the log, each
+        with the time of its last append.
         """
         states, unknown = {}, {}
         for producer, (epoch, batches, wall_ms) in self._states.items():
-            kept = tuple(seen for seen in batches if seen[2] < offset)
+            kept = tuple(batch for batch in batches if batch[2] < offset)
             if kept:
                 states[producer] = (epoch, kept, wall_ms)
                 continue
@@ -174,12 +190,12 @@ class Producers:
 
     def durable(self, offset: int) -> dict[int, ProducerStateEntry]:
         """Return the state that the batches below `offset` account for."""
-        found = {}
+        states = {}
         for producer, (epoch, batches, wall_ms) in self._states.items():
-            kept = tuple(seen for seen in batches if seen[2] < offset)
+            kept = tuple(batch for batch in batches if batch[2] < offset)
             if kept or not batches:
-                found[producer] = (epoch, kept, wall_ms)
-        return found
+                states[producer] = (epoch, kept, wall_ms)
+        return states
 
     def states(self) -> dict[int, ProducerStateEntry]:
         """Return a copy of the state."""
@@ -218,9 +234,17 @@ class Producers:
     def expire(self, before_ms: int, exempt: Iterable[int] = ()) -> None:
         """Expire producers idle since before `before_ms` (producer.id.expiration.ms), except during their writes."""
         if self._awaited:
-            self._awaited = {k: awaited for k, awaited in self._awaited.items() if awaited[2] >= before_ms}
-        writing = {producer for _, producer, _ in self._undo}.union(exempt)
-        kept = {k: state for k, state in self._states.items() if state[2] >= before_ms or k in writing}
+            self._awaited = {
+                producer_id: awaited
+                for producer_id, awaited in self._awaited.items()
+                if awaited[2] >= before_ms
+            }
+        busy_producers = {producer for _, producer, _ in self._undo}.union(exempt)
+        kept = {
+            producer_id: state
+            for producer_id, state in self._states.items()
+            if state[2] >= before_ms or producer_id in busy_producers
+        }
         if len(kept) < len(self._states):
             self._states = kept
             self.is_changed = True

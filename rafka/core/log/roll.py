@@ -22,8 +22,8 @@ def segment_for(log: LogState, header: Header, offset: int, wall_ms: int) -> Seg
     """Return the segment that takes the batch at `offset`, after a roll if one is due."""
     segment = log.active
     if segment is not None and segment.size_bytes:
-        far = offset + header.last_offset_delta - segment.base_offset > RELATIVE_OFFSET_MAX
-        if far or must_roll(segment, header, log.config, wall_ms):
+        overflows_index = offset + header.last_offset_delta - segment.base_offset > RELATIVE_OFFSET_MAX
+        if overflows_index or must_roll(segment, header, log.config, wall_ms):
             segment = None
     if segment is None:
         segment = _begin_segment(log, log.log_end_offset)
@@ -37,19 +37,20 @@ def segment_for(log: LogState, header: Header, offset: int, wall_ms: int) -> Seg
 
 
 def roll_now(log: LogState) -> None:
-    """Close the last segment without a batch for the next. That gets its file with its first write."""
-    former = log.segments[-1]
-    assert former.size_bytes > 0
-    _begin_segment(log, log.log_end_offset).modified_ms = former.modified_ms
+    """Close the last segment now. The new segment is empty, and gets its file with its first write."""
+    previous = log.segments[-1]
+    assert previous.size_bytes > 0
+    _begin_segment(log, log.log_end_offset).modified_ms = previous.modified_ms
 
 
 def _begin_segment(log: LogState, offset: int) -> Segment:
-    former = log.segments[-1] if log.segments else None
-    if former is not None:
-        log.points.unsynced += (recovery_point.take(log, former, offset, is_end=True),)
-    segment = Segment(log.directory, offset, log.written_chain if former is None else former.chain)
+    previous = log.segments[-1] if log.segments else None
+    if previous is not None:
+        log.points.unsynced += (recovery_point.take(log, previous, offset, is_end=True),)
+    segment = Segment(log.directory, offset, log.written_chain if previous is None else previous.chain)
     segment.flags = TIMES_VALIDATED
-    if former is None and offset > 0:
+    if previous is None and offset > 0:
+        # No earlier segment leads up to this one, so recovery has no chain to compare with its start.
         segment.flags |= BEGINS_ANEW
     log.active = segment
     log.segments.append(segment)
@@ -67,21 +68,29 @@ def must_roll(segment: Segment, header: Header, config: LogConfig, wall_ms: int)
 
 
 def limits_of(segment: Segment | None, config: LogConfig, epoch: int) -> RollLimits | None:
-    """Compute the active segment's limits; None if it is new, its topic has none, or the wall clock ages it."""
+    """Compute the bounds within which the active segment takes batches without a roll, for `append_plain`.
+
+    The result is None if the segment is new, if the topic's settings rule out such bounds, or if the segment's age
+    depends on the wall clock.
+    """
     if not config.has_roll_limits:
         return None
     if segment is None or segment.size_bytes == 0 or segment.first_timestamp < 0 or segment.begun_ms < 0:
         return None
-    limit = config.segment_index_bytes
-    entries = (limit - OFFSET_ENTRY_BYTES - segment.offset_bytes) // OFFSET_ENTRY_BYTES
-    times = (limit - 2 * TIME_ENTRY_BYTES - segment.time_bytes) // TIME_ENTRY_BYTES
-    apart = max(config.index_interval_bytes, HEADER_BYTES)  # the least distance between two entries
-    end = min(config.segment_bytes, segment.size_bytes + (min(entries, times) - 1) * apart)
+    index_bytes_max = config.segment_index_bytes
+    free_offset_entries = (index_bytes_max - OFFSET_ENTRY_BYTES - segment.offset_bytes) // OFFSET_ENTRY_BYTES
+    free_time_entries = (index_bytes_max - 2 * TIME_ENTRY_BYTES - segment.time_bytes) // TIME_ENTRY_BYTES
+    entry_distance = max(config.index_interval_bytes, HEADER_BYTES)  # the least distance between two entries
+    # Neither index can fill up before the segment has this size, even if entries come as densely as possible.
+    size_bytes_max = min(
+        config.segment_bytes,
+        segment.size_bytes + (min(free_offset_entries, free_time_entries) - 1) * entry_distance,
+    )
     return RollLimits(
         segment,
         config,
         epoch,
-        end,
+        size_bytes_max,
         segment.first_timestamp + roll_ms(segment, config),
         segment.base_offset + RELATIVE_OFFSET_MAX,
     )
@@ -93,10 +102,12 @@ def roll_ms(segment: Segment, config: LogConfig) -> int:
     The jitter comes from the checksum chain at the segment's start: it differs between partitions and between
     segments, and a restart does not change it.
     """
-    age = config.segment_ms
+    age_ms = config.segment_ms
     if config.cleanup_compact and config.max_compaction_lag_ms > 0:
-        age = min(age, config.max_compaction_lag_ms)
-    return age - segment.start % min(config.segment_jitter_ms, age) if config.segment_jitter_ms else age
+        age_ms = min(age_ms, config.max_compaction_lag_ms)
+    return (
+        age_ms - segment.start % min(config.segment_jitter_ms, age_ms) if config.segment_jitter_ms else age_ms
+    )
 
 
 def _age_ms(segment: Segment, timestamp: int, wall_ms: int) -> int:
@@ -107,7 +118,8 @@ def _age_ms(segment: Segment, timestamp: int, wall_ms: int) -> int:
 
 def _is_full(segment: Segment, config: LogConfig) -> bool:
     """Return whether an index is full. The last entry of the time index is reserved for the roll."""
-    limit = config.segment_index_bytes
+    index_bytes_max = config.segment_index_bytes
     return (
-        segment.offset_bytes > limit - OFFSET_ENTRY_BYTES or segment.time_bytes > limit - 2 * TIME_ENTRY_BYTES
+        segment.offset_bytes > index_bytes_max - OFFSET_ENTRY_BYTES
+        or segment.time_bytes > index_bytes_max - 2 * TIME_ENTRY_BYTES
     )

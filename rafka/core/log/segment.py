@@ -1,9 +1,13 @@
 """The in-memory state of one segment, `<base offset, 20 digits>.log`.
 
-A segment has two sparse indexes (`formats/index.py`) with an entry every index.interval.bytes, and a link of the
-chain (`formats/chain.py`) every LINK_BYTES_APART. Appends and recovery derive them from the batches, and they are
-saved in their own files as the segment grows. Saved entries are evicted (`forget_saved`) and loaded again for a
-search, so only a segment's newest megabytes cost memory. Entry i of an array is then entry first + i of its file.
+As in Kafka, a segment has a sparse offset index and a sparse time index (`formats/index.py`), with an entry every
+index.interval.bytes. It also takes part in the *chain*, a running checksum over all batches of the log
+(`formats/chain.py`). A *link* records the value of the chain at one position, every LINK_BYTES_APART.
+
+Appends and recovery derive index entries and links from the batches, and they are saved in their own files as the
+segment grows. Saved entries are evicted (`forget_saved`) and loaded again for a search, so only a segment's newest
+megabytes cost memory. Entry i of an array is then entry `first_entry + i` of its file, and likewise with
+`first_time` and `first_link`.
 
 Source: Kafka's `LogSegment`.
 """
@@ -25,9 +29,9 @@ LINK_BYTES_APART = 1 << 20
 RELATIVE_OFFSET_MAX = (1 << 31) - 1
 """Kafka's indexes hold offsets relative to their segment in 32 bits."""
 UNBOUNDED = (1 << 62) - 1
-"""The largest number that compiled code compares without an object."""
+"""Stands for "no limit". It is the largest integer that compiled code handles without allocating an object."""
 DENSE_BYTES_MIN = 256 << 10
-"""A shorter range of indexed batches is forgotten when the next one begins."""
+"""A dense range (see `Segment.dense`) that is shorter than this is forgotten when the next one begins."""
 _NO_NUMBERS = array("I")
 _NO_TIMES = array("q")
 _NO_CHAINS = array("Q")
@@ -36,30 +40,20 @@ _NO_CHAINS = array("Q")
 
 @value
 class BatchLocation:
-    """The location of a batch. position, size_bytes: the whole batch in `file`.
-
-    generation: the log's at the lookup; the location is stale in any other. limit: the end of the checked range.
-    """
+    """Where one whole batch lies in a segment file: the result of a lookup by offset."""
 
     file: File
     position: int
     size_bytes: int
     base_offset: int
     generation: int
+    """The log's generation at the lookup. In any other generation the location is stale."""
     limit: int = UNBOUNDED
+    """The position up to which the file has been checked."""
 
 
 class Segment:
-    """A file of consecutive batches. size_bytes includes appended batches that are not written yet.
-
-    max_timestamp: the largest of any batch, or -1; max_timestamp_offset: the last offset of the first batch with it.
-    first_timestamp: the largest of the first batch, or -1.
-    begun_ms, modified_ms: the wall-clock times of the first and last append, or -1; for batches without timestamps.
-    is_moving: the file is being renamed, so no read may start.
-    start, chain: the log's chain before the first batch and after the last. flags: see `formats/chain.py`.
-    saved: the last link that was written, if any.
-    is_kept: the segment was rolled and all its files are saved.
-    """
+    """One file of consecutive batches, with its indexes and links."""
 
     __slots__ = (
         "_indexed_bytes",
@@ -100,13 +94,23 @@ class Segment:
         self.file = File(f"{directory}/{file_name(base_offset, SUFFIX)}")
         self.base_offset = base_offset
         self.size_bytes = 0
+        """Includes the batches that are appended but not written yet."""
         self.max_timestamp = -1
+        """The largest timestamp of any batch; -1: none."""
         self.max_timestamp_offset = base_offset
+        """The last offset of the first batch that has max_timestamp."""
         self.first_timestamp = -1
+        """The largest timestamp of the first batch; -1: none."""
         self.begun_ms = self.modified_ms = -1
+        """The wall-clock times of the first and the last append, used if batches have no timestamps; -1: unknown."""
         self.is_moving = self.is_kept = False
+        """While `is_moving`, the file is being renamed and no read may start. `is_kept` means that the segment was
+        rolled and all its files are saved.
+        """
         self.start = self.chain = chain
+        """The value of the log's chain before the segment's first batch, and after its last."""
         self.flags = 0
+        """The flags of a link; see `formats/chain.py`."""
         self.offsets = _NO_NUMBERS
         """Offset index: the last offset of each indexed batch, relative to base_offset."""
         self.positions = _NO_NUMBERS
@@ -126,18 +130,24 @@ class Segment:
         self.first_entry = self.first_time = self.first_link = 0
         """How many entries of each file are not in memory."""
         self.saved: ChainLink | None = None
+        """The last link that was written to the chain file, if any."""
         self.links_saved = 0
         self.trusted_from = 0
         """The position from which this process has written or checked all batches."""
         self.checked = 0
         """One bit per link: the batches since the previous link were checked against it."""
         self._indexed_bytes = 0
+        """The position of the last indexed batch, from which the index interval is measured."""
         self.dense: array[int] | None = None
-        """The start and end positions, in turn, of ranges in which every batch has an index entry."""
+        """The *dense* ranges, in which every batch has an index entry, as positions: start, end, start, end and so
+        on.
+        """
         self.is_probed = False
         """Whether a lookup has compared batch headers with the timestamps of their records."""
         self.spans: list[tuple[int, int, int]] | None = None
-        """Start, end and largest record timestamp of consecutive ranges of the file; None: headers are trusted."""
+        """None while the timestamps in batch headers are trusted. Otherwise the start, the end and the largest
+        record timestamp of consecutive ranges of the file.
+        """
 
     @property
     def offset_bytes(self) -> int:
@@ -189,7 +199,9 @@ class Segment:
         return position
 
     def mark_dense(self, position: int) -> None:
-        """Note that the last batch, at `position`, has an index entry."""
+        """Extend the last dense range by the newest batch, which is at `position` and indexed, or begin a new
+        range.
+        """
         dense = self.dense
         if dense is None:
             self.dense = array("I", (position, self.size_bytes))
@@ -242,19 +254,20 @@ class Segment:
         self.link_at = self.size_bytes + LINK_BYTES_APART
 
     def truncate(self, position: int, offset: int, chain: int) -> None:
-        """Forget the batches from `position` on. offset, chain: the log's new end.
+        """Forget the batches from `position` on. `offset` and `chain` are the log's new end offset and the chain
+        there.
 
-        max_timestamp may stay too large: retention then waits longer, and a search by time finds nothing. Its offset
-        is lowered, because new batches may reach that timestamp and a search must not start after them.
+        max_timestamp may stay too large: retention then waits longer, and a search by time finds nothing. Its
+        offset is lowered, because new batches may reach that timestamp and a search must not start after them.
         """
         assert position >= self.saved_position, "no saved link covers the truncated batches"
-        keep = bisect_left(self.positions, position)
-        del self.offsets[keep:], self.positions[keep:]
-        keep = bisect_left(self.time_offsets, offset - self.base_offset)
-        del self.times[keep:], self.time_offsets[keep:]
-        keep = bisect_right(self.link_positions, position)
-        del self.link_positions[keep:], self.link_offsets[keep:], self.link_chains[keep:]
-        self.checked &= (1 << (self.first_link + keep)) - 1
+        kept_count = bisect_left(self.positions, position)
+        del self.offsets[kept_count:], self.positions[kept_count:]
+        kept_count = bisect_left(self.time_offsets, offset - self.base_offset)
+        del self.times[kept_count:], self.time_offsets[kept_count:]
+        kept_count = bisect_right(self.link_positions, position)
+        del self.link_positions[kept_count:], self.link_offsets[kept_count:], self.link_chains[kept_count:]
+        self.checked &= (1 << (self.first_link + kept_count)) - 1
         self.size_bytes = position
         self.dense = None
         if self.spans:
@@ -264,7 +277,7 @@ class Segment:
         self.max_timestamp_offset = min(self.max_timestamp_offset, max(offset - 1, self.base_offset))
         self.trusted_from = min(self.trusted_from, position)
         self.chain = chain
-        self.link_at = LINK_BYTES_APART + (self.link_positions[-1] if keep else self.saved_position)
+        self.link_at = LINK_BYTES_APART + (self.link_positions[-1] if kept_count else self.saved_position)
         self._indexed_bytes = self.positions[-1] if self.positions else self.saved_position
 
     # ---- saved entries -----------------------------------------------------------------------------
@@ -312,14 +325,14 @@ class Segment:
         link = self.saved
         if link is None:
             return
-        count = link.index_entries - self.first_entry
-        del self.offsets[:count], self.positions[:count]
+        saved_count = link.index_entries - self.first_entry
+        del self.offsets[:saved_count], self.positions[:saved_count]
         self.first_entry = link.index_entries
-        count = link.time_entries - self.first_time
-        del self.times[:count], self.time_offsets[:count]
+        saved_count = link.time_entries - self.first_time
+        del self.times[:saved_count], self.time_offsets[:saved_count]
         self.first_time = link.time_entries
-        count = self.links_saved - self.first_link
-        del self.link_positions[:count], self.link_offsets[:count], self.link_chains[:count]
+        saved_count = self.links_saved - self.first_link
+        del self.link_positions[:saved_count], self.link_offsets[:saved_count], self.link_chains[:saved_count]
         self.first_link = self.links_saved
 
     def mark_unsaved(self) -> None:
@@ -342,9 +355,10 @@ class Segment:
         index = bisect_left(self.offsets, offset - self.base_offset)
         if dense is None or not 0 < index < len(positions) - 1:
             return None
-        at = bisect_right(dense, positions[index - 1])
+        boundary = bisect_right(dense, positions[index - 1])
         start, end = positions[index], positions[index + 1]
-        if at % 2 == 0 or end > dense[at]:
+        # Starts and ends alternate in `dense`, so an even index means that the previous batch is in no dense range.
+        if boundary % 2 == 0 or end > dense[boundary]:
             return None
         return BatchLocation(
             self.file, start, end - start, self.base_offset + self.offsets[index - 1] + 1, generation
@@ -352,15 +366,15 @@ class Segment:
 
     def near(self, offset: int) -> int:
         """Return the position of a batch at or before the one that holds `offset`."""
-        relative = offset - self.base_offset
-        index = bisect_right(self.offsets, relative) - 1
+        relative_offset = offset - self.base_offset
+        index = bisect_right(self.offsets, relative_offset) - 1
         position = self.positions[index] if index >= 0 else 0
-        index = bisect_right(self.link_offsets, relative) - 1
+        index = bisect_right(self.link_offsets, relative_offset) - 1
         return max(position, self.link_positions[index]) if index >= 0 else position
 
     @property
     def time_bound(self) -> int:
-        """A timestamp that no record exceeds, provided that the spans, if any, are up to date."""
+        """A timestamp that no record exceeds, provided that `spans` is None or up to date."""
         return max(span[2] for span in self.spans) if self.spans else self.max_timestamp
 
     def before_time(self, timestamp: int) -> int:

@@ -2,9 +2,21 @@
 
     earliest_offset <= log_start_offset <= durable_offset <= written_offset <= log_end_offset
 
-The modules that `log.py` lists are functions over this state. The fields that an append or a tail read touches are
-direct attributes; the others are grouped by the module that owns them. A node may have 100,000 logs, so their
-containers are those that are small when empty: no deques, no sets.
+The modules that `log.py` lists are functions over this state. The fields that an append or a read of the newest
+batches touches are direct attributes; the others are grouped by the module that owns them. A node may have 100,000
+logs, so their containers are those that are small when empty: no deques, no sets.
+
+These words are Rafka's own:
+
+- The *outbox* collects the disk operations (Write, Sync and so on) that the node issues in one *turn* of its event
+  loop. A *token* identifies an operation until it completes; NO_ANSWER, which is false, means that none is in
+  flight.
+- The *chain* is a running checksum over all batches of the log, and a *link* records its value at one position
+  (`formats/chain.py`).
+- The *journal* is the node's write-ahead file, which syncs the small writes of all logs at once
+  (`journal/journal.py`).
+- A *hold* keeps retention and compaction away from records that some feature has yet to process, such as an upload
+  to the object store.
 """
 
 from abc import abstractmethod
@@ -39,6 +51,7 @@ if TYPE_CHECKING:
     from rafka.core.log.tiered.chunk import RemoteLog
 
 NEVER = 1 << 63
+"""Later than every time and offset."""
 _BASE_OFFSET = attrgetter("base_offset")
 
 
@@ -61,15 +74,19 @@ class PendingWrite:
         self.position = position
         self.size_bytes = 0
         self.end_offset = 0
+        """The offset after the last batch."""
         self.chain = 0
+        """The value of the chain after the last batch."""
         self.buffers: list[Buffer] = []
         self.token: Token = NO_ANSWER
+        """Identifies the Write while it is in flight."""
         self.is_journalled = False
+        """Whether the journal is to make this write durable, in place of a Sync of the segment."""
 
 
 @value
 class KeptWrite:
-    """A copy of what was written at a position, in a generation of the log."""
+    """A copy of a log's last small write, from which a waiting reader is served without a disk read."""
 
     generation: int
     file: File
@@ -81,39 +98,42 @@ class KeptWrite:
 class RollLimits:
     """The bounds within which `segment` takes a batch without a check of the rules in `roll.py`.
 
-    epoch: the leader epoch they were computed in; end: the largest position; latest: the largest timestamp.
+    They hold only for this segment, these settings and this leader epoch.
     """
 
     segment: Segment
     config: LogConfig
     epoch: int
     end: int
+    """The largest size, in bytes, that the segment may reach."""
     latest: int
+    """The largest timestamp that a batch may have."""
     last_offset_max: int
 
 
 @mutable
 class RecoveryPoint:
-    """The state of a segment when it reached `end_offset`.
-
-    producers: None if the last snapshot has them. is_end: the segment was rolled there. is_newest: that was the log
-    end offset; otherwise the producer state at that offset is unknown.
-    """
+    """The state of a segment when it reached `end_offset`. Once that is saved, a recovery reads only later batches."""
 
     segment: Segment
     end_offset: int
     position: int
     chain: int
     links: int
+    """The number of links up to this point. The next two fields count the entries of the two indexes."""
     index_entries: int
     time_entries: int
     max_timestamp: int
     max_timestamp_offset: int
     latest_time: int
     epoch: tuple[int, int]
+    """The newest leader epoch and its start offset."""
     producers: dict[int, ProducerStateEntry] | None
+    """None if the last producer snapshot is still up to date."""
     is_end: bool
+    """Whether the segment was rolled here."""
     is_newest: bool
+    """Whether this was the log end offset. If it was not, the producer state at this offset is unknown."""
     transactions: TransactionSnapshot | None = None
 
 
@@ -126,7 +146,7 @@ class SegmentSummary:
 
 
 class RecoveryPoints:
-    """The state of `recovery/recovery_point.py`."""
+    """A log's recovery points on their way to the disk; the state of `recovery/recovery_point.py`."""
 
     __slots__ = ("background", "due_at", "is_saving", "saved_epochs", "snapshot", "to_save", "unsynced")
 
@@ -151,7 +171,7 @@ class RecoveryPoints:
 
 
 class StartCheckpoint:
-    """The state of `log_start.py`."""
+    """What the disk says about the log start offset; the state of `log_start.py`."""
 
     __slots__ = ("is_renaming", "offset", "snapshots", "updates")
 
@@ -166,7 +186,7 @@ class StartCheckpoint:
 
 
 class FileDeletions:
-    """The state of `file_deletion.py`."""
+    """The files of deleted segments that wait for file.delete.delay.ms; the state of `file_deletion.py`."""
 
     __slots__ = ("scheduled", "unscheduled")
 
@@ -343,7 +363,7 @@ class LogState:
     @property
     def size_bytes(self) -> int:
         """The size of the local segments."""
-        return sum(one.size_bytes for one in self.segments)
+        return sum(segment.size_bytes for segment in self.segments)
 
     @property
     def segment_count(self) -> int:
@@ -355,9 +375,15 @@ class LogState:
         return [SegmentSummary(segment.base_offset, segment.size_bytes) for segment in self.segments]
 
     def bytes_after(self, base_offset: int, position: int) -> int:
-        """Return the size of what follows a position in a segment; of all later ones if that segment is gone."""
-        later = (one for one in self.segments if one.base_offset >= base_offset)
-        return sum(one.size_bytes - (position if one.base_offset == base_offset else 0) for one in later)
+        """Return the number of bytes from a position in a segment to the end of the log.
+
+        If that segment is gone, the result is the size of all later segments.
+        """
+        later_segments = (segment for segment in self.segments if segment.base_offset >= base_offset)
+        return sum(
+            segment.size_bytes - (position if segment.base_offset == base_offset else 0)
+            for segment in later_segments
+        )
 
     @property
     def latest_epoch(self) -> int:
@@ -379,35 +405,35 @@ class LogState:
         )
 
     def hold(self, initial: Hold) -> Hold:
-        """Return the hold that was placed under the name of `initial`, or else `initial`."""
-        for placed in self.holds:
-            if placed.name == initial.name:
-                return placed
+        """Return the current state of a hold: as `move_hold` last left it, or `initial` if it has not moved yet."""
+        for moved in self.holds:
+            if moved.name == initial.name:
+                return moved
         return initial
 
     @property
     def removable_offset(self) -> int:
         """The offset up to which the holds let records be deleted."""
-        return min([self.hold(one).keep_from for one in self.config.holds], default=NEVER)
+        return min([self.hold(initial).keep_from for initial in self.config.holds], default=NEVER)
 
     @property
     def compactable_offset(self) -> int:
         """The offset up to which the holds let compaction change batches."""
-        return min([self.hold(one).compact_to for one in self.config.holds], default=NEVER)
+        return min([self.hold(initial).compact_to for initial in self.config.holds], default=NEVER)
 
     @property
     def needs_originals(self) -> bool:
         """Whether a hold depends on `altered_offset`, which is kept up to date only then."""
-        for one in self.config.holds:  # noqa: SIM110  # cheaper than a generator
-            if one.needs_originals:
+        for initial in self.config.holds:  # noqa: SIM110  # cheaper than a generator
+            if initial.needs_originals:
                 return True
         return False
 
     @property
     def lacks_originals(self) -> bool:
-        """Whether the owner of a hold still needs what only another replica can give."""
-        for one in self.config.holds:  # noqa: SIM110  # likewise
-            if one.needs_originals and self.hold(one).keep_from < self.altered_offset:
+        """Whether a hold's owner has yet to read batches that reached this replica compacted, or not at all."""
+        for initial in self.config.holds:  # noqa: SIM110  # likewise
+            if initial.needs_originals and self.hold(initial).keep_from < self.altered_offset:
                 return True
         return False
 
@@ -423,9 +449,12 @@ class LogState:
         return self.keyring.encrypt(batch, self.config.encryption_key_ids[0], topic_id + index.to_bytes(4))
 
     def refuses(self, now: Now) -> ErrorCode | None:
-        """Return an error if appends must be refused: the log is offline or held, or the disk was just full."""
+        """Return an error if appends must be refused: the log is offline, `hold_appends` is on, or the disk was
+        full.
+        """
         if self.is_offline or self.rollback_token or now.mono < self.retry_at:
             return ErrorCode.KAFKA_STORAGE_ERROR
+        # An empty log whose start offset is being raised (`skip_to`) does not know its first offset yet.
         is_skipping = not self.log_end_offset and self.start_checkpoint.updates
         return ErrorCode.KAFKA_STORAGE_ERROR if is_skipping else None
 
@@ -473,8 +502,8 @@ class LogState:
 
     def names_of(self, segment: Segment) -> list[str]:
         """Return the names of all files that a segment may have."""
-        index = [] if self.transactions is None else [file_name(segment.base_offset, TXN_INDEX)]
-        return segment.file_names() + index
+        transaction_index = [] if self.transactions is None else [file_name(segment.base_offset, TXN_INDEX)]
+        return segment.file_names() + transaction_index
 
     def has_open_transaction(self, producer_id: int) -> bool:
         """Return whether a producer has transactional batches after its last marker."""
@@ -490,11 +519,15 @@ class LogState:
 
     def expire_producers(self, before_ms: int) -> None:
         """Forget the producers that have been idle since before `before_ms` and have no open transaction."""
-        known = self.transactions
-        self.producers.expire(before_ms, () if known is None else known.open)
-        if known is not None:
-            epochs = known.coordinator_epochs.items()
-            known.coordinator_epochs = {key: one for key, one in epochs if self.producers.epoch_of(key) >= 0}
+        transactions = self.transactions
+        self.producers.expire(before_ms, () if transactions is None else transactions.open)
+        if transactions is not None:
+            epochs = transactions.coordinator_epochs.items()
+            transactions.coordinator_epochs = {
+                producer_id: coordinator_epoch
+                for producer_id, coordinator_epoch in epochs
+                if self.producers.epoch_of(producer_id) >= 0
+            }
 
     def attempt(self) -> int:
         """Return a number that this process has given to no other temporary file of the directory."""
@@ -506,21 +539,24 @@ class LogState:
         self.retry_at = NEVER if is_held else 0
 
     def end_pause(self) -> None:
-        """Accept appends again at once after a full disk, for a batch that may use the reserve."""
+        """End the pause after a full disk at once, for a batch that may use the reserved space."""
         if self.retry_at != NEVER:
             self.retry_at = 0
 
     def move_hold(self, initial: Hold, *, keep_from: int, compact_to: int) -> None:
         """Let retention and compaction go this far, if `config.holds` has this hold. A restart forgets it."""
         moved = Hold(initial.name, keep_from, compact_to, initial.needs_originals)
-        self.holds = (*[one for one in self.holds if one.name != moved.name], moved)
+        self.holds = (*[other for other in self.holds if other.name != moved.name], moved)
 
     def attach_remote(self, remote: "RemoteLog | None", start: int) -> None:
-        """Say who reads the records in the object store, if anyone, and where they start; -1: unknown."""
+        """Set the reader of the records in the object store, if any, and their first offset (-1: unknown)."""
         self.remote, self.remote_start = remote, start
 
     def leave_journal(self) -> bool:
-        """Return whether the journal has nothing of this directory, so that segments may change. Else ask for that."""
+        """Return whether the journal has no entry for this log, so that segments may be truncated or replaced.
+
+        If it has one, ask the journal for a checkpoint, which removes the entries.
+        """
         return self.journal is None or self.journal.release(self.directory)
 
     def mark_altered(self, offset: int) -> None:

@@ -1,9 +1,9 @@
 """Counters of the data appended to and fetched from the logs of one topic since they were opened.
 
-A log counts a turn's batches together when it issues their Write, even if the Write then fails. Bytes, records and
-batches are exact. A histogram update costs more than all other Python work for a batch, so a Write of more than
-`SAMPLES` batches samples every n-th and weights it. The histograms are exact under light load; at thousands of
-batches a second they rest on hundreds of samples.
+A log counts batches together when it issues their Write, even if the Write then fails. The totals of bytes, records
+and batches are exact. A histogram update costs more than all other Python work for a batch, so if a Write has more
+than `SAMPLES` batches, only every n-th enters the histograms, with a weight of n. The histograms are therefore
+exact under light load; at thousands of batches a second they rest on hundreds of samples.
 """
 
 from collections.abc import Sequence
@@ -20,36 +20,38 @@ _base_offset = Struct(">q")
 
 
 class Traffic:
-    """Counters of one topic. batch_bytes, batch_records: of batches as stored; fetched_bytes: given to fetches.
-
-    store_reads: the chunks and indexes that were asked of the object store.
-    """
+    """The traffic counters of one topic, which all its logs on this node share."""
 
     __slots__ = ("batch_bytes", "batch_records", "fetched_bytes", "store_reads")
 
     def __init__(self) -> None:
         self.batch_bytes = Histogram()
+        """The sizes of the appended batches, as they are stored."""
         self.batch_records = Histogram()
+        """The numbers of records in those batches."""
         self.fetched_bytes = 0
+        """The bytes that were given to fetches."""
         self.store_reads = 0
+        """How many pieces of record data and how many indexes were requested from the object store."""
 
     def appended(self, batches: Sequence[Buffer], size_bytes: int, end_offset: int) -> None:
         """Count consecutive batches that have their offsets, given their total size and end offset."""
         sizes, records = self.batch_bytes, self.batch_records
-        count = end_offset - _base_offset.unpack_from(batches[0])[0]
-        left = len(batches)
-        if left == 1:
+        record_count = end_offset - _base_offset.unpack_from(batches[0])[0]
+        batches_left = len(batches)
+        if batches_left == 1:
             sizes.add(size_bytes)
-            records.add(count)
+            records.add(record_count)
             return
-        exact_totals = sizes.total + size_bytes, records.total + count
-        stride = (left + SAMPLES - 1) // SAMPLES
+        exact_totals = sizes.total + size_bytes, records.total + record_count
+        stride = (batches_left + SAMPLES - 1) // SAMPLES
         for batch in batches if stride == 1 else batches[::stride]:
-            times = min(stride, left)
-            left -= times
-            sizes.add(len(batch), times)
-            records.add(_count.unpack_from(batch, _COUNT_AT)[0], times)
-        assert left == 0
+            weight = min(stride, batches_left)
+            batches_left -= weight
+            sizes.add(len(batch), weight)
+            records.add(_count.unpack_from(batch, _COUNT_AT)[0], weight)
+        assert batches_left == 0
+        # The samples only estimate the sums, so the exact sums replace them.
         sizes.total, records.total = exact_totals
 
     def merge(self, other: "Traffic") -> None:

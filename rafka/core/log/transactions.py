@@ -1,8 +1,9 @@
 """The transactions of one log: which are open, which were aborted, and from that the last stable offset.
 
-A transaction begins with a producer's first transactional batch and ends with its next marker. All of this state is a
-function of the batches. A log gets it with its first transactional batch. Sources: KIP-98; Kafka's
-`ProducerStateManager`.
+A transaction begins with a producer's first transactional batch and ends with its next marker. All of this state
+can be rebuilt from the batches. A log creates the state when it sees its first transactional batch.
+
+Sources: KIP-98; Kafka's `ProducerStateManager`.
 """
 
 from collections import deque
@@ -17,20 +18,23 @@ from rafka.core.record.reader import rows_of
 
 
 class LogTransactions:
-    """open: the first offset of each producer's open transaction, in ascending order.
-
-    ended: marker offset, producer id and first offset of the transactions whose markers may not be committed yet. It
-    has all markers from `settled_offset` on, so a truncation down to there needs no read.
-    coordinator_epochs: the latest in each producer's markers.
-    """
+    """The open, recently ended and aborted transactions of one log."""
 
     __slots__ = ("aborted", "coordinator_epochs", "ended", "open", "settled_offset")
 
     def __init__(self) -> None:
         self.open: dict[int, int] = {}
+        """By producer id, the first offset of the open transaction. The dict is in ascending order of those
+        offsets.
+        """
         self.ended: deque[tuple[int, int, int]] = deque()
+        """(marker offset, producer id, first offset) of each transaction whose marker may be above the high
+        watermark.
+        """
         self.settled_offset = 0
+        """`ended` has every marker from this offset on, so a truncation down to here need not read the log."""
         self.coordinator_epochs: dict[int, int] = {}
+        """By producer id, the coordinator epoch in the latest marker."""
         self.aborted = AbortIndex()
 
     def update(self, batch: memoryview, header: Header, offset: int) -> None:
@@ -42,18 +46,24 @@ class LogTransactions:
             self.open, self.coordinator_epochs = {}, {}
         elif (marker := _marker_in(batch, header)) is not None:
             self.coordinator_epochs[producer_id] = marker.coordinator_epoch
-            first = self.open.pop(producer_id, offset)
-            self.ended.append((offset, producer_id, first))
-            if not marker.is_commit and first < offset:
-                self.aborted.add(producer_id, first, offset, next(iter(self.open.values()), offset + 1))
+            first_offset = self.open.pop(producer_id, offset)
+            self.ended.append((offset, producer_id, first_offset))
+            if not marker.is_commit and first_offset < offset:
+                # The last argument is the last stable offset after this marker: the start of the oldest open
+                # transaction.
+                self.aborted.add(
+                    producer_id, first_offset, offset, next(iter(self.open.values()), offset + 1)
+                )
 
     def stable_offset(self, high_watermark: int) -> int:
-        """Return the offset below which every transaction has a committed marker."""
-        stable = min(next(iter(self.open.values()), high_watermark), high_watermark)
-        for marker_offset, _, first in self.ended:
-            if first < stable and marker_offset >= high_watermark:
-                stable = first
-        return stable
+        """Return the last stable offset: every transaction that begins below it has a marker below
+        `high_watermark`.
+        """
+        stable_offset = min(next(iter(self.open.values()), high_watermark), high_watermark)
+        for marker_offset, _, first_offset in self.ended:
+            if first_offset < stable_offset and marker_offset >= high_watermark:
+                stable_offset = first_offset
+        return stable_offset
 
     def settle(self, offset: int) -> None:
         """Forget where the transactions began whose markers are below `offset`."""
@@ -64,10 +74,12 @@ class LogTransactions:
     def truncate(self, offset: int) -> None:
         """Undo the batches from `offset` on. Below `settled_offset` the caller must also rebuild `open`."""
         while self.ended and self.ended[-1][0] >= offset:
-            _, producer_id, first = self.ended.pop()
-            self.open[producer_id] = first
+            _, producer_id, first_offset = self.ended.pop()
+            self.open[producer_id] = first_offset
         self.open = {
-            key: first for key, first in sorted(self.open.items(), key=itemgetter(1)) if first < offset
+            open_producer_id: open_offset
+            for open_producer_id, open_offset in sorted(self.open.items(), key=itemgetter(1))
+            if open_offset < offset
         }
         self.aborted.truncate(offset)
 

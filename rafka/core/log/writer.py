@@ -1,14 +1,16 @@
 """Writes and syncs of appended batches, and the decision when they are durable and may be acknowledged.
 
-`flush` turns a turn's batches into one Write, and one Sync unless another is in flight: batches that arrive
-meanwhile join the next (group commit). Operations on different files have no order, so there are three barriers:
+`flush` turns the batches of one turn of the event loop into one Write, and one Sync unless another is in flight:
+batches that arrive meanwhile join the next (group commit). Operations on different files have no order, so there
+are three barriers:
 
 - The directory is created, gets its `partition.metadata` and has its name synced before the first segment.
 - A segment is first written only after all earlier segments are synced.
 - No batch is durable before the name of its segment is.
 
-On a node with a journal (`journal/journal.py`) a small Write needs no Sync of its own: once it has succeeded, the
-journal syncs a copy. The others are direct, and a later write is not durable before they are synced.
+A node may have a *journal*, one write-ahead file for all its logs (`journal/journal.py`). A small Write then needs
+no Sync of its own: once it has succeeded, the journal syncs a copy. Any other write is called *direct*: it is
+synced in its segment, and no later write is durable before that.
 """
 
 from functools import partial
@@ -24,6 +26,7 @@ from rafka.core.script import run_inline
 from rafka.core.types import NO_ANSWER, Now, Token
 
 KEPT_BYTES_MAX = 8 << 10
+"""The largest write of which a copy stays in memory for a waiting reader."""
 
 
 def flush(log: LogState, now: Now) -> None:
@@ -63,27 +66,31 @@ def on_journalled(log: LogState, end_offset: int) -> None:
 
 def _write(log: LogState, now: Now) -> None:
     while log.queue and _may_write(log, log.queue[0], now):
-        chunk = log.queue.pop(0)
+        write = log.queue.pop(0)
         log.writes += 1
-        chunk.token = log.out.token(log)
-        log.in_flight.append(chunk)
-        if _fits_journal(log, chunk):
-            chunk.is_journalled = True
+        write.token = log.out.token(log)
+        log.in_flight.append(write)
+        if _fits_journal(log, write):
+            write.is_journalled = True
         else:
-            log.direct_offset = chunk.end_offset
+            log.direct_offset = write.end_offset
         if not log.is_copying:
-            log.traffic.appended(chunk.buffers, chunk.size_bytes, chunk.end_offset)
-        log.out.effects.append(Write(chunk.segment.file, chunk.position, chunk.buffers, chunk.token))
+            log.traffic.appended(write.buffers, write.size_bytes, write.end_offset)
+        log.out.effects.append(Write(write.segment.file, write.position, write.buffers, write.token))
 
 
 def _fits_journal(log: LogState, chunk: PendingWrite) -> bool:
-    """Whether the journal is to sync a write. The first of a segment is direct: a replay creates no file."""
+    """Return whether the journal is to sync a write.
+
+    The first write of a segment is always direct, because a replay of the journal creates no files.
+    """
     if log.journal is None or not log.journal.is_open:
         return False
     return log.config.flush_fsync and chunk.position > 0 and chunk.size_bytes <= WRITE_BYTES_MAX
 
 
 def _may_write(log: LogState, chunk: PendingWrite, now: Now) -> bool:
+    """Return whether the barriers allow a write. If the log's directory is missing, start to create it."""
     if chunk.position > 0:
         return True
     if not log.has_directory:
@@ -103,6 +110,7 @@ def _may_write(log: LogState, chunk: PendingWrite, now: Now) -> bool:
 
 def _sync(log: LogState, now: Now) -> None:
     """Sync the segment if a direct write or a roll waits for that; under flush=os only for a roll."""
+    # Writes that are still queued here wait at a barrier, usually for the Sync of the previous segment.
     if log.sync_token or not (log.config.flush_fsync or log.queue):
         return
     if log.journal is None or log.queue or log.direct_offset > log.syncing_offset or _needs_point(log):
@@ -122,36 +130,37 @@ def sync_segment(log: LogState, now: Now) -> None:
     if log.sync_token or log.rollback_token:
         return
     newest = log.in_flight[-1] if log.in_flight else None
-    target = newest.end_offset if newest is not None else log.written_offset
-    if target > log.syncing_offset:
-        log.syncing_offset = target
+    end_offset = newest.end_offset if newest is not None else log.written_offset
+    if end_offset > log.syncing_offset:
+        log.syncing_offset = end_offset
         log.sync_token = log.out.token(log)
-        segment = log.segment_before(target)
+        segment = log.segment_before(end_offset)
         log.out.effects.append(Sync(segment.file, log.sync_token))
         if not log.queue and segment is log.segments[-1] and recovery_point.is_due(log, segment, now):
-            assert target == log.log_end_offset, "the Sync covers all appended batches"
-            log.points.unsynced += (recovery_point.take(log, segment, target, is_end=False),)
+            assert end_offset == log.log_end_offset, "the Sync covers all appended batches"
+            log.points.unsynced += (recovery_point.take(log, segment, end_offset, is_end=False),)
 
 
 def _on_written(log: LogState, token: Token) -> None:
-    for chunk in log.in_flight:
-        if chunk.token == token:
-            chunk.token = NO_ANSWER
+    """Handle a completed Write. Writes may complete in any order, but `written_offset` advances only in theirs."""
+    for write in log.in_flight:
+        if write.token == token:
+            write.token = NO_ANSWER
     while log.in_flight and not log.in_flight[0].token:
-        chunk = log.in_flight.pop(0)
-        log.written_offset = chunk.end_offset
-        log.written_position = chunk.position + chunk.size_bytes
-        log.written_chain = chunk.chain
-        if chunk.is_journalled and log.journal is not None:
-            log.journal.writes.append((log, chunk))
-            log.journal.held.setdefault(log.directory, chunk.segment.base_offset)
+        write = log.in_flight.pop(0)
+        log.written_offset = write.end_offset
+        log.written_position = write.position + write.size_bytes
+        log.written_chain = write.chain
+        if write.is_journalled and log.journal is not None:
+            log.journal.writes.append((log, write))
+            log.journal.held.setdefault(log.directory, write.segment.base_offset)
         log.failed = None
         log.kept_write = None
-        if log.is_awaited and chunk.size_bytes <= KEPT_BYTES_MAX:
-            data = b"".join(chunk.buffers)
-            log.kept_write = KeptWrite(log.generation, chunk.segment.file, chunk.position, data)
+        if log.is_awaited and write.size_bytes <= KEPT_BYTES_MAX:
+            data = b"".join(write.buffers)
+            log.kept_write = KeptWrite(log.generation, write.segment.file, write.position, data)
         log.is_awaited = False
-        if chunk.segment is log.unnamed and not log.name_token:
+        if write.segment is log.unnamed and not log.name_token:
             log.name_token = log.out.token(log)
             log.out.effects.append(SyncDir(log.directory, log.name_token))
     log.producers.mark_written(log.written_offset)
@@ -169,6 +178,7 @@ def _on_directory(log: LogState, failed: Failed | None, now: Now) -> None:
 
 
 def _advance_durable_offset(log: LogState) -> None:
+    # A write that the journal has synced counts only when the direct writes are synced too.
     if log.framed_offset > log.journalled_offset and log.segment_synced_offset() >= log.direct_offset:
         log.journalled_offset = log.framed_offset
     offset = log.written_offset

@@ -1,16 +1,19 @@
 """How far compaction has removed tombstones and markers, and which followers can do without them.
 
-A follower that has a record, but not the tombstone or marker that ends it, would keep a deleted key or show an aborted
-transaction. So a follower whose log ends below its leader's *removal offset* must copy the log anew. It may continue
-only if the leader has seen it start from an empty log, or from the removal offset, and has removed no tombstone or
-marker ahead of it since. The cleaner keeps those for a follower that is making progress, so that its copy ends.
-Nothing is kept for a replica that is away.
+A log's *removal offset* is the offset below which tombstones or transaction markers may be gone. A follower that
+has a record, but not the tombstone or marker that ends it, would keep a deleted key or show an aborted transaction.
+So a follower whose log ends below its leader's removal offset must copy the log anew. It may continue only if the
+leader has seen it start from an empty log, or from the removal offset, and has removed no tombstone or marker ahead
+of it since. The cleaner keeps tombstones and markers for a follower that is making progress, so that its copy can
+finish. Nothing is kept for a replica that is away.
 
-The offset is raised by the log's own cleaner, and by gaps in the batches of a leader, which may have had anything.
-Only committed records are compacted, so an in-sync replica is never below it. `removal-offset-checkpoint` is written
-before a swap or a recovery point, and recovery finds the gaps in the batches that it reads.
+The offset is raised by the log's own cleaner, and by gaps in the batches that come from a leader, since a gap may
+have held anything. Only committed records are compacted, so an in-sync replica is never below the offset.
+`removal-offset-checkpoint` is written before a compacted segment replaces its sources and before a recovery point;
+recovery finds later gaps in the batches that it reads.
 
-`LogErasure` says the same of erased records; the package `erasure` removes them.
+`LogErasure` tracks the removal of *erased* records, those of keys that a user has asked to delete from the disk.
+The package `erasure` removes them.
 """
 
 from collections.abc import Callable, Mapping
@@ -41,16 +44,17 @@ _NO_FOLLOWERS: Final[Mapping[int, Any]] = {}
 
 @value
 class FollowerFetch:
-    """A fetch of a follower that is behind. is_empty: its log has no record."""
+    """A fetch of a follower that is behind."""
 
     node_id: int
     broker_epoch: int
     leader_epoch: int
     offset: int
     is_empty: bool
+    """Whether the follower's log has no record."""
 
     def continues(self, earlier: "FollowerFetch") -> bool:
-        """Whether the same process has fetched both, with no other leader in between."""
+        """Return whether the same process sent both fetches, in ascending order, with no other leader in between."""
         is_same = self.broker_epoch == earlier.broker_epoch and self.leader_epoch - earlier.leader_epoch <= 1
         return is_same and self.offset >= earlier.offset
 
@@ -73,10 +77,13 @@ class Removals:
         return min([self._followers[node_id].offset for node_id in self._held_until], default=NOTHING_HELD)
 
     def admits(self, fetch: FollowerFetch, held_until_ns: int) -> bool:
-        """Record a fetch, and return whether the follower may continue its log."""
+        """Record a fetch, and return whether the follower may continue its log instead of copying it anew.
+
+        If the follower has made progress, the cleaner keeps what it has yet to fetch until `held_until_ns`.
+        """
         earlier = self._followers.get(fetch.node_id)
-        is_known = earlier is not None and fetch.continues(earlier)
-        if not (is_known or fetch.is_empty or fetch.offset >= self.offset):
+        has_missed_nothing = earlier is not None and fetch.continues(earlier)
+        if not (has_missed_nothing or fetch.is_empty or fetch.offset >= self.offset):
             return False
         if fetch != earlier:
             self._followers = {**self._followers, fetch.node_id: fetch}
@@ -92,19 +99,21 @@ class Removals:
         self.offset = max(self.offset, end_offset)
         if self._followers:
             kept = self._followers = {
-                key: one for key, one in self._followers.items() if one.offset >= end_offset
+                node_id: fetch for node_id, fetch in self._followers.items() if fetch.offset >= end_offset
             }
-            self._held_until = {key: until for key, until in self._held_until.items() if key in kept}
+            self._held_until = {
+                node_id: until for node_id, until in self._held_until.items() if node_id in kept
+            }
 
     def appended(self, header: Header, log_end_offset: int) -> None:
-        """Take the next batch of a leader or of a file, which compaction may have thinned or moved up to."""
+        """Raise the offset if the next batch, from a leader or a file, lacks records or follows a gap."""
         if header.count <= header.last_offset_delta:
             self.removed(header.last_offset + 1)
         elif header.base_offset > log_end_offset:
             self.removed(header.base_offset)
 
     def load(self, saved_offset: int | None, first_dirty_offset: int) -> None:
-        """Take the checkpoint. Without one, a cleaner may have removed anything that it has visited."""
+        """Start from the checkpoint. Without one, assume that a cleaner has removed anything that it has visited."""
         self._saved_offset = saved_offset or 0
         self.removed(first_dirty_offset if saved_offset is None else saved_offset)
 
@@ -140,7 +149,7 @@ class Removals:
 
 @mutable
 class LogErasure:
-    """How far a log's files are free of erased records, and what the work on that needs of others."""
+    """How far a log's files are free of erased records, and the state that the eraser shares with other work."""
 
     codecs: Codecs | None = None
     progress: ErasureProgress | None = None
@@ -150,28 +159,32 @@ class LogErasure:
     is_rewriting: bool = False
     """Whether the cleaner or the eraser is at work. They take turns."""
     wanted_offset: int = 0
-    """The batches below it are about to be rewritten, for which receipts must keep their hashes first."""
+    """The batches below it are about to be rewritten. A topic with receipts must store their hashes first."""
     matched: "set[Erasure] | None" = None
     """The erasures of which a record was met since the log was opened."""
 
     def checked(self, erasures: "Erasures | None") -> ErasureProgress | None:
-        """Return the progress if it is about this list."""
+        """Return the recorded progress if it belongs to this list of erasures, and None otherwise."""
         progress = self.progress
         if progress is None or erasures is None or erasures.mark(progress.erasures) != progress.mark:
             return None
         return progress
 
     def is_behind(self, erasures: "Erasures", covered_offset: int) -> bool:
-        """Return whether the files may have records that a list covers."""
+        """Return whether the files may still have erased records. The erasures apply below `covered_offset`."""
         progress = self.checked(erasures)
         if progress is None or progress.erasures < len(erasures.entries):
             return True
         return not progress.is_final and progress.offset < covered_offset
 
     def truncate(self, directory: File, end_offset: int) -> Script[None]:
-        """Take the progress back, durably, if other covered batches may follow an offset. Raises StorageError."""
+        """Forget the progress, durably, if the log is truncated below it. Raises StorageError.
+
+        The batches that replace the truncated ones may have erased records again.
+        """
         self.truncations += 1
         progress = self.progress
+        # Final progress also depends on the batch at its offset, so `is_final` adds 1.
         if progress is None or end_offset < progress.offset + progress.is_final:
             self.progress = None
             if self.has_file:

@@ -1,18 +1,20 @@
 """A node's write-ahead journal: one sync makes the small writes of all its logs durable.
 
-A log writes its batches to its segment, so readers know nothing of the journal. Instead of syncing the segment it hands
-the completed write to the journal, which copies a turn's writes into one frame and syncs that. Three rules keep every
-acknowledged batch:
+A log writes its batches to its segment, so readers know nothing of the journal. Instead of syncing the segment, the
+log hands the completed write to the journal. The journal copies the writes of one turn of the event loop, each as
+an *entry*, into one *frame*, and syncs that. A *checkpoint* syncs the segments that have entries in a journal file,
+after which the file is not needed. Three rules keep every acknowledged batch:
 
-1. A write is durable when its frame is synced and all before it in its log is durable (`writer.py`).
-2. A file of the journal goes only after a checkpoint: the segments of its entries are synced. If such a sync has
-   failed, the entries are written to the segment again first.
+1. A write is durable when its frame is synced and everything before it in its log is durable (`writer.py`).
+2. A journal file is removed or reused only after its checkpoint. If the sync of a segment has failed, the
+   entries are written to the segment again first.
 3. While the journal has an entry for a segment, that file only grows or is deleted, and no other takes its name.
    Truncation, compaction, a new recovery and a new log of the same name wait for a checkpoint (`JournalQueue.held`).
 
-So a replay (`replay.py`) only puts back bytes that the segments had. Whenever the journal fails or has no room, logs
-sync their own segments. Two files take turns: one is open, while the other has its checkpoint and then waits as the
-spare. A full file is reused, because a sync of overwritten blocks needs no commit of the file system's own journal.
+So a replay (`replay.py`) only puts back bytes that the segments had. Whenever the journal fails or has no room,
+logs sync their own segments. Two files take turns: one is *open* and takes frames, while the other is *closed* for
+its checkpoint and then waits as the *spare*. A full file is reused, because a sync of overwritten blocks needs no
+commit of the file system's own journal.
 
 Sources: BookKeeper's journal; PostgreSQL's checkpoints and recycled WAL segments.
 """
@@ -37,13 +39,18 @@ AGE_NS: Final = 30_000_000_000
 PAUSE_NS: Final = 3_000_000_000
 """How long the journal stays empty after a failure or a full disk."""
 RETRY_NS: Final = 500_000_000
+"""The wait after a failure to create, reuse or remove a file."""
 SYNCS_AT_ONCE: Final = 4
-"""Of a checkpoint. More would make the journal's own sync wait for the device, or for one of the driver's threads."""
+"""How many segments a checkpoint syncs at the same time.
+
+More would make the journal's own sync wait for the device, or for one of the driver's threads.
+"""
 SYNCS_AT_THE_END: Final = 64
+"""The same during shutdown, when the journal takes no more writes."""
 
 
 class JournalFile:
-    """One file. size_bytes: of its frames. logs: those with entries, each with the base offset of the first segment."""
+    """One file of the journal."""
 
     __slots__ = ("id", "is_purged", "is_reused", "is_sealed", "logs", "path", "size_bytes")
 
@@ -52,15 +59,21 @@ class JournalFile:
         self.path = path_of(file_id)
         self.is_reused = is_reused
         self.is_purged = False
-        """Whether it may have erased records, so that it goes soon and is not reused."""
+        """Whether it may hold records that were erased, so that it must be removed soon and not reused."""
         self.is_sealed = False
         """Whether it must take no more frames, under any id."""
         self.size_bytes = 0
+        """The size of the frames written under this id. A reused file is larger than that."""
         self.logs: dict[LogState, int] = {}
+        """The logs that have entries here, each with the base offset of the first segment concerned."""
 
 
 class Journal:
-    """A node's journal. file_bytes: the size at which a file gets its checkpoint; it takes up to twice as much."""
+    """A node's journal.
+
+    A checkpoint is due when the open file reaches `file_bytes`. If the other file is not ready, the open one goes
+    on taking frames up to twice that size.
+    """
 
     def __init__(self, out: Outbox, entropy: Entropy, file_bytes: int) -> None:
         self.out = out
@@ -75,18 +88,23 @@ class Journal:
         self._closed: JournalFile | None = None
         """The file whose checkpoint is in progress."""
         self._unsynced: list[LogState] = []
+        """The logs that the checkpoint has yet to sync."""
         self._syncing: dict[LogState, int] = {}
-        """The logs that the checkpoint has yet to sync, and those that it waits for, with the offset to reach."""
+        """The logs whose sync the checkpoint is waiting for, each with the offset that must become synced."""
         self._failed: list[LogState] = []
+        """The logs that went offline before their sync. Their segments are restored from the journal."""
         self._is_working = False
         """Whether a script is creating or removing a file."""
         self._purges_next_frame = False
+        """Whether writes were queued at the last `purge`, so that the file which receives them must be purged too."""
         self._paused_until = 0
         self._retry_at = 0
         self._frame: list[tuple[LogState, PendingWrite]] = []
+        """The writes in the frame that is being synced."""
         self._frame_file: JournalFile | None = None
+        """The file of that frame; None if no frame is in flight."""
         self._unanswered = 0
-        """The writes in the frame that is being synced, its file, and its effects in flight."""
+        """How many of the frame's two operations, Write and Sync, have not completed."""
 
     @property
     def files(self) -> list[JournalFile]:
@@ -99,7 +117,10 @@ class Journal:
         return self._purges_next_frame or any(file.is_purged for file in self.files)
 
     def purge(self) -> None:
-        """Remove all writes so far from the disk soon, also those that a reused file has yet to overwrite."""
+        """Remove all writes so far from the disk soon, because they may hold erased records.
+
+        That includes the old frames that a reused file has yet to overwrite.
+        """
         self._purges_next_frame = bool(self.queue.writes)
         for file in self.files:
             file.is_purged = file.is_purged or file.is_reused or file.size_bytes > 0
@@ -139,14 +160,14 @@ class Journal:
         if is_purged:
             file.is_purged = queue.is_checkpoint_due = True
         parts: list[Buffer] = []
-        for log, chunk in writes:
-            path = chunk.segment.file.encode()
-            parts.append(ENTRY.pack(chunk.position, chunk.size_bytes, len(path)))
+        for log, write in writes:
+            path = write.segment.file.encode()
+            parts.append(ENTRY.pack(write.position, write.size_bytes, len(path)))
             parts.append(path)
-            parts += chunk.buffers
+            parts += write.buffers
             if log not in file.logs:
-                file.logs[log] = chunk.segment.base_offset
-                if log.config.cleanup_compact and _has_rolled_after(log, chunk):
+                file.logs[log] = write.segment.base_offset
+                if log.config.cleanup_compact and _has_rolled_after(log, write):
                     queue.is_checkpoint_due = True  # the roll's own may have begun while this write waited
         buffers = frame(file.id, parts)
         out.effects.append(Write(file.path, file.size_bytes, buffers, out.token(self)))
@@ -170,14 +191,14 @@ class Journal:
             writes, self._frame = self._frame, []
             self._give_back(writes, now)
         if not self._unanswered:
-            for log, chunk in self._frame:
-                writer.on_journalled(log, chunk.end_offset)
+            for log, write in self._frame:
+                writer.on_journalled(log, write.end_offset)
             self._frame, self._frame_file = [], None
 
     def _give_back(self, writes: list[tuple[LogState, PendingWrite]], now: Now) -> None:
-        """Let the logs sync these writes themselves."""
-        for log, chunk in writes:
-            log.direct_offset = max(log.direct_offset, chunk.end_offset)
+        """Let the logs sync these writes in their own segments, because the journal cannot."""
+        for log, write in writes:
+            log.direct_offset = max(log.direct_offset, write.end_offset)
             writer.flush(log, now)
         self._update_held(now)
 
@@ -202,7 +223,7 @@ class Journal:
         """Cause a turn, which ends with `flush`."""
 
     def _maintain(self, now: Now) -> None:
-        """Take the next step towards an open file and a spare, or towards no file in a pause and at the end."""
+        """Take the next step towards having an open file and a spare; in a pause or at shutdown, towards no files."""
         is_wanted = not self._is_closing and now.mono >= self._paused_until
         if self._closed is None:
             self._rotate(now, is_wanted=is_wanted)
@@ -222,26 +243,28 @@ class Journal:
 
     def _rotate(self, now: Now, *, is_wanted: bool) -> None:
         """Close the open file if its checkpoint is due, and open the spare."""
-        queue, former = self.queue, self._open
-        if former is not None and not (former.is_sealed or queue.is_checkpoint_due):
+        queue, previous = self.queue, self._open
+        if previous is not None and not (previous.is_sealed or queue.is_checkpoint_due):
             return
-        self._closed, self._open = former, None
+        self._closed, self._open = previous, None
         if is_wanted:
             self._open, self._spare = self._spare, None
-        elif former is None:
+        elif previous is None:
             self._closed, self._spare = self._spare, None
         queue.is_open = self._open is not None
         queue.is_checkpoint_due = self._open is not None and self._open.is_purged
-        self._unsynced = [] if former is None else list(former.logs)
+        self._unsynced = [] if previous is None else list(previous.logs)
         self.out.alarms.clear(self._expire)
-        if (former is not None and former.size_bytes) or (self._open is not None and self._open.is_reused):
+        if (previous is not None and previous.size_bytes) or (
+            self._open is not None and self._open.is_reused
+        ):
             self.out.alarms.set(self._expire, MonoNs(now.mono + AGE_NS))  # old records must not stay for ever
 
     def _sync_logs(self, now: Now) -> bool:
         """Have a few logs of the closed file sync their segments; return whether all have done so, or have failed."""
         limit = SYNCS_AT_THE_END if self._is_closing else SYNCS_AT_ONCE
-        for log, end in list(self._syncing.items()):
-            if self._is_done(log, end, now):
+        for log, end_offset in list(self._syncing.items()):
+            if self._is_done(log, end_offset, now):
                 del self._syncing[log]
         while self._unsynced and len(self._syncing) < limit:
             log = self._unsynced.pop()
@@ -250,6 +273,7 @@ class Journal:
         return not self._syncing
 
     def _is_done(self, log: LogState, end: int, now: Now) -> bool:
+        """Return whether a log is synced up to `end`, or has failed. If neither is so, ask it to sync."""
         if log.segment_synced_offset() >= end:
             return True
         if log.is_offline:
@@ -261,8 +285,8 @@ class Journal:
     def _retire(self, file: JournalFile, *, may_reuse: bool) -> Script[None]:
         """End the checkpoint: restore the segments of failed logs, then remove the file or make it the spare."""
         # Only a log's last written segment can be unsynced. That of a deleted log is not there.
-        lasts = [log.segment_before(log.written_offset).file for log in self._failed if log.segments]
-        if segments := (yield from replay.existing(lasts)):
+        last_segments = [log.segment_before(log.written_offset).file for log in self._failed if log.segments]
+        if segments := (yield from replay.existing(last_segments)):
             writes: replay.SegmentWrites = {}
             yield from replay.read_writes(self.out, file.id, file.size_bytes, writes)
             yield from replay.restore(writes, segments)
@@ -314,8 +338,8 @@ class Journal:
         for file in self.files:
             for log, base_offset in file.logs.items():
                 held.setdefault(log.directory, base_offset)
-        for log, chunk in queue.writes:
-            held.setdefault(log.directory, chunk.segment.base_offset)
+        for log, write in queue.writes:
+            held.setdefault(log.directory, write.segment.base_offset)
         blocked, queue.blocked = queue.blocked, {}
         for log in blocked:
             writer.flush(log, now)

@@ -1,4 +1,7 @@
-"""What the logs of a node see of its journal. `journal.py` acts on it at the end of the turn."""
+"""The part of a node's write-ahead journal that its logs use: a queue of writes, and requests for a checkpoint.
+
+`journal.py` explains the journal, and acts on the queue at the end of each turn of the event loop.
+"""
 
 from typing import Final, Generic, TypeVar
 
@@ -12,7 +15,10 @@ W = TypeVar("W")
 
 
 class JournalQueue(Generic[L, W]):
-    """The writes W of logs L that wait for the journal's next sync, and the logs' requests."""
+    """The writes that wait for the journal's next sync, and the logs' requests.
+
+    `L` is the type of a log and `W` that of a write. They are parameters because the log's module imports this one.
+    """
 
     __slots__ = ("blocked", "held", "is_checkpoint_due", "is_disk_full", "is_open", "writes")
 
@@ -21,7 +27,9 @@ class JournalQueue(Generic[L, W]):
         """Whether the journal takes writes."""
         self.writes: list[tuple[L, W]] = []
         self.held: dict[File, int] = {}
-        """The directories for which a crash may leave entries, each with the base offset of the oldest such segment."""
+        """The log directories that have entries in the journal, each with the base offset of its oldest such
+        segment.
+        """
         self.blocked: dict[L, None] = {}
         """The logs to flush after the next checkpoint."""
         self.is_checkpoint_due = False
