@@ -63,7 +63,7 @@ class Producers:
     def check(self, header: Header) -> ErrorCode | Duplicate | None:
         """Return None if a batch may be appended, or else the reason. The state does not change."""
         state = self._states.get(header.producer_id)
-        if header.attributes & 0x20:  # markers have no sequence
+        if header.attributes & 0x20:  # a control batch: markers have no sequence
             return None
         if state is None:
             awaited = self._awaited.get(header.producer_id)
@@ -77,9 +77,8 @@ class Producers:
             return ErrorCode.INVALID_PRODUCER_EPOCH
         if header.producer_epoch > epoch:
             return None if first_sequence == 0 else ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-        if first_sequence == (
-            (batches[-1][1] + 1) % SEQUENCES if batches else 0
-        ):  # none: a marker began the epoch
+        # The usual case: the next sequence. No batch is remembered if a marker began the epoch.
+        if first_sequence == ((batches[-1][1] + 1) % SEQUENCES if batches else 0):
             return None
         last_sequence = (first_sequence + header.last_offset_delta) % SEQUENCES
         for batch in batches:
@@ -103,9 +102,8 @@ class Producers:
         if state is None or (header.is_transactional and header.producer_epoch < state[0]):
             return False
         durable_offsets = [base_offset for _, _, base_offset in state[1] if base_offset < durable_offset]
-        return (
-            not durable_offsets or header.base_offset in durable_offsets
-        )  # none: a crash may lose all remembered batches
+        # If no remembered batch is durable, a crash may lose them all, and older batches then decide the state.
+        return not durable_offsets or header.base_offset in durable_offsets
 
     def update(self, header: Header, base_offset: int, wall_ms: int) -> None:
         """Note a batch that passed `check` and now has its offset."""
@@ -121,7 +119,7 @@ class Producers:
         self._undo.append((base_offset, producer, state))
         same_epoch = state is not None and state[0] == header.producer_epoch
         batches = state[1] if state is not None and same_epoch else ()
-        if not header.attributes & 0x20:
+        if not header.attributes & 0x20:  # not a control batch
             first_sequence = header.base_sequence
             newest = (first_sequence, (first_sequence + header.last_offset_delta) % SEQUENCES, base_offset)
             batches = batches[1 - BATCHES_KEPT :] + (newest,)  # noqa: RUF005  # a star makes a list first

@@ -432,7 +432,7 @@ class LogState:
     @property
     def lacks_originals(self) -> bool:
         """Whether a hold's owner has yet to read batches that reached this replica compacted, or not at all."""
-        for initial in self.config.holds:  # noqa: SIM110  # likewise
+        for initial in self.config.holds:  # cheaper than a generator
             if initial.needs_originals and self.hold(initial).keep_from < self.altered_offset:
                 return True
         return False

@@ -79,32 +79,33 @@ def _write(log: LogState, now: Now) -> None:
         log.out.effects.append(Write(write.segment.file, write.position, write.buffers, write.token))
 
 
-def _fits_journal(log: LogState, chunk: PendingWrite) -> bool:
+def _fits_journal(log: LogState, write: PendingWrite) -> bool:
     """Return whether the journal is to sync a write.
 
     The first write of a segment is always direct, because a replay of the journal creates no files.
     """
     if log.journal is None or not log.journal.is_open:
         return False
-    return log.config.flush_fsync and chunk.position > 0 and chunk.size_bytes <= WRITE_BYTES_MAX
+    return log.config.flush_fsync and write.position > 0 and write.size_bytes <= WRITE_BYTES_MAX
 
 
-def _may_write(log: LogState, chunk: PendingWrite, now: Now) -> bool:
+def _may_write(log: LogState, write: PendingWrite, now: Now) -> bool:
     """Return whether the barriers allow a write. If the log's directory is missing, start to create it."""
-    if chunk.position > 0:
+    if write.position > 0:
         return True
     if not log.has_directory:
-        if log.journal is not None and not log.leave_journal():  # a deleted log had this name
+        # The journal may still have entries of a deleted log with this name, which a replay would put into this one.
+        if log.journal is not None and not log.leave_journal():
             log.journal.blocked[log] = None
         elif not log.is_making_directory:
             log.is_making_directory = True
             run_inline(make(log.directory, log.identity[0]), log.out, partial(_on_directory, log), now)
         return False
-    if log.unnamed is not None or log.segment_synced_offset() < chunk.segment.base_offset:
+    if log.unnamed is not None or log.segment_synced_offset() < write.segment.base_offset:
         return False
     if log.config.cleanup_compact:
         log.leave_journal()  # so that the cleaner may have the rolled segment
-    log.unnamed = chunk.segment
+    log.unnamed = write.segment
     return True
 
 

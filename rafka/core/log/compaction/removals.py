@@ -123,7 +123,8 @@ class Removals:
 
     def save(self, directory: File, offset: int, attempt: Callable[[], int]) -> Script[None]:
         """Raise the checkpoint to an offset, durably. Raises StorageError."""
-        while self._is_saving:  # two renames have no order
+        # Two renames in flight have no order, so wait for the other save. The SyncDir is only a way to wait.
+        while self._is_saving:
             yield SyncDir(directory)
         if not self.is_saved(offset):
             yield from self._write(directory, offset, attempt)

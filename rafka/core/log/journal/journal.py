@@ -168,7 +168,8 @@ class Journal:
             if log not in file.logs:
                 file.logs[log] = write.segment.base_offset
                 if log.config.cleanup_compact and _has_rolled_after(log, write):
-                    queue.is_checkpoint_due = True  # the roll's own may have begun while this write waited
+                    # The checkpoint that the roll asked for, for the cleaner, may have begun before this write.
+                    queue.is_checkpoint_due = True
         buffers = frame(file.id, parts)
         out.effects.append(Write(file.path, file.size_bytes, buffers, out.token(self)))
         out.effects.append(Sync(file.path, out.token(self)))
@@ -305,9 +306,8 @@ class Journal:
 
     def _create(self) -> Script[None]:
         """Make an empty spare with a durable name."""
-        file = self._closed = JournalFile(
-            self.entropy.bytes(ID_BYTES), is_reused=False
-        )  # removed if a step fails
+        # The file counts as closed until it is complete, so that it is removed if a step fails.
+        file = self._closed = JournalFile(self.entropy.bytes(ID_BYTES), is_reused=False)
         ensure((yield MakeDir(JOURNAL)))
         ensure((yield SyncDir(ROOT)))
         ensure((yield Write(file.path, 0, [b""])))
@@ -345,9 +345,9 @@ class Journal:
             writer.flush(log, now)
 
 
-def _has_rolled_after(log: LogState, chunk: PendingWrite) -> bool:
+def _has_rolled_after(log: LogState, write: PendingWrite) -> bool:
     """Whether the log has begun to write a later segment."""
-    return chunk.segment is not log.active and log.direct_offset > chunk.end_offset
+    return write.segment is not log.active and log.direct_offset > write.end_offset
 
 
 def _error_of(script: Script[None]) -> Script[StorageError | None]:
