@@ -30,6 +30,7 @@ HEADER_BYTES = 61
 LENGTH_OVERHEAD = 12
 """The bytes that `length` does not count: base_offset and length themselves."""
 CRC_STARTS = 21
+"""The position of the first byte that the CRC covers, which is that of `attributes`."""
 MAGIC = 2
 
 CODEC_MASK = 0x07
@@ -56,7 +57,10 @@ _NO_HEADER = bytes(HEADER_BYTES)
 
 
 class Header:
-    """The fixed part of one batch. Hand-written slots: one is made for every batch of every request."""
+    """The fixed fields at the start of one batch.
+
+    The class has hand-written slots because one is created for every batch of every request.
+    """
 
     __slots__ = (
         "attributes",
@@ -147,7 +151,7 @@ class Header:
 
     @property
     def resets_producers(self) -> bool:
-        """Whether it is the `PRODUCER_RESET` of `marker.py`."""
+        """Whether it is the marker at which a log forgets all producers (`PRODUCER_RESET` of `marker.py`)."""
         return self.producer_id < 0 and self.attributes & (CONTROL | TRANSACTIONAL) == CONTROL | TRANSACTIONAL
 
 
@@ -176,9 +180,9 @@ def check(data: memoryview, position: int = 0) -> Header:
 
 
 def split(data: memoryview) -> list[Batch]:
-    """Cut a buffer of batches, end to end, into whole checked batches; no bytes are copied.
+    """Cut a buffer of consecutive batches into whole, checked batches; no bytes are copied.
 
-    Raises CorruptRecord at the first that fails `check`.
+    Raises CorruptRecord at the first batch that fails `check`.
     """
     size = len(data)
     header = check(data)
@@ -228,7 +232,10 @@ def batch_of_pairs(
     producer_epoch: int = -1,
     base_sequence: int = -1,
 ) -> bytearray:
-    """Build a batch of the broker's own keys and values. `builder.py` has the layout, and costs four times as much."""
+    """Build an uncompressed batch from keys and values that the broker itself writes.
+
+    `builder.py` describes the layout of a record. Its general builder costs four times as much.
+    """
     assert pairs
     batch = bytearray(_NO_HEADER)
     for delta, (key, value) in enumerate(pairs):

@@ -1,8 +1,11 @@
-"""The hashes of records and batches. That of a record covers what a consumer sees, so any client can compute it:
+"""The hashes of records and batches, on which receipts (proofs that a record is in a log) are built.
+
+The hash of a record covers what a consumer sees, so any client can compute it:
 
     SHA-256(0x00, offset i64, timestamp i64, key, value, number of headers i32, then each header's name and value)
 
-Each string of bytes follows its length as an i32, which is -1 for null. The first byte makes it a leaf of RFC 9162.
+Each string of bytes follows its length as an i32, which is -1 for null. The leading 0x00 makes the hash that of a
+leaf in a Merkle tree of RFC 9162.
 """
 
 from collections.abc import Sequence
@@ -17,8 +20,10 @@ from rafka.core.record.reader import RecordRow
 from rafka.core.types import Buffer
 
 _START: Final = Struct(">bqqi")
+"""The leading 0x00, the offset, the timestamp and the length of the key."""
 _LENGTH: Final = Struct(">i")
 _KEYLESS: Final = Struct(">bqqii")
+"""The same with a null key, followed by the length of the value."""
 _NO_HEADERS: Final = bytes(4)
 
 
@@ -29,7 +34,7 @@ def record_hash(
     value: Buffer | None,
     headers: Sequence[tuple[str, Buffer | None]],
 ) -> bytes:
-    """Return the 32 bytes that name a record. timestamp: the one that a consumer sees."""
+    """Return the 32-byte hash of a record. `timestamp` is the one that a consumer sees."""
     parts: list[Buffer] = [
         _START.pack(0, offset, timestamp, -1 if key is None else len(key)),
         key or b"",
@@ -51,14 +56,18 @@ def record_hash(
 def row_hashes(rows: list[RecordRow]) -> list[bytes]:
     """Return `record_hash` of each record, at less cost for those without headers."""
     return [
-        record_hash(offset, time, key, value, headers)
+        record_hash(offset, timestamp, key, value, headers)
         if headers or value is None
         else sha256(
-            _KEYLESS.pack(0, offset, time, -1, len(value)) + value + _NO_HEADERS
+            _KEYLESS.pack(0, offset, timestamp, -1, len(value)) + value + _NO_HEADERS
             if key is None
-            else _START.pack(0, offset, time, len(key)) + key + _LENGTH.pack(len(value)) + value + _NO_HEADERS
+            else _START.pack(0, offset, timestamp, len(key))
+            + key
+            + _LENGTH.pack(len(value))
+            + value
+            + _NO_HEADERS
         ).digest()
-        for key, value, headers, time, offset in rows
+        for key, value, headers, timestamp, offset in rows
     ]
 
 

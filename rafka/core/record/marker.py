@@ -27,11 +27,12 @@ class ProducerIdAndEpoch:
 
 @value
 class TransactionMarker:
-    """The end of a transaction. coordinator_epoch: that of the transaction coordinator which ended it."""
+    """The commit or abort of a transaction in one partition."""
 
     producer: ProducerIdAndEpoch
     is_commit: bool
     coordinator_epoch: int
+    """The epoch of the transaction coordinator that ended the transaction."""
 
 
 PRODUCER_RESET = TransactionMarker(ProducerIdAndEpoch(-1, -1), True, -1)
@@ -50,9 +51,9 @@ def marker_of(header: Header, record: Record) -> TransactionMarker | None:
     key, content = record.key or b"", record.value or b""
     if len(key) < _key.size or len(content) < _value.size:
         return None
-    _, kind = _key.unpack_from(key)
-    if kind not in (_ABORT, _COMMIT):
+    _, control_type = _key.unpack_from(key)
+    if control_type not in (_ABORT, _COMMIT):
         return None
     _, coordinator_epoch = _value.unpack_from(content)
     producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
-    return TransactionMarker(producer, kind == _COMMIT, coordinator_epoch)
+    return TransactionMarker(producer, control_type == _COMMIT, coordinator_epoch)

@@ -1,6 +1,15 @@
 """Bulk decoding of a batch into tuples or plain values; an object per record would double the cost.
 
-Most length fields take one or two bytes, which is inline; `read_varint` does the rest. `builder.py` has the layout.
+A record is its length, one byte of attributes, a timestamp delta, an offset delta, the key, the value and the
+headers (`builder.py` has the details). Numbers and lengths are zigzag varints. Most take one or two bytes, and the
+loops decode those inline to save a call; `read_varint` does the rest. In the inline code:
+
+    byte < 0x80            this is the last byte of the varint
+    byte & 1               in the first byte: the number is negative
+    not byte & 0x81        a number of one byte that is not negative; its value is byte >> 1
+    raw >> 1 ^ -(raw & 1)  the signed value of the bits `raw`
+
+The loops do not check bounds. Their callers turn an IndexError into CorruptRecord.
 """
 
 import re
@@ -20,14 +29,14 @@ RecordRow = tuple[bytes | None, bytes | None, Headers, int, int]
 UNPACKED_BYTES_MAX = 256 << 20
 """The largest decompressed size of a batch; a larger one is refused as corrupt."""
 TIMES = 1 << 63
-"""A timestamp has 64 bits and wraps on overflow, as in Java."""
+"""Timestamps lie in the range from -TIMES to TIMES - 1. They wrap on overflow, as a long does in Java."""
 NULL = 1
 """The varint of -1, the length of a null field."""
 
 
 @value
 class RecordTails:
-    """Records as three columns. A tail is a record's key, value and headers, as a batch encodes them."""
+    """The records of a batch as three columns. A *tail* is a record's key, value and headers, still encoded."""
 
     tails: list[bytes]
     times: list[int]
@@ -62,9 +71,10 @@ def values_of(batch: Buffer, codecs: Codecs | None = None) -> list[bytes | None]
     """Read only the values of one checked batch; other fields are not validated. Raises CorruptRecord."""
     header = Header(batch)
     data = _body(batch, header, codecs)
-    short = _short_record().findall(data)
-    if len(short) == header.count and short and short[-1]:
-        return [field[1:] for field in short]
+    short_values = _short_record().findall(data)
+    # The pattern has read the whole batch only if its last match is a value, not the catch-all.
+    if len(short_values) == header.count and short_values and short_values[-1]:
+        return [field[1:] for field in short_values]
     try:
         values, end = _values(data, header.count)
     except IndexError as error:
@@ -79,23 +89,23 @@ def tails_of(batch: Buffer, codecs: Codecs | None = None) -> RecordTails:
     header = Header(batch)
     data = _body(batch, header, codecs)
     try:
-        found, end = _tails(data, header)
+        columns, end = _tails(data, header)
     except IndexError as error:
         raise CorruptRecord(len(data), "the data ends inside a record") from error
     if end != len(data):
         raise CorruptRecord(end, "the last record does not end with the data")
     if header.attributes & LOG_APPEND_TIME:
-        found.times[:] = [header.max_timestamp] * header.count
-    elif found.times and not -TIMES <= min(found.times) <= max(found.times) < TIMES:
-        found.times[:] = [(time + TIMES) % (2 * TIMES) - TIMES for time in found.times]
-    return found
+        columns.times[:] = [header.max_timestamp] * header.count
+    elif columns.times and not -TIMES <= min(columns.times) <= max(columns.times) < TIMES:
+        columns.times[:] = [(time + TIMES) % (2 * TIMES) - TIMES for time in columns.times]
+    return columns
 
 
 def fields_in(tail: bytes) -> tuple[bytes | None, bytes | None, Headers]:
     """Return the key, value and headers of a tail. Raises CorruptRecord."""
-    key, at = _bytes(tail, 0, len(tail))
-    content, at = _bytes(tail, at, len(tail))
-    return key, content, _headers(tail, at, len(tail))[0]
+    key, position = _bytes(tail, 0, len(tail))
+    content, position = _bytes(tail, position, len(tail))
+    return key, content, _headers(tail, position, len(tail))[0]
 
 
 @cache
@@ -119,86 +129,92 @@ def _body(batch: Buffer, header: Header, codecs: Codecs | None, limit: int = UNP
 
 
 def _rows(data: bytes, header: Header, count: int) -> tuple[list[RecordRow], int]:
+    """Decode `count` records from the start of `data`, and return them with the position after the last."""
     base_offset, base_time = header.base_offset, header.base_timestamp
-    late = header.max_timestamp if header.attributes & LOG_APPEND_TIME else None
+    log_append_time = header.max_timestamp if header.attributes & LOG_APPEND_TIME else None
     rows: list[RecordRow] = []
     add, earliest = rows.append, -TIMES
-    at = 0
+    position = 0
     for _ in range(count):
-        start = at
-        if (size := data[at]) < 0x80:
-            end = (at := at + 1) + (size >> 1)
-        elif (more := data[at + 1]) < 0x80 and not size & 1:
-            end = (at := at + 2) + ((size & 0x7F | more << 7) >> 1)
+        start = position
+        if (size := data[position]) < 0x80:
+            end = (position := position + 1) + (size >> 1)
+        elif (second := data[position + 1]) < 0x80 and not size & 1:
+            end = (position := position + 2) + ((size & 0x7F | second << 7) >> 1)
         else:
-            end, at = _end(data, at)
-        time = data[at + 1]  # behind the attributes
+            end, position = _end(data, position)
+        time = data[position + 1]  # behind the attributes
         if time < 0x80:
-            time, at = time >> 1 ^ -(time & 1), at + 2
-        elif (more := data[at + 2]) < 0x80:
-            time, at = (time & 0x7F | more << 7) >> 1 ^ -(time & 1), at + 3
-        elif (most := data[at + 3]) < 0x80:
-            time, at = (time & 0x7F | (more & 0x7F) << 7 | most << 14) >> 1 ^ -(time & 1), at + 4
+            time, position = time >> 1 ^ -(time & 1), position + 2
+        elif (second := data[position + 2]) < 0x80:
+            time, position = (time & 0x7F | second << 7) >> 1 ^ -(time & 1), position + 3
+        elif (third := data[position + 3]) < 0x80:
+            time, position = (
+                (time & 0x7F | (second & 0x7F) << 7 | third << 14) >> 1 ^ -(time & 1),
+                position + 4,
+            )
         else:
-            time, at = read_varint(data, at + 1)
-        offset = data[at]
+            time, position = read_varint(data, position + 1)
+        offset = data[position]
         if offset < 0x80:
-            offset, at = offset >> 1, at + 1
-        elif (more := data[at + 1]) < 0x80:
-            offset, at = (offset & 0x7F | more << 7) >> 1, at + 2
-        elif (most := data[at + 2]) < 0x80:
-            offset, at = (offset & 0x7F | (more & 0x7F) << 7 | most << 14) >> 1, at + 3
+            offset, position = offset >> 1, position + 1
+        elif (second := data[position + 1]) < 0x80:
+            offset, position = (offset & 0x7F | second << 7) >> 1, position + 2
+        elif (third := data[position + 2]) < 0x80:
+            offset, position = (offset & 0x7F | (second & 0x7F) << 7 | third << 14) >> 1, position + 3
         else:
-            offset, at = _offset_delta(data, at)
-        if (size := data[at]) == NULL:
-            key, at = None, at + 1
+            offset, position = _offset_delta(data, position)
+        if (size := data[position]) == NULL:
+            key, position = None, position + 1
         elif size > 0x7F:
-            key, at = _bytes(data, at, end)
+            key, position = _bytes(data, position, end)
         else:
-            key = data[at + 1 : (at := at + 1 + (size >> 1))]
-        if not (size := data[at]) & 0x81:
-            value: bytes | None = data[at + 1 : (at := at + 1 + (size >> 1))]
-        elif not size & 1 and (more := data[at + 1]) < 0x80:
-            value = data[at + 2 : (at := at + 2 + ((size & 0x7F | more << 7) >> 1))]
+            key = data[position + 1 : (position := position + 1 + (size >> 1))]
+        if not (size := data[position]) & 0x81:
+            value: bytes | None = data[position + 1 : (position := position + 1 + (size >> 1))]
+        elif not size & 1 and (second := data[position + 1]) < 0x80:
+            value = data[position + 2 : (position := position + 2 + ((size & 0x7F | second << 7) >> 1))]
         else:
-            value, at = _bytes(data, at, end)
-        headers, at = _headers(data, at, end) if data[at] else ((), at + 1)
-        if at != end:
+            value, position = _bytes(data, position, end)
+        headers, position = _headers(data, position, end) if data[position] else ((), position + 1)
+        if position != end:
             raise CorruptRecord(start, "a record whose length is not its content's")
-        time = base_time + time if late is None else late
+        time = base_time + time if log_append_time is None else log_append_time
         if not earliest <= time < TIMES:  # the broker may have validated only the header
             time = (time + TIMES) % (2 * TIMES) - TIMES
         add((key, value, headers, time, base_offset + offset))
-    return rows, at
+    return rows, position
 
 
 def _values(data: bytes, count: int) -> tuple[list[bytes | None], int]:
+    """Decode only the values of `count` records, and return them with the position after the last record."""
     values: list[bytes | None] = []
     add = values.append
     end = 0
     for _ in range(count):
-        end, at = _end(data, end) if data[end] > 0x7F else (end + 1 + (data[end] >> 1), end + 1)
-        at += 1  # attributes
-        while data[at] > 0x7F:  # timestamp
-            at += 1
-        at += 1
-        while data[at] > 0x7F:  # offset
-            at += 1
-        if (size := data[at + 1]) == NULL:
-            at += 2
+        end, position = _end(data, end) if data[end] > 0x7F else (end + 1 + (data[end] >> 1), end + 1)
+        position += 1  # attributes
+        while data[position] > 0x7F:  # timestamp
+            position += 1
+        position += 1
+        while data[position] > 0x7F:  # offset
+            position += 1
+        if (size := data[position + 1]) == NULL:
+            position += 2
         else:
-            _, at = _bytes(data, at + 1, end)
-        if (size := data[at]) > 0x7F or size & 1:
-            value, at = _bytes(data, at, end)
+            _, position = _bytes(data, position + 1, end)
+        if (size := data[position]) > 0x7F or size & 1:
+            value, position = _bytes(data, position, end)
         else:
-            value = data[at + 1 : (at := at + 1 + (size >> 1))]
-        if at >= end:
-            raise CorruptRecord(at, "a field longer than its record")
+            value = data[position + 1 : (position := position + 1 + (size >> 1))]
+        if position >= end:
+            raise CorruptRecord(position, "a field longer than its record")
         add(value)
     return values, end
 
 
 def _tails(data: bytes, header: Header) -> tuple[RecordTails, int]:
+    """Split the records into tails, and return them with the position after the last record."""
     base_offset, base_time, has_gaps = (
         header.base_offset,
         header.base_timestamp,
@@ -206,31 +222,33 @@ def _tails(data: bytes, header: Header) -> tuple[RecordTails, int]:
     )
     tails: list[bytes] = []
     times: list[int] = []
+    # Without gaps the offsets are consecutive. The `min` keeps a corrupt count from exhausting memory.
     offsets: list[int] = (
         [] if has_gaps else list(range(base_offset, base_offset + min(header.count, len(data))))
     )
     end = 0
     for _ in range(header.count):
+        # Each branch finds the end of the record, and leaves `position` after the attributes.
         if not (size := data[end]) & 0x81:
-            end = (at := end + 2) + (size >> 1) - 1
-        elif not size & 1 and (more := data[end + 1]) < 0x80:
-            end = (at := end + 3) + ((size & 0x7F | more << 7) >> 1) - 1
+            end = (position := end + 2) + (size >> 1) - 1
+        elif not size & 1 and (second := data[end + 1]) < 0x80:
+            end = (position := end + 3) + ((size & 0x7F | second << 7) >> 1) - 1
         else:
-            end, at = _end(data, end)
-            at += 1  # attributes
-        if (time := data[at]) < 0x80:
-            time, at = time >> 1 ^ -(time & 1), at + 1
+            end, position = _end(data, end)
+            position += 1  # attributes
+        if (time := data[position]) < 0x80:
+            time, position = time >> 1 ^ -(time & 1), position + 1
         else:
-            time, at = read_varint(data, at)
+            time, position = read_varint(data, position)
         times.append(base_time + time)
         if has_gaps:
-            offset, at = _offset_delta(data, at)
+            offset, position = _offset_delta(data, position)
             offsets.append(base_offset + offset)
         else:
-            while data[at] > 0x7F:
-                at += 1
-            at += 1
-        tails.append(data[at:end])
+            while data[position] > 0x7F:
+                position += 1
+            position += 1
+        tails.append(data[position:end])
     return RecordTails(tails, times, offsets), end
 
 
@@ -251,6 +269,7 @@ def _offset_delta(data: bytes, at: int) -> tuple[int, int]:
 
 
 def _bytes(data: bytes, at: int, end: int) -> tuple[bytes | None, int]:
+    """Read a field with its length, in a record that ends at `end`. Return it (None: null) and the next position."""
     length, start = read_varint(data, at)
     if length < 0:
         return None, start

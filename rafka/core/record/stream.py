@@ -1,11 +1,12 @@
 """The broker's reader of records: it goes through a batch of any size in bounded steps and bounded memory.
 
-Produce validation, compaction and lookups by time share it. Their work is a `CpuSteps` generator, which yields
-the estimated CPU time of each step, so that the caller can let the event loop serve other clients in between. The
-estimates are constants, because the core reads no clock.
+Produce validation, compaction and lookups by time share it. Their work is a `CpuSteps` generator, which yields the
+estimated CPU time of each step in nanoseconds, so that the caller can let the event loop serve other clients in
+between. The estimates are constants, because the core reads no clock.
 
-A record is readable if Kafka's `DefaultRecord` can read it; `builder.py` has the layout. Memory holds one piece of
-decompressed data or one record, whichever is larger, and the whole batch only up to CACHE_BYTES.
+A batch is decompressed in *pieces*, and each piece is parsed in *runs* of about RUN_ITEMS *items*, where an item is
+a record or a record header. Memory holds one piece or one record, whichever is larger, and the whole batch only up
+to CACHE_BYTES. A record is readable if Kafka's `DefaultRecord` can read it; `builder.py` has the layout.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator
@@ -23,6 +24,7 @@ T = TypeVar("T")
 CpuSteps: TypeAlias = Generator[int, None, T]
 
 PIECE_NS = 20_000
+"""The estimated fixed cost of one piece."""
 ITEM_NS = 1_500
 """The estimated cost of a record, and of a record header."""
 DECOMPRESSED_BYTE_NS = 2
@@ -32,7 +34,9 @@ TURN_NS = 1_500_000
 
 RUN_ITEMS = 512
 HEADERS_MAX = 1 << 16
+"""The most headers that one record may have."""
 CACHE_BYTES = 8 << 20
+"""A batch up to this size is kept in memory, so that a second pass need not decompress and parse it again."""
 LAYOUT_BYTES = 200
 """The memory that one RecordLayout takes."""
 VARINT_BYTES_MAX = 5
@@ -89,44 +93,53 @@ class RecordStream:
         if self._header.codec == NONE or not self._header.count:
             return (self._body,)
         if self._cache is not None:
-            return [memoryview(data)[found[0][0] : found[-1][2]] for data, found, _ in self._cache]
+            return [memoryview(data)[records[0][0] : records[-1][2]] for data, records, _ in self._cache]
         limit = self._bounds.record_bytes
         return self._codecs.decompress_pieces(self._header.codec, self._body, limit, self._topic)
 
     def _runs(self) -> Iterator[RecordRun]:
+        """Decompress and parse the batch, and yield each run with its cost."""
         count, is_compressed = self._header.count, self._header.codec != NONE
         cache: list[RecordRun] = []
         pending: list[Buffer] = []
-        seen = all_items = total = held = needed = 0
-        is_small = True
+        record_count = item_count = total_bytes = pending_bytes = needed_bytes = 0
+        fits_cache = True
         for piece in self.data():
             pending.append(piece)
-            total, held = total + len(piece), held + len(piece)
+            total_bytes, pending_bytes = total_bytes + len(piece), pending_bytes + len(piece)
             cost = PIECE_NS + (len(piece) * DECOMPRESSED_BYTE_NS if is_compressed else len(piece) >> 3)
             if is_compressed:
-                self._check_size(total, min(held, needed))
-            if held < needed:
+                self._check_size(total_bytes, min(pending_bytes, needed_bytes))
+            # The next record is still incomplete. The empty run lets the caller account for the decompression.
+            if pending_bytes < needed_bytes:
                 yield b"", [], cost
                 continue
-            data, at, needed = b"".join(pending), 0, 0
+            data, position, needed_bytes = b"".join(pending), 0, 0
             pending.clear()
-            while not needed:
-                records, at, needed, items = _next_run(data, at)
-                seen, all_items = seen + len(records), all_items + items
-                if all_items > self._bounds.items:
-                    raise TooLarge(at, f"the batch has more than {self._bounds.items} records and headers")
-                if seen > count:
-                    raise CorruptRecord(at, f"the batch has more than the {count} records in its header")
-                is_small = total + seen * LAYOUT_BYTES <= CACHE_BYTES
-                if is_small and records:
+            while not needed_bytes:
+                records, position, needed_bytes, items = _next_run(data, position)
+                record_count, item_count = record_count + len(records), item_count + items
+                if item_count > self._bounds.items:
+                    raise TooLarge(
+                        position, f"the batch has more than {self._bounds.items} records and headers"
+                    )
+                if record_count > count:
+                    raise CorruptRecord(
+                        position, f"the batch has more than the {count} records in its header"
+                    )
+                fits_cache = total_bytes + record_count * LAYOUT_BYTES <= CACHE_BYTES
+                if fits_cache and records:
+                    # A pass over the cache is counted at a quarter of the cost of parsing.
                     cache.append((data, records, items * ITEM_NS >> 2))
                 yield data, records, cost + items * ITEM_NS
                 cost = 0
-            if held := len(data) - at:
-                pending.append(data[at:])
-        if held or seen < count:
-            raise CorruptRecord(total, f"expected {count} records, found {seen} and {held} more bytes")
-        self._cache = cache if is_small else None
+            if pending_bytes := len(data) - position:
+                pending.append(data[position:])
+        if pending_bytes or record_count < count:
+            raise CorruptRecord(
+                total_bytes, f"expected {count} records, found {record_count} and {pending_bytes} more bytes"
+            )
+        self._cache = cache if fits_cache else None
 
     def _check_size(self, batch_bytes: int, record_bytes: int) -> None:
         if batch_bytes > self._bounds.batch_bytes:
@@ -141,15 +154,15 @@ def read_at_once(data: bytes, count: int, spare_ns: int) -> tuple[list[RecordLay
     Raises CorruptRecord unless there are exactly `count` readable records, and TooLarge beyond a cost of `spare_ns`.
     """
     records: list[RecordLayout] = []
-    cost, at, needed = PIECE_NS + (len(data) >> 3), 0, 0
-    while not needed:
-        run, at, needed, items = _next_run(data, at)
+    cost, position, needed_bytes = PIECE_NS + (len(data) >> 3), 0, 0
+    while not needed_bytes:
+        run, position, needed_bytes, items = _next_run(data, position)
         records += run
         cost += items * ITEM_NS
         if cost > spare_ns:
-            raise TooLarge(at, "the batch takes more than one turn")
-    if at < len(data) or len(records) != count:
-        raise CorruptRecord(at, f"expected {count} records")
+            raise TooLarge(position, "the batch takes more than one turn")
+    if position < len(data) or len(records) != count:
+        raise CorruptRecord(position, f"expected {count} records")
     return records, cost
 
 
@@ -218,60 +231,71 @@ def _next_run(data: bytes, start: int) -> tuple[list[RecordLayout], int, int, in
 
 
 def _parse(data: bytes, start: int) -> tuple[list[RecordLayout], int, int, int]:
-    """Parse whole records from `start` on. Short varints are read inline, which halves the cost.
+    """Parse one run of whole records from `start` on. Short varints are read inline, which halves the cost.
 
-    Returns the records, their end, the size that the incomplete next record has at least (0: the run is full), and
-    the number of records and headers.
+    The result has four parts:
+
+    - the records;
+    - the position after them;
+    - the least size of the next record, if `data` ends inside or before it, and 0 if the run is full;
+    - the number of records and headers.
+
+    `raw` is a varint whose zigzag encoding is not undone: the lowest bit is the sign, and `raw >> 1` is a length.
     """
     records: list[RecordLayout] = []
     size, items = len(data), 0
     while items < RUN_ITEMS:
         if size - start < VARINT_BYTES_MAX:  # shorter than any record
             return records, start, VARINT_BYTES_MAX, items
+        # The length of the record.
         if (raw := data[start]) < 0x80:
-            at = start + 1
-        elif (more := data[start + 1]) < 0x80:
-            raw, at = raw - 0x80 + (more << 7), start + 2
+            position = start + 1
+        elif (second := data[start + 1]) < 0x80:
+            raw, position = raw - 0x80 + (second << 7), start + 2
         else:
-            raw, at = _raw(data, start)
+            raw, position = _raw(data, start)
         if raw & 1:
             raise CorruptRecord(start, "a record has a negative length")
-        end = at + (raw >> 1)
+        end = position + (raw >> 1)
         if end > size:
             return records, start, end - start, items
-        if (raw := data[at + 1]) < 0x80:  # after the attributes
-            time, after_time = (raw >> 1) ^ -(raw & 1), at + 2
+        if (raw := data[position + 1]) < 0x80:  # after the attributes
+            time_delta, after_time = (raw >> 1) ^ -(raw & 1), position + 2
         else:
-            time, after_time = read_varint(data, at + 1)
+            time_delta, after_time = read_varint(data, position + 1)
+        # The offset delta.
         if (raw := data[after_time]) < 0x80:
-            at = after_time + 1
-        elif (more := data[after_time + 1]) < 0x80:
-            raw, at = raw - 0x80 + (more << 7), after_time + 2
+            position = after_time + 1
+        elif (second := data[after_time + 1]) < 0x80:
+            raw, position = raw - 0x80 + (second << 7), after_time + 2
         else:
-            raw, at = _raw(data, after_time)
-        offset = (raw >> 1) ^ -(raw & 1)
-        if (raw := data[at]) < 0x80:
-            at += 1
+            raw, position = _raw(data, after_time)
+        offset_delta = (raw >> 1) ^ -(raw & 1)
+        # The key. A negative length means null.
+        if (raw := data[position]) < 0x80:
+            position += 1
         else:
-            raw, at = _raw(data, at)
-        key = None if raw & 1 else data[at : (at := at + (raw >> 1))]
-        if (raw := data[at]) < 0x80:
-            at += 1
-        elif (more := data[at + 1]) < 0x80:
-            raw, at = raw - 0x80 + (more << 7), at + 2
+            raw, position = _raw(data, position)
+        key = None if raw & 1 else data[position : (position := position + (raw >> 1))]
+        # The value, which is skipped.
+        if (raw := data[position]) < 0x80:
+            position += 1
+        elif (second := data[position + 1]) < 0x80:
+            raw, position = raw - 0x80 + (second << 7), position + 2
         else:
-            raw, at = _raw(data, at)
+            raw, position = _raw(data, position)
         if not (is_tombstone := raw & 1 == 1):
-            at += raw >> 1
-        if data[at] or at + 1 != end:
-            items += _count_headers(data, at, end)
-        records.append((start, after_time, end, time, offset, key, is_tombstone))
+            position += raw >> 1
+        # Usually one byte is left, a header count of 0.
+        if data[position] or position + 1 != end:
+            items += _count_headers(data, position, end)
+        records.append((start, after_time, end, time_delta, offset_delta, key, is_tombstone))
         start, items = end, items + 1
     return records, start, 0, items
 
 
 def _count_headers(data: bytes, at: int, end: int) -> int:
-    """Check that the headers at `at` fill the rest of their record, and count them."""
+    """Check that the headers at `position` fill the rest of their record, and count them."""
     raw, at = _raw(data, at)
     count = raw >> 1
     if raw & 1 or count > end - at:
@@ -302,7 +326,7 @@ def _raw(data: bytes, at: int) -> tuple[int, int]:
 
 
 class CpuBudget:
-    """Spreads the computation of one script over turns."""
+    """A meter of estimated CPU time, which spreads one long computation over several turns of the event loop."""
 
     __slots__ = ("_spent_ns",)
 

@@ -67,7 +67,7 @@ ENTRY_BYTES_MIN = 26
 USUAL_PACKED_BYTES = 64 << 10
 """`check_usual` unpacks no larger batch: it would probably exceed PIECE_BYTES, and be unpacked again."""
 TWIN_BATCH_NS, TWIN_ITEM_NS = 500, 10
-"""The estimated cost of `check_usual` in the compiled build."""
+"""The estimated cost of `check_usual` in the compiled build, per batch and per record or header."""
 
 _length = Struct(">i")
 _attributes = Struct(">h")
@@ -75,11 +75,12 @@ _attributes = Struct(">h")
 
 @value
 class BatchRejection:
-    """Why a batch is refused. record_errors: the index in the batch and the reason of each invalid record."""
+    """Why a produced batch is refused."""
 
     error_code: ErrorCode
     message: str
     record_errors: tuple[tuple[int, str], ...] = ()
+    """For each invalid record, its index in the batch and the reason."""
 
 
 def one_batch(data: memoryview) -> Batch | BatchRejection:
@@ -104,8 +105,8 @@ def check_header(header: Header, config: LogConfig) -> BatchRejection | None:
     """Check the size of a batch and the fields of its header."""
     size, attributes, count = header.length + LENGTH_OVERHEAD, header.attributes, header.count
     if size > config.max_message_bytes:
-        why = f"the batch has {size} bytes, but max.message.bytes is {config.max_message_bytes}"
-        return BatchRejection(ErrorCode.MESSAGE_TOO_LARGE, why)
+        reason = f"the batch has {size} bytes, but max.message.bytes is {config.max_message_bytes}"
+        return BatchRejection(ErrorCode.MESSAGE_TOO_LARGE, reason)
     if count <= 0 or header.last_offset_delta != count - 1:
         return _invalid(f"the batch counts {count} records and ends at delta {header.last_offset_delta}")
     if header.base_offset != 0:
@@ -122,25 +123,31 @@ def check_header(header: Header, config: LogConfig) -> BatchRejection | None:
             ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"codec {attributes & CODEC_MASK} is unknown"
         )
     if attributes & LOG_APPEND_TIME and config.message_timestamp_type == "LogAppendTime":
-        why = "only the broker may mark a batch of this topic as LogAppendTime"
-        errors = tuple((index, why) for index in range(min(count, RECORD_ERRORS_MAX)))
-        return BatchRejection(ErrorCode.INVALID_TIMESTAMP, why, errors)
+        reason = "only the broker may mark a batch of this topic as LogAppendTime"
+        errors = tuple((index, reason) for index in range(min(count, RECORD_ERRORS_MAX)))
+        return BatchRejection(ErrorCode.INVALID_TIMESTAMP, reason, errors)
     return None
 
 
 def needs_records(header: Header, config: LogConfig, now: WallMs) -> bool:
     """Return whether the batch may be stored only after `check_records`."""
-    codec, first, largest = header.attributes & CODEC_MASK, header.base_timestamp, header.max_timestamp
+    codec, base_timestamp, max_timestamp = (
+        header.attributes & CODEC_MASK,
+        header.base_timestamp,
+        header.max_timestamp,
+    )
     if (
         config.reads_all
         or config.compression_type not in ("producer", CODEC_NAMES[codec])
         or (codec != NONE and config.max_decompressed_message_bytes < DECOMPRESSED_BYTES_MAX)
     ):
         return True
+    # Under CreateTime the records must be read if the header's timestamps are doubtful, or if a limit may be
+    # exceeded.
     return config.message_timestamp_type == "CreateTime" and (
-        largest < first  # Sarama before 1.45.1 leaves it at -1
-        or (largest > first and header.count == 1)
-        or largest - now > config.message_timestamp_after_max_ms
+        max_timestamp < base_timestamp  # Sarama before 1.45.1 leaves it at -1
+        or (max_timestamp > base_timestamp and header.count == 1)
+        or max_timestamp - now > config.message_timestamp_after_max_ms
         or config.message_timestamp_before_max_ms < INT64_MAX
         or header.attributes & LOG_APPEND_TIME != 0
     )
@@ -157,17 +164,17 @@ def changes_codec(header: Header, config: LogConfig) -> bool:
 
 
 def check_usual(batch: Batch, config: LogConfig, codecs: Codecs, now: WallMs, topic: str = "") -> int:
-    """Read every record of a batch that passed `check_header`, without steps, and return the estimated cost.
+    """Read every record of a batch that passed `check_header` in one go, and return the estimated cost in ns.
 
-    0: only `check_records` can tell whether the batch may be stored as it is.
+    A positive result means that the batch may be stored as it is. The result is 0 if only `check_records` can tell.
     """
     view, header = batch
-    attributes, first, largest = header.attributes, header.base_timestamp, header.max_timestamp
+    attributes, base_timestamp, max_timestamp = header.attributes, header.base_timestamp, header.max_timestamp
     if (
         not config.stores_unchanged
         or attributes & LOG_APPEND_TIME
-        or first < 0
-        or not first <= largest <= now + config.message_timestamp_after_max_ms
+        or base_timestamp < 0
+        or not base_timestamp <= max_timestamp <= now + config.message_timestamp_after_max_ms
     ):
         return 0
     data: Buffer | None = view
@@ -179,7 +186,9 @@ def check_usual(batch: Batch, config: LogConfig, codecs: Codecs, now: WallMs, to
         start = 0
     if data is None:
         return 0
-    items = count_items(data, start, header.count, largest - first, items_max, config.cleanup_compact)
+    items = count_items(
+        data, start, header.count, max_timestamp - base_timestamp, items_max, config.cleanup_compact
+    )
     if items < 0:
         return 0
     if codec != NONE:
@@ -225,9 +234,11 @@ def check_records(
         if target != codec:
             limit = min(config.max_message_bytes, max(config.unpack_bytes_max, len(view)))
             setting = "max.message.bytes" if limit == config.max_message_bytes else UNPACK_LIMIT
-            why = f"the batch exceeds {setting} in the topic's compression.type"
+            reason = f"the batch exceeds {setting} in the topic's compression.type"
             level = _level(target, config)
-            body = yield from compressed(stream.data, target, codecs, limit - HEADER_BYTES, level, topic, why)
+            body = yield from compressed(
+                stream.data, target, codecs, limit - HEADER_BYTES, level, topic, reason
+            )
             return _rewritten(batch, target, body, rules.max_timestamp)
     except TooLarge as error:
         return BatchRejection(ErrorCode.MESSAGE_TOO_LARGE, f"{error.reason}: send smaller batches")
@@ -239,9 +250,10 @@ def check_records(
 def check_records_at_once(
     batch: Batch, config: LogConfig, codecs: Codecs, now: WallMs, spare_ns: int, topic: str = ""
 ) -> tuple[Batch | None, int]:
-    """Return the result of `check_records` and the sum of its costs, for an uncompressed batch of at most PIECE_BYTES.
+    """Return the result of `check_records` and the sum of its costs, for an uncompressed batch of at most
+    PIECE_BYTES.
 
-    None: `check_records` would refuse the batch, or cost more than `spare_ns`.
+    The batch in the result is None if `check_records` would refuse it, or would cost more than `spare_ns`.
     """
     view, header = batch
     target, data = _stored_codec(header, config), bytes(view[HEADER_BYTES:])
@@ -282,16 +294,16 @@ class _RecordRules:
         """Check the next records. Raises CorruptRecord for a fault that Kafka reports for the whole batch."""
         if not records:
             return
-        first = index = self._count
-        least = most = records[0][3]
+        first_index = index = self._count
+        min_time_delta = max_time_delta = records[0][3]
         has_keys = True
-        for _, _, _, time, offset, key, _ in records:
-            if offset != index and self._checks_offsets:
+        for _, _, _, time_delta, offset_delta, key, _ in records:
+            if offset_delta != index and self._checks_offsets:
                 raise CorruptRecord(0, "the offset deltas do not count up from 0")
-            if time > most:
-                most = time
-            elif time < least:
-                least = time
+            if time_delta > max_time_delta:
+                max_time_delta = time_delta
+            elif time_delta < min_time_delta:
+                min_time_delta = time_delta
             if key is None:
                 has_keys = False
             index += 1
@@ -305,23 +317,32 @@ class _RecordRules:
                 )
         is_valid = has_keys or not self._config.cleanup_compact
         if self._checks_time:
-            base = self._header.base_timestamp
-            self.max_timestamp = max(self.max_timestamp, base + most)
-            is_valid = is_valid and self._earliest <= base + least and self.max_timestamp <= self._latest
+            base_timestamp = self._header.base_timestamp
+            self.max_timestamp = max(self.max_timestamp, base_timestamp + max_time_delta)
+            is_valid = (
+                is_valid
+                and self._earliest <= base_timestamp + min_time_delta
+                and self.max_timestamp <= self._latest
+            )
         if not is_valid and len(self.errors) < RECORD_ERRORS_MAX:
-            self._collect_errors(first, records)
+            self._collect_errors(first_index, records)
 
     def _collect_errors(self, first: int, records: list[RecordLayout]) -> None:
+        """Find the records that break a rule, once `check` knows that some may. `first` is the index of
+        `records[0]`.
+        """
         for index, (_, _, _, delta, _, key, _) in enumerate(records, first):
-            time = self._header.base_timestamp + delta
+            timestamp = self._header.base_timestamp + delta
             if key is None and self._config.cleanup_compact:
                 self.errors.append((index, "a record of a compacted topic must have a key"))
-            elif self._checks_time and time != NO_TIMESTAMP and not self._earliest <= time <= self._latest:
-                side = "before" if time < self._earliest else "after"
-                why = (
-                    f"timestamp {time} is more than message.timestamp.{side}.max.ms {side} the broker's time"
-                )
-                self.errors.append((index, why))
+            elif (
+                self._checks_time
+                and timestamp != NO_TIMESTAMP
+                and not self._earliest <= timestamp <= self._latest
+            ):
+                side = "before" if timestamp < self._earliest else "after"
+                reason = f"timestamp {timestamp} is more than message.timestamp.{side}.max.ms {side} the broker's time"
+                self.errors.append((index, reason))
                 self.error_code = ErrorCode.INVALID_TIMESTAMP
         del self.errors[RECORD_ERRORS_MAX:]
 
@@ -341,6 +362,7 @@ def _check_lz4(body: memoryview) -> None:
     frame = first_frame(body)
     if frame.is_linked or frame.size_bytes != len(body):
         raise CorruptRecord(0, "lz4 data must be one frame of independent blocks")
+    # Byte 4 of an lz4 frame holds its flags.
     if body[4] & DICTIONARY:
         raise CorruptRecord(4, "an lz4 frame must not name a dictionary")
     for start, end, _ in frame.blocks[:-1]:
@@ -362,6 +384,7 @@ def _corrected(batch: Batch, max_timestamp: int) -> Batch:
 
 
 def _rewritten(batch: Batch, codec: int, body: bytes | memoryview, max_timestamp: int) -> Batch:
+    """Return a new batch with the header of `batch` and this body, codec and largest timestamp, as CreateTime."""
     view, header = batch
     copy = bytearray(view[:HEADER_BYTES])
     copy += body

@@ -1,7 +1,8 @@
 """Bulk encoding of records that have only a value, such as the lines of a file.
 
-Such records differ only in the value, two lengths and the offset. All pieces but the value come from tables, and one
-`join` assembles them at a tenth of the cost of encoding each record. `builder.py` has the layout.
+Such records differ only in the value, two lengths and the offset delta. All pieces but the value come from tables,
+and one `join` assembles them at a tenth of the cost of encoding each record. `builder.py` has the layout of a
+record.
 """
 
 from collections.abc import Sequence
@@ -12,7 +13,10 @@ from rafka.core.record.varint import write_varint
 SHORT = 1 << 6
 """The number of offset deltas that take one byte."""
 BLOCK = 1 << 13
-"""The number that take at most two. Within each later block of this size, only the first two bytes differ."""
+"""The number of offset deltas that take at most two bytes.
+
+Within each later block of this many deltas, only the first two bytes of the varints differ.
+"""
 
 
 def pack_values(values: Sequence[bytes]) -> bytes:
@@ -22,20 +26,27 @@ def pack_values(values: Sequence[bytes]) -> bytes:
         end = min(1 << len(values).bit_length(), BLOCK)  # the whole table takes milliseconds to build
         packed.append(_pack(values[SHORT:BLOCK], _deltas(SHORT, end), b""))
     for block in range(1, (len(values) + BLOCK - 1) // BLOCK):
-        some = values[block * BLOCK : (block + 1) * BLOCK]
-        packed.append(_pack(some, _beginnings(), _varint(block >> 1 ^ -(block & 1))))
+        block_values = values[block * BLOCK : (block + 1) * BLOCK]
+        # The bytes after the first two are the block's number as an unsigned varint. `_varint` applies the zigzag
+        # encoding, so the expression undoes that in advance.
+        packed.append(_pack(block_values, _beginnings(), _varint(block >> 1 ^ -(block & 1))))
     return b"".join(packed)
 
 
 def _pack(values: Sequence[bytes], deltas: Sequence[bytes], rest: bytes) -> bytes:
-    """Pack values whose offsets begin with these deltas, one each, and end with the same rest."""
+    """Encode one record per value. The offset delta of record i is the bytes of `deltas[i]` followed by `rest`.
+
+    A record is joined from five pieces: the head (length, attributes, timestamp delta), the start of the offset
+    delta, the middle (`rest`, a null key, the value's length), the value, and a header count of 0.
+    """
     sizes = list(map(len, values))
     heads: dict[int, bytes] = {}
     middles: dict[int, bytes] = {}
     for size in set(sizes):
-        length = _varint(size)
-        heads[size] = _varint(4 + len(deltas[0] + rest + length) + size) + b"\0\0"
-        middles[size] = rest + b"\x01" + length
+        encoded_size = _varint(size)
+        # Four fields take one byte each: attributes, timestamp delta, null key and header count.
+        heads[size] = _varint(4 + len(deltas[0] + rest + encoded_size) + size) + b"\0\0"
+        middles[size] = rest + b"\x01" + encoded_size
     pieces = [b"\0"] * (5 * len(sizes))  # the last of each five: no headers
     pieces[0::5] = map(heads.__getitem__, sizes)
     pieces[1::5] = deltas[: len(sizes)]

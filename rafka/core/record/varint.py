@@ -14,31 +14,31 @@ def read_varint(data: Buffer, position: int) -> tuple[int, int]:
     """
     if position < len(data) and (byte := data[position]) < 0x80:  # the usual case: one byte
         return (byte >> 1) ^ -(byte & 1), position + 1
-    if position + 1 < len(data) and (more := data[position + 1]) < 0x80:  # lengths up to 8 KiB
-        raw = data[position] & 0x7F | more << 7
-        return (raw >> 1) ^ -(raw & 1), position + 2
+    if position + 1 < len(data) and (second_byte := data[position + 1]) < 0x80:  # lengths up to 8 KiB
+        zigzag = data[position] & 0x7F | second_byte << 7
+        return (zigzag >> 1) ^ -(zigzag & 1), position + 2
     shift = 0
-    raw = 0
-    for at in range(position, min(position + 10, len(data))):
-        byte = data[at]
-        raw |= (byte & 0x7F) << shift
+    zigzag = 0
+    for index in range(position, min(position + 10, len(data))):
+        byte = data[index]
+        zigzag |= (byte & 0x7F) << shift
         if byte < 0x80:
-            if raw >> 64:
+            if zigzag >> 64:
                 break
-            return (raw >> 1) ^ -(raw & 1), at + 1
+            return (zigzag >> 1) ^ -(zigzag & 1), index + 1
         shift += 7
     raise CorruptRecord(position, "a varint that does not end")
 
 
 def write_varint(out: bytearray, number: int) -> None:
     """Append `number` (a signed 64-bit int) to `out`."""
-    raw = (number << 1) ^ (number >> 63)
-    if not 0 <= raw < 1 << 32:  # the mask is slow in compiled code
-        raw &= 0xFFFF_FFFF_FFFF_FFFF
-    while raw > 0x7F:
-        out.append(raw & 0x7F | 0x80)
-        raw >>= 7
-    out.append(raw)
+    zigzag = (number << 1) ^ (number >> 63)
+    if not 0 <= zigzag < 1 << 32:  # the mask is slow in compiled code
+        zigzag &= 0xFFFF_FFFF_FFFF_FFFF
+    while zigzag > 0x7F:
+        out.append(zigzag & 0x7F | 0x80)
+        zigzag >>= 7
+    out.append(zigzag)
 
 
 def write_field(out: bytearray, content: bytes | None) -> None:
