@@ -219,7 +219,7 @@ def stamp(view: memoryview | bytearray, wall_ms: int, timestamp_type: int = LOG_
     """Set max_timestamp and the timestamp type (0: CreateTime) in place, and update the CRC."""
     (attributes,) = _attributes.unpack_from(view, CRC_STARTS)
     _attributes.pack_into(view, CRC_STARTS, attributes & ~LOG_APPEND_TIME | timestamp_type)
-    _base_offset.pack_into(view, 35, wall_ms)
+    _base_offset.pack_into(view, 35, wall_ms)  # max_timestamp, which is an int64 too
     _crc.pack_into(view, 17, summed(memoryview(view)[CRC_STARTS:], 0))
     return Header(view)
 

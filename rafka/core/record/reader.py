@@ -215,11 +215,9 @@ def _values(data: bytes, count: int) -> tuple[list[bytes | None], int]:
 
 def _tails(data: bytes, header: Header) -> tuple[RecordTails, int]:
     """Split the records into tails, and return them with the position after the last record."""
-    base_offset, base_time, has_gaps = (
-        header.base_offset,
-        header.base_timestamp,
-        header.count <= header.last_offset_delta,
-    )
+    base_offset = header.base_offset
+    base_time = header.base_timestamp
+    has_gaps = header.count <= header.last_offset_delta
     tails: list[bytes] = []
     times: list[int] = []
     # Without gaps the offsets are consecutive. The `min` keeps a corrupt count from exhausting memory.
@@ -252,42 +250,42 @@ def _tails(data: bytes, header: Header) -> tuple[RecordTails, int]:
     return RecordTails(tails, times, offsets), end
 
 
-def _end(data: bytes, at: int) -> tuple[int, int]:
+def _end(data: bytes, position: int) -> tuple[int, int]:
     """Return where the record that begins here ends, and where its attributes are."""
-    length, start = read_varint(data, at)
+    length, start = read_varint(data, position)
     if length < 1 or start + length > len(data):
-        raise CorruptRecord(at, f"a record of {length} bytes")
+        raise CorruptRecord(position, f"a record of {length} bytes")
     return start + length, start
 
 
-def _offset_delta(data: bytes, at: int) -> tuple[int, int]:
+def _offset_delta(data: bytes, position: int) -> tuple[int, int]:
     """Read a delta of 32 bits. With a wider one, a record's offset might not fit in 64."""
-    delta, end = read_varint(data, at)
+    delta, end = read_varint(data, position)
     if not -1 << 31 <= delta < 1 << 31:
-        raise CorruptRecord(at, "an offset delta of more than 32 bits")
+        raise CorruptRecord(position, "an offset delta of more than 32 bits")
     return delta, end
 
 
-def _bytes(data: bytes, at: int, end: int) -> tuple[bytes | None, int]:
+def _bytes(data: bytes, position: int, end: int) -> tuple[bytes | None, int]:
     """Read a field with its length, in a record that ends at `end`. Return it (None: null) and the next position."""
-    length, start = read_varint(data, at)
+    length, start = read_varint(data, position)
     if length < 0:
         return None, start
     if start + length > end:
-        raise CorruptRecord(at, "a field longer than its record")
+        raise CorruptRecord(position, "a field longer than its record")
     return data[start : start + length], start + length
 
 
-def _headers(data: bytes, at: int, end: int) -> tuple[Headers, int]:
-    count, at = read_varint(data, at)
-    if not 0 <= count <= end - at:
-        raise CorruptRecord(at, f"{count} record headers")
+def _headers(data: bytes, position: int, end: int) -> tuple[Headers, int]:
+    count, position = read_varint(data, position)
+    if not 0 <= count <= end - position:
+        raise CorruptRecord(position, f"{count} record headers")
     headers: list[tuple[str, bytes | None]] = []
     for _ in range(count):
-        start = at
-        name, at = _bytes(data, at, end)
-        content, at = _bytes(data, at, end)
+        start = position
+        name, position = _bytes(data, position, end)
+        content, position = _bytes(data, position, end)
         if name is None:
             raise CorruptRecord(start, "a record header without a key")
         headers.append((name.decode(errors="replace"), content))  # Java replaces invalid UTF-8 too
-    return tuple(headers), at
+    return tuple(headers), position

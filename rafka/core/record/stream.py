@@ -294,35 +294,35 @@ def _parse(data: bytes, start: int) -> tuple[list[RecordLayout], int, int, int]:
     return records, start, 0, items
 
 
-def _count_headers(data: bytes, at: int, end: int) -> int:
+def _count_headers(data: bytes, position: int, end: int) -> int:
     """Check that the headers at `position` fill the rest of their record, and count them."""
-    raw, at = _raw(data, at)
+    raw, position = _raw(data, position)
     count = raw >> 1
-    if raw & 1 or count > end - at:
-        raise CorruptRecord(at, "a record has an impossible number of headers")
+    if raw & 1 or count > end - position:
+        raise CorruptRecord(position, "a record has an impossible number of headers")
     if count > HEADERS_MAX:
-        raise TooLarge(at, f"a record has more than {HEADERS_MAX} headers")
+        raise TooLarge(position, f"a record has more than {HEADERS_MAX} headers")
     for _ in range(count):
-        raw, at = _raw(data, at)
+        raw, position = _raw(data, position)
         if raw & 1:
-            raise CorruptRecord(at, "a record header has no key")
-        raw, at = _raw(data, at + (raw >> 1))
+            raise CorruptRecord(position, "a record header has no key")
+        raw, position = _raw(data, position + (raw >> 1))
         if not raw & 1:
-            at += raw >> 1
-    if at != end:
-        raise CorruptRecord(at, "the length of a record does not match its fields")
+            position += raw >> 1
+    if position != end:
+        raise CorruptRecord(position, "the length of a record does not match its fields")
     return count
 
 
-def _raw(data: bytes, at: int) -> tuple[int, int]:
+def _raw(data: bytes, position: int) -> tuple[int, int]:
     """Read a 32-bit varint without undoing its zigzag: the lowest bit is the sign."""
     raw = 0
     for shift in (0, 7, 14, 21, 28):
-        byte = data[at]
-        raw, at = raw | (byte & 0x7F) << shift, at + 1
+        byte = data[position]
+        raw, position = raw | (byte & 0x7F) << shift, position + 1
         if byte < 0x80:
-            return raw, at
-    raise CorruptRecord(at, f"a varint is longer than {VARINT_BYTES_MAX} bytes")
+            return raw, position
+    raise CorruptRecord(position, f"a varint is longer than {VARINT_BYTES_MAX} bytes")
 
 
 class CpuBudget:
