@@ -1,4 +1,7 @@
-"""Turns the stand-ins of a snapshot into today's objects, under the names that `renames.toml` gives them.
+"""Turns the stand-ins of a snapshot into today's objects.
+
+A name is translated in two steps. `renames.toml` gives the name that it had in release 0.2.0, and does not change
+any more. `changes.toml`, which a tool writes, leads from that release to today's code.
 
 Shared objects stay shared, and cycles stay cycles. Names are resolved by the unpickler of `thaw`, so a migrated
 snapshot can refer to no class or function that a current one cannot.
@@ -20,15 +23,29 @@ import attrs
 from rafka.core.metadata.image import Image
 from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import SnapshotUnpickler, method_of
+from rafka.sim.snapshots.initial_values import evaluate, initial_value
 from rafka.sim.snapshots.stand_ins import StandIn
 
 RENAMES = tomllib.loads(files("rafka.sim.snapshots").joinpath("renames.toml").read_text("utf-8"))
+CHANGES = tomllib.loads(files("rafka.sim.snapshots").joinpath("changes.toml").read_text("utf-8"))
 PARTS = ("rafka.core.node.", "rafka.core.machine", "rafka.core.metadata.")
 """The modules of the objects that a node's constructor connects with each other."""
 
 AddedFields = Mapping[type, Callable[[], dict[str, object]]]
 Renames = Mapping[str, Any]
 """The tables `names`, `fields` and `methods` for one release."""
+
+
+class MissingRow(RecordingError):
+    """A snapshot does not fit today's classes, because `changes.toml` lacks the row `name` in its table `table`."""
+
+    def __init__(self, subject: str, table: str, name: str, owner: type | None = None) -> None:
+        super().__init__(f"{subject}: run `python -m tools.migrate_snapshots` in Rafka's source tree")
+        self.subject = subject
+        self.table = table
+        self.name = name
+        self.owner = owner
+        """The class of the field or method. None if the row is about a class or a function."""
 
 
 class Converter:
@@ -50,7 +67,7 @@ class Converter:
         for path, value in _renamed_fields(old, self._renames):
             if isinstance(value, StandIn) and id(value) not in self._converted:
                 part = _follow(new, path)
-                if _is_part(part) and type(part) is resolve(value.name, self._renames):
+                if part is not None and _is_part(part) and type(part) is resolve(value.name, self._renames):
                     self.adopt(value, part)
 
     def convert(self, old: object) -> Any:
@@ -60,18 +77,15 @@ class Converter:
             self._fill(self._unfilled.popleft())
         return new
 
-    def check(self, *gradual: type) -> None:
-        """Raise RecordingError unless every object has all of today's fields.
+    def complete(self, *gradual: type) -> None:
+        """Give every object the fields that it still lacks. Raises: MissingRow.
 
         gradual: classes whose objects get their fields as their work proceeds.
         """
-        for old, new in self.objects.items():
+        for new in self.objects.values():
             for name in () if isinstance(new, gradual) else declared_fields(new.__class__):
                 if not hasattr(new, name):
-                    raise RecordingError(
-                        f"{old.name} has no value for the new field {name}: "
-                        "extend ADDED in rafka/sim/snapshots/migration.py"
-                    )
+                    object.__setattr__(new, name, _value_of_new_field(new, name))
 
     def _value(self, old: Any) -> Any:
         if id(old) in self._converted:
@@ -98,17 +112,21 @@ class Converter:
         arguments = map(self._value, old.arguments)
         new = kind(*arguments) if old.is_call else kind.__new__(kind, *arguments)
         if old.fields:
-            for name, value in (_defaults(kind) | self._added.get(kind, dict)()).items():
-                object.__setattr__(new, name, value)
+            added = {today(kind, name): value for name, value in self._added.get(kind, dict)().items()}
+            for name, value in (_defaults(kind) | added).items():
+                if name in declared_fields(kind):
+                    object.__setattr__(new, name, value)
             self._register(old, new)
         return new
 
     def _method(self, old_owner: StandIn, old_name: str) -> object:
         owner = self._value(old_owner)
         name = self._renames["methods"].get(old_owner.name, {}).get(old_name, old_name)
-        if not hasattr(owner, name):
-            raise _unknown(f"method {name}", f'methods."{old_owner.name}"')
-        return method_of(owner, name)
+        kind = type(owner)
+        current_name = today(kind, name, "methods")
+        if not hasattr(owner, current_name):
+            raise MissingRow(f"unknown method {kind.__name__}.{name}", "methods", name, kind)
+        return method_of(owner, current_name)
 
     def _register(self, old: StandIn, new: object) -> None:
         self._converted[id(old)] = self.objects[old] = new
@@ -116,19 +134,29 @@ class Converter:
 
     def _fill(self, old: StandIn) -> None:
         for path, value in _renamed_fields(old, self._renames):
-            owner = _follow(self.objects[old], path[:-1])
-            if path[-1] not in declared_fields(owner.__class__):
-                raise _unknown(f"field {'.'.join(path)}", f'fields."{old.name}"')
-            object.__setattr__(owner, path[-1], self._value(value))
+            if (target := _locate(self.objects[old], path)) is not None:
+                object.__setattr__(*target, self._value(value))
+
+
+def name_of(kind: type) -> str:
+    """Return the name of a class as the tables spell it."""
+    return f"{kind.__module__.removeprefix('rafka.')}.{kind.__name__}"
+
+
+def today(kind: type, name: str, table: str = "fields") -> str:
+    """Return today's name for a field or method of release 0.2.0. For a field, it may be a dotted path or empty."""
+    current_name: str = CHANGES[table].get(name_of(kind), {}).get(name, name)
+    return current_name
 
 
 def resolve(old_name: str, renames: Renames = RENAMES) -> Any:
     """Return today's class or function for a name in a snapshot. Raises: RecordingError."""
-    module, _, name = renames["names"].get(old_name, old_name).rpartition(".")
+    released_name = renames["names"].get(old_name, old_name)
+    module, _, name = CHANGES["names"].get(released_name, released_name).rpartition(".")
     try:
         return SnapshotUnpickler(b"", None).find_class(f"rafka.{module}", name)
     except (AttributeError, ImportError, RecordingError) as error:
-        raise _unknown(f"class or function {old_name}", "names") from error
+        raise MissingRow(f"unknown class or function {released_name}", "names", released_name) from error
 
 
 @cache
@@ -155,14 +183,45 @@ def _is_part(one: object) -> bool:
     return isinstance(one, Image) or (has_identity and type(one).__module__.startswith(PARTS))
 
 
-def _follow(owner: object, path: list[str]) -> Any:
-    for name in path:
-        owner = getattr(owner, name, None)
-    return owner
+def _locate(root: Any, path: list[str]) -> tuple[Any, str] | None:
+    """Return the object and the field that a path of release 0.2.0 means today, or None if the field is obsolete."""
+    owner, field = root, ""
+    for released_name in path:
+        if field:
+            owner = getattr(owner, field)
+        kind = type(owner)
+        *parts, field = today(kind, released_name).split(".")
+        if not field:
+            return None
+        for part in parts:
+            if not hasattr(owner, part):  # the value has moved into a part that the release lacked
+                object.__setattr__(owner, part, _value_of_new_field(owner, part))
+            owner = getattr(owner, part)
+        if field not in declared_fields(owner.__class__):
+            raise MissingRow(f"unknown field {kind.__name__}.{released_name}", "fields", released_name, kind)
+    return owner, field
+
+
+def _follow(root: object, path: list[str]) -> Any:
+    """Return the value at a path of release 0.2.0, or None if there is none."""
+    target = _locate(root, path)
+    return None if target is None else getattr(*target, None)
+
+
+def _value_of_new_field(instance: object, name: str) -> object:
+    kind = type(instance)
+    if (expression := CHANGES["initial"].get(name_of(kind), {}).get(name)) is not None:
+        return evaluate(expression, instance)
+    try:
+        return initial_value(instance, name)
+    except LookupError as error:
+        raise MissingRow(
+            f"no value for the new field {kind.__name__}.{name}", "initial", name, kind
+        ) from error
 
 
 def _renamed_fields(old: StandIn, tables: Renames) -> list[tuple[list[str], object]]:
-    """Return today's path and the value of each field that is kept."""
+    """Return the path in release 0.2.0 and the value of each field that is kept."""
     renames = tables["fields"].get(old.name, {})
     return [
         (path.split("."), value) for name, value in old.fields.items() if (path := renames.get(name, name))
@@ -178,7 +237,3 @@ def _defaults(kind: type) -> dict[str, object]:
         if default is not attrs.NOTHING:
             defaults[field.name] = default
     return defaults
-
-
-def _unknown(subject: str, table: str) -> RecordingError:
-    return RecordingError(f"unknown {subject}: extend [{table}] in rafka/sim/snapshots/renames.toml")

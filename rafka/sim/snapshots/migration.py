@@ -2,12 +2,12 @@
 
     1  read the snapshot as stand-ins
     2  construct a node with the recorded settings, which has today's parts, routes and callbacks
-    3  copy the recorded state into that node, under the names in `renames.toml`
+    3  copy the recorded state into that node, under the names in `renames.toml` and `changes.toml`
     4  translate the state whose shape has changed
-    5  check that every object has all of today's fields
+    5  give every object the fields that it still lacks, as today's constructor would
 
-A new field needs nothing here if it has an attrs default, or if the node's constructor builds its object. Any other
-needs an entry in ADDED, or in `_reshape` if its value depends on the state.
+No later release is migrated. A new field usually needs nothing, and `python -m tools.migrate_snapshots` writes the
+rows for a renamed field or class. Only state whose shape changes needs code here.
 """
 
 from collections import deque
@@ -136,6 +136,7 @@ ADDED: AddedFields = {
         "log_append_time_ms": -1,
     },  # set by the append
 }
+"""Values of new fields that must be set before the translation, or that differ from the constructor's."""
 
 
 def migrate(
@@ -274,7 +275,7 @@ def _migrate_third(server: StandIn, recorded: Settings | None) -> Machine:
     machine: Machine = converter.convert(server)
     for name in SERVICES:
         node.context.services.setdefault(name, None)
-    converter.check(NativeCommand, PlainProduce)
+    converter.complete(NativeCommand, PlainProduce)
     return machine
 
 
@@ -293,7 +294,7 @@ def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
         elif isinstance(new, _OpenRequest):
             is_fetch = APIS[new.api_key].name in ("Fetch", "ShareFetch")
             new.key = CONSUMER_BYTE_RATE if is_fetch else _QUOTA_KEYS.get(new.api_key, REQUEST_PERCENTAGE)
-    converter.check(NativeCommand, PlainProduce)
+    converter.complete(NativeCommand, PlainProduce)
     return machine
 
 
@@ -312,7 +313,7 @@ def _migrate_first(server: StandIn) -> Machine:
     _bind_alarms(node)
     _bind_timeouts(node)
     _bind_reporters(node)
-    converter.check()
+    converter.complete()
     return machine
 
 

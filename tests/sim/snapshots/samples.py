@@ -3,7 +3,7 @@
     python -m tests.sim.snapshots.samples
 
 Each release runs the scenarios of `test_migration.py`. Only as many snapshots are kept as it takes to have an object
-of every class that occurs. A release never changes, so run this again only for a new release or a new scenario.
+of every class that occurs. A release never changes, so run this again only for a new scenario.
 """
 
 import lzma
@@ -15,6 +15,7 @@ from rafka.sim.replay.replayer import ReplayEntropy, life_in
 from rafka.sim.snapshots.migration import RELEASED_SOURCE, SECOND_SOURCE, THIRD_SOURCE
 from rafka.sim.snapshots.stand_ins import read_stand_ins
 from tests.releases import FIRST, SECOND, THIRD, source_of
+from tests.sim.snapshots.stored import SAMPLES
 from tests.sim.snapshots.test_migration import (
     HERE,
     SCENARIOS,
@@ -23,7 +24,6 @@ from tests.sim.snapshots.test_migration import (
     run_released,
     snapshot_of,
 )
-from tests.sim.snapshots.test_samples import SAMPLES
 
 
 def snapshots_of_first_release(base):

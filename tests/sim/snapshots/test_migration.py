@@ -22,8 +22,8 @@ from rafka.core.replication.leader import LeaderState
 from rafka.core.types import FileSlice
 from rafka.net.server import Server
 from rafka.sim.replay.replayer import Chain, Replay, ReplayEntropy, life_in
-from rafka.sim.snapshots.converter import RENAMES, Converter, declared_fields, resolve
-from rafka.sim.snapshots.migration import ADDED, SECOND_SOURCE, migrate
+from rafka.sim.snapshots.converter import RENAMES, Converter, declared_fields, name_of, resolve, today
+from rafka.sim.snapshots.migration import SECOND_SOURCE, migrate
 from rafka.sim.snapshots.stand_ins import read_stand_ins
 from tests.cli.process import ENVIRONMENT, ROOT
 from tests.releases import FIRST, SECOND, source_of
@@ -219,25 +219,28 @@ print(json.dumps({name: getattr(one, "__slots__", ()) for name, one in found.ite
     for name, fields in slots.items():
         kind, renames = resolve(name), RENAMES["fields"].get(name, {})
         for field in set(fields) - {"__weakref__"}:
-            today = renames.get(field, field).partition(".")[0]
-            assert not today or today in declared_fields(kind), f'extend [fields."{name}"] in renames.toml'
+            released_name = renames.get(field, field).partition(".")[0]
+            current_name = today(kind, released_name).partition(".")[0]
+            assert not current_name or current_name in declared_fields(kind), (
+                f"run `python -m tools.migrate_snapshots --field {name_of(kind)}.{released_name}=NEW_NAME`"
+            )
 
 
 @pytest.mark.parametrize(
     ("table", "key", "advice"),
     [
-        (RENAMES["names"], "core.node.parking.Parking", "extend [names]"),
-        (RENAMES["fields"], "core.node.quorum.Quorum", 'extend [fields."core.node.quorum.Quorum"]'),
-        (RENAMES["methods"], "core.node.quorum.Quorum", 'extend [methods."core.node.quorum.Quorum"]'),
-        (ADDED, resolve("core.log.segment.Segment"), "extend ADDED"),
+        (RENAMES["names"], "core.node.parking.Parking", "unknown class or function"),
+        (RENAMES["fields"], "core.node.quorum.Quorum", "unknown field"),
+        (RENAMES["methods"], "core.node.quorum.Quorum", "unknown method"),
     ],
-    ids=["class", "field", "method", "new field"],
+    ids=["class", "field", "method"],
 )
-def test_a_missing_entry_is_an_error_that_names_its_table(segments, monkeypatch, table, key, advice):
+def test_a_missing_entry_is_an_error_that_names_the_tool(segments, monkeypatch, table, key, advice):
     monkeypatch.delitem(table, key)
     with pytest.raises(RecordingError, match=r"cannot load .* Run `rafka replay") as error:
         next(Replay(Chain(segments[:1])).turns())
     assert advice in str(error.value)
+    assert "python -m tools.migrate_snapshots" in str(error.value)
 
 
 def test_a_snapshot_cannot_call_a_function_of_its_choice(tmp_path):

@@ -4,30 +4,25 @@ This is the quick check: it migrates snapshots that the releases once wrote (`sa
 process nor the git history. `test_migration.py` runs the releases themselves, and replays their recordings.
 """
 
-import lzma
-import pickle
-from pathlib import Path
-from types import SimpleNamespace
-
 import pytest
 
-from rafka.core.config.security.secret import Secret
-from rafka.core.recording.format import RecordingError
+from rafka.core.log.segment import Segment
+from rafka.core.node.requests.produce import DelayedProduce
 from rafka.core.recording.frozen import SnapshotUnpickler, freeze
 from rafka.sim.replay.replayer import ReplayEntropy
-from rafka.sim.snapshots.converter import resolve
+from rafka.sim.snapshots.converter import CHANGES, Converter, MissingRow, name_of
+from rafka.sim.snapshots.initial_values import initial_value
 from rafka.sim.snapshots.migration import ADDED, MIGRATED_SOURCES, RELEASED_SOURCE, migrate
-
-SAMPLES = Path(__file__).with_name("samples.pickle.xz")
-"""By the source hash of a release: its snapshots, each with the secrets of its settings."""
+from rafka.sim.snapshots.stand_ins import StandIn
+from tests.sim.snapshots.stored import stored_snapshots
+from tools.migrate_snapshots import fields_in, renamed_fields
 
 
 def migrated_classes(source):
     """Migrate the stored snapshots of a release, and return the names of the classes in the results."""
     entropy = ReplayEntropy()
     names = set()
-    for data, secrets in pickle.loads(lzma.decompress(SAMPLES.read_bytes()))[source]:
-        settings = SimpleNamespace(secrets={name: Secret(text) for name, text in secrets.items()})
+    for data, settings in stored_snapshots(source):
         unpickler = SnapshotUnpickler(freeze(migrate(data, entropy, source, settings), entropy), entropy)
         unpickler.load()  # refuses any stand-in that is left
         names |= {type(loaded).__name__ for loaded in unpickler.memo.copy().values()}
@@ -39,7 +34,52 @@ def test_stored_snapshots_get_all_of_todays_fields(source):
     assert migrated_classes(source) >= {"Log", "Traffic", "DelayedFetch", "LeaderState", "ReplicaFetcher"}
 
 
-def test_a_new_field_without_a_row_is_found(monkeypatch):
-    monkeypatch.delitem(ADDED, resolve("core.log.segment.Segment"))
-    with pytest.raises(RecordingError, match="extend ADDED"):
+def test_a_new_field_needs_no_row(monkeypatch):
+    monkeypatch.delitem(ADDED, Segment)
+    assert "Segment" in migrated_classes(RELEASED_SOURCE)
+
+
+def test_a_new_field_that_only_the_caller_knows_names_the_tool(monkeypatch):
+    monkeypatch.delitem(ADDED, DelayedProduce)
+    with pytest.raises(MissingRow, match=r"DelayedProduce.acks: run `python -m tools.migrate_snapshots`"):
         migrated_classes(RELEASED_SOURCE)
+    monkeypatch.setitem(CHANGES["initial"], name_of(DelayedProduce), {"acks": "-1"})
+    assert "DelayedProduce" in migrated_classes(RELEASED_SOURCE)
+
+
+class Example:
+    def __init__(self, size, unknown, limit=7):
+        self._size = size
+        self.queue, self.offset = [], -1
+        self.free = [size - limit for _ in range(2)]
+        self.unknown = unknown
+
+
+def test_a_new_field_gets_what_the_constructor_assigns():
+    example = Example.__new__(Example)
+    example._size = 10
+    assert [initial_value(example, name) for name in ("queue", "offset", "free")] == [[], -1, [3, 3]]
+    with pytest.raises(LookupError):
+        initial_value(example, "unknown")
+
+
+def test_a_row_carries_the_value_of_a_renamed_field(monkeypatch):
+    old = StandIn.__new__(type("Segment", (StandIn,), {"name": name_of(Segment)}))
+    old.fields = {"first_offset": 42, "obsolete": 1}
+    monkeypatch.setitem(CHANGES["fields"], old.name, {"first_offset": "base_offset", "obsolete": ""})
+    assert Converter({}).convert(old).base_offset == 42
+
+
+@pytest.mark.parametrize(
+    ("fields", "renames"),
+    [
+        ("a: int; waiters: list; c: int", {"b": "waiters"}),
+        ("x: int; y: list; c: int; new: int", {"a": "x", "b": "y"}),
+        ("a: int; other: str; c: int", {}),
+        ("a: int; either: list; neither: list; c: int", {}),
+        ("b: list; a: int; c: int", {}),
+    ],
+)
+def test_the_tool_pairs_only_fields_of_the_same_position_and_type(fields, renames):
+    released = fields_in("class C: a: int; b: list; c: int", "C")
+    assert renamed_fields(released, fields_in(f"class C: {fields}", "C")) == renames
