@@ -84,10 +84,11 @@ def renamed_fields(released: Fields, current: Fields) -> dict[str, str]:
     for _, old_start, old_end, new_start, new_end in changes:
         removed = [name for name in old_names[old_start:old_end] if name not in current]
         added = [name for name in new_names[new_start:new_end] if name not in released]
-        if len(removed) == len(added):
-            renames |= {
-                old: new for old, new in zip(removed, added, strict=True) if released[old] & current[new]
-            }
+        # A new field that resembles no removed one is really new, and does not disturb the pairing.
+        similar = [new for new in added if any(released[old] & current[new] for old in removed)]
+        if len(removed) == len(similar):
+            pairs = zip(removed, similar, strict=True)
+            renames |= {old: new for old, new in pairs if released[old] & current[new]}
     return renames
 
 

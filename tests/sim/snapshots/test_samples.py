@@ -75,6 +75,7 @@ def test_a_row_carries_the_value_of_a_renamed_field(monkeypatch):
     [
         ("a: int; waiters: list; c: int", {"b": "waiters"}),
         ("x: int; y: list; c: int; new: int", {"a": "x", "b": "y"}),
+        ("a: int; new: str; waiters: list; c: int", {"b": "waiters"}),
         ("a: int; other: str; c: int", {}),
         ("a: int; either: list; neither: list; c: int", {}),
         ("b: list; a: int; c: int", {}),
