@@ -411,9 +411,8 @@ class Server(Generic[W]):
         session = connection.session
         try:
             released = session.answer(reply.correlation, reply.body)
-        except (
-            LocalProtocolError
-        ) as error:  # our own mistake: it costs one client its answer, or its connection
+        except LocalProtocolError as error:
+            # A bug of this broker. The client gets an error in place of its answer, or else loses its connection.
             self._note("error", "answer cannot be said", conn=reply.conn, reason=str(error))
             refusal = session.error_for(reply.correlation)
             if refusal is None:
