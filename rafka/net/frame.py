@@ -1,11 +1,13 @@
 """Length-prefixed framing: cuts received bytes into frames, with few copies and without trusting announced sizes.
 
-A Kafka frame is a big-endian int32 size followed by that many bytes. A frame within one receive is returned as a
-view. A longer one is collected in its own buffer. If much of it is missing, the driver receives straight into that
-buffer (`wanted`, the effect Fill), so only the first part of a large batch is copied in.
+A Kafka frame is a big-endian int32 size followed by that many bytes. A frame that arrives within one receive is
+returned as a view. A longer one is collected in its own buffer. If much of it is missing, the buffer is *lent* to
+the I/O driver, which receives straight into it (`wanted`, and the effect Fill), so only the first part of a large
+batch is copied.
 
 The buffer is at most `GROWTH` times the bytes actually received (or `START_BYTES`), and doubles as they arrive. A
 peer that announces 100 MiB and stays silent therefore costs 64 KiB.
+
 Source: the Kafka protocol guide, "Network"; the limit is `socket.request.max.bytes`.
 """
 
@@ -26,13 +28,12 @@ FILL_BYTES_MAX = 1 << 20
 
 
 class Frames:
-    """The receiving side of one connection.
+    """The receiving side of one connection, which turns bytes into frames.
 
-    `receive` and `filled` return the completed frames in order, without their size prefix. The caller then owns each
-    view. A size that is negative or over `frame_bytes_max` raises RemoteProtocolError, and makes the connection
-    unusable because the next frame boundary is unknown.
-    setting: the name of that limit for the error message, or "".
-    rest: the data that `receive` left unread after `frames_max` frames, or None.
+    `receive` and `filled` return the completed frames in order, without their size prefix. The caller then owns
+    each view. A size that is negative or over `frame_bytes_max` raises RemoteProtocolError, and makes the
+    connection unusable because the next frame boundary is unknown. The error names `setting` as the source of the
+    limit, unless that is empty.
     """
 
     __slots__ = (
@@ -50,9 +51,11 @@ class Frames:
         """The buffer of the incomplete frame, which grows to `_frame_bytes`; None between frames."""
         self._frame_bytes = 0
         self._have = 0
+        """How many bytes of the incomplete frame have arrived."""
         self._lent = 0
         """How many bytes the driver was asked to fill; 0 when it was not."""
         self.rest: memoryview | None = None
+        """The data that `receive` left unread because it had `frames_max` frames, or None."""
         self.is_mid_frame = False
         """Whether a frame is incomplete. A peer that stops here is slow or hostile."""
 
@@ -135,24 +138,26 @@ class Frames:
         return frames
 
     def _checked(self, frame_bytes: int) -> int:
+        """Return an announced size if it is allowed, and raise RemoteProtocolError otherwise."""
         if frame_bytes < 0:
             raise RemoteProtocolError(
                 f"a frame of {frame_bytes} bytes: this does not look like Kafka's protocol"
             )
         if frame_bytes > self._frame_bytes_max:
-            what = foreign(frame_bytes)
-            if what:
-                raise RemoteProtocolError(what)
+            # The first bytes of another protocol look like a huge size. Name that protocol if it is recognised.
+            explanation = foreign(frame_bytes)
+            if explanation:
+                raise RemoteProtocolError(explanation)
             limit = f"{self._setting}={self._frame_bytes_max}".removeprefix("=")
             raise RemoteProtocolError(f"a frame of {frame_bytes} bytes is over {limit}")
         return frame_bytes
 
     def _begin(self, frame_bytes: int, first: memoryview) -> None:
-        have = len(first)
-        self._body = bytearray(min(frame_bytes, max(START_BYTES, GROWTH * have)))
+        received_bytes = len(first)
+        self._body = bytearray(min(frame_bytes, max(START_BYTES, GROWTH * received_bytes)))
         _copy(first, self._body, 0)
         self._frame_bytes = frame_bytes
-        self._have = have
+        self._have = received_bytes
 
     def _go_on(self, data: memoryview, frames: list[memoryview]) -> int:
         """Extend the incomplete frame; return how many bytes of `data` were consumed."""
@@ -165,10 +170,10 @@ class Frames:
             frame_bytes = self._checked(SIZE.unpack(self._head)[0])
             self._head = b""
             self._begin(frame_bytes, data[:0])
-        taken = min(self._frame_bytes - self._have, len(data) - position)
-        self._put(data[position : position + taken])
+        taken_bytes = min(self._frame_bytes - self._have, len(data) - position)
+        self._put(data[position : position + taken_bytes])
         frames += self._finished()
-        return position + taken
+        return position + taken_bytes
 
     def _put(self, part: memoryview) -> None:
         assert self._body is not None

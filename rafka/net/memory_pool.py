@@ -24,20 +24,20 @@ STALLED_MS = 10_000
 
 @mutable
 class MemoryPool:
-    """The request memory of one server. bytes_max: 0 or less means unlimited.
-
-    held: bytes in use; waiting: the paused connections, each with the missing bytes of its request.
-    """
+    """The account of the memory that one server's large requests hold."""
 
     bytes_max: int
+    """The limit; 0 or less means unlimited."""
     held: int = 0
+    """The bytes in use."""
     waiting: dict[ConnId, int] = field(factory=dict)
+    """The connections that are paused for lack of memory, each with the missing bytes of its request."""
     under_way: dict[ConnId, int] = field(factory=dict)
     """The cost of each connection's incomplete request."""
     whole: dict[ConnId, deque[tuple[int, int]]] = field(factory=dict)
     """The sequence number and cost of each connection's complete but unanswered requests."""
     _ahead: ConnId | None = None
-    """The connection that may exceed the limit."""
+    """The one connection that may exceed the limit, so that some request can always complete."""
     _ahead_until: int | None = None
     """The request whose response ends that permission; None while it is incomplete."""
 
@@ -49,9 +49,9 @@ class MemoryPool:
             self._ahead, self._ahead_until = conn, None
 
     def admits(self, conn: ConnId, missing: int) -> bool:
-        """Whether a connection may take more memory for its request. If not, it is added to `waiting`.
+        """Return whether a connection may take more memory for a request that still lacks `missing` bytes.
 
-        missing: bytes of the request that have not arrived.
+        If it may not, the connection is added to `waiting`.
         """
         if self.bytes_max <= 0 or self.held < self.bytes_max or self._is_ahead(conn):
             return True
@@ -67,7 +67,7 @@ class MemoryPool:
         return conn
 
     def ended(self, conn: ConnId, request: int) -> bool:
-        """Mark a connection's request as complete; return whether the connection was waiting."""
+        """Mark a connection's request, with this sequence number, as complete. Return whether it was waiting."""
         size = self.under_way.pop(conn, 0)
         if size:
             self.whole.setdefault(conn, deque()).append((request, size))
@@ -95,8 +95,8 @@ class MemoryPool:
 
     def check(self) -> None:
         """Assert the invariants that hold between turns."""
-        whole = sum(size for requests in self.whole.values() for _, size in requests)
-        assert self.held == sum(self.under_way.values()) + whole
+        complete_bytes = sum(size for requests in self.whole.values() for _, size in requests)
+        assert self.held == sum(self.under_way.values()) + complete_bytes
         assert not self.waiting or (self.held >= self.bytes_max > 0 and self._ahead is not None)
         assert self._ahead not in self.waiting or self._ahead_until is not None
 

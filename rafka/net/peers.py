@@ -1,31 +1,34 @@
 """Connections to other nodes. Each `Ask` effect of the node gets exactly one Answered or Unanswered event.
 
-Requests with the same address and lane share a connection; `core/node/channels.py` names the lanes. A lane's states:
+A *lane* is a named class of traffic to one address, such as replica fetches or heartbeats; `core/node/channels.py`
+has the names. Each lane has its own connection, and is in one of these states:
 
     disconnected   the first request connects, and ApiVersions is sent as soon as the connection is established
     connecting     requests wait for the ApiVersions response and the SASL login, if any, at most `setup_ms_max`
     ready          requests are sent in order, `in_flight_max` at a time; responses arrive in the same order
     backoff        after a failure: requests fail at once, and no connection is attempted
 
-A lane whose SASL session is about to expire waits for its responses, and is connecting again until it has logged in.
-With inter.node.transport=ucx, a busy lane is connecting until one more ApiVersions has asked the peer for UCX.
+A lane whose SASL session is about to expire waits for its responses, and is connecting again until it has logged
+in. With inter.node.transport=ucx, a lane on the clients' critical path (`BUSY_LANES`) is connecting until one more
+ApiVersions request has asked the peer to switch to the UCX transport.
 
 A failure is the end of a connection that has outstanding requests or never became ready. All its requests, sent or
 not, are Unanswered. A connection ends when the driver reports so, when the setup times out, when a response is too
-long, malformed or out of order (which affects no other connection), or when a sent request exceeds its `timeout_ms`.
-Kafka's NetworkClient closes on a timeout too: a peer responds in order, so later requests could only wait, and the
-late response would have to be told apart from theirs. Traffic that must not suffer from a slow request uses another
-lane. A request that times out before it is sent fails alone.
+long, malformed or out of order (which affects no other connection), or when a sent request exceeds its
+`timeout_ms`. Kafka's NetworkClient closes on a timeout too: a peer responds in order, so later requests could only
+wait, and the late response would have to be told apart from theirs. Traffic that must not suffer from a slow
+request uses another lane. A request that times out before it is sent fails alone.
 
 The backoff is exponential with jitter, from `backoff_ms` to `backoff_ms_max`, and resets when a connection becomes
 ready. Requests fail during the backoff instead of waiting, as in Kafka's InterBrokerSendThread: a vote, fetch or
-heartbeat carries current state, and is better rebuilt, or sent to another node, than sent late. Each sender therefore
-needs its own retry delay.
+heartbeat carries current state, and is better rebuilt, or sent to another node, than sent late. Each sender
+therefore needs its own retry delay.
 
 A connection that is idle for `idle_ms_max` is closed, and its failure count is dropped. This is earlier than the
 peer's connections.max.idle.ms, because a request sent while the peer closes the connection would be lost.
 
-Sources: Kafka's NetworkClient, ClusterConnectionStates and InterBrokerSendThread; KIP-144 (backoff), KIP-601 (setup).
+Sources: Kafka's NetworkClient, ClusterConnectionStates and InterBrokerSendThread; KIP-144 (backoff), KIP-601
+(setup).
 """
 
 from collections import deque
@@ -50,9 +53,10 @@ from rafka.net.kafka.client_session import RESPONSE_BYTES_MAX, ClientSession
 
 NO_CONNECTION = ConnId(0)
 SWEEP = "sweep"
+"""The key of the alarm for the periodic search for idle lanes."""
 JOIN_BYTES = 64 << 10
 """The requests of one turn are joined into one buffer up to this size."""
-BUSY_LANES = tuple(one.lane for one in BUSY_CHANNELS)
+BUSY_LANES = tuple(channel.lane for channel in BUSY_CHANNELS)
 TAGGED_VERSION = 3
 """The first version of ApiVersions with tagged fields. Every release of Rafka and Kafka since 2.4 serves it."""
 
@@ -62,19 +66,18 @@ LaneKey = tuple[str, int, str]
 
 @value
 class PeerLimits:
-    """The limits and timeouts of one lane, with Kafka's defaults where Kafka has the setting.
-
-    waiting_max: unsent requests; further ones are Unanswered. in_flight_max: below the number at which a server
-    pauses a connection (server.py), so requests queue at the sender. backoff_ms: reconnect.backoff.ms. setup_ms_max:
-    socket.connection.setup.timeout.ms, for connecting and ApiVersions together.
-    """
+    """The limits and timeouts of one lane, with Kafka's defaults where Kafka has the setting."""
 
     waiting_max: int = 1_000
+    """The most unsent requests. Further ones are Unanswered."""
     in_flight_max: int = 100
+    """Below the number at which a server pauses a connection (`server.py`), so that requests queue at the sender."""
     response_bytes_max: int = RESPONSE_BYTES_MAX
     setup_ms_max: int = 10_000
+    """socket.connection.setup.timeout.ms, for connecting and ApiVersions together."""
     idle_ms_max: int = 540_000
     backoff_ms: int = 50
+    """reconnect.backoff.ms."""
     backoff_ms_max: int = 1_000
 
 
@@ -103,7 +106,7 @@ class _Lane:
     wants_ucx: bool = False
     """Whether the request for UCX is still to be sent or answered."""
     login: ForeignLogin | None = None
-    """That of its requests, if they go to another cluster."""
+    """The credentials that its requests carry, if they go to another cluster."""
 
     @property
     def is_ready(self) -> bool:
@@ -118,7 +121,7 @@ class _Lane:
 
 @mutable
 class Peers:
-    """All lanes of one node. name: the prefix of their client ids. lanes: those in recent use.
+    """All of one node's connections to other nodes.
 
     `ask`, `handle` and `tick` may produce effects; the caller drains them if `has_effects`. The caller passes the
     events from `handle` and `tick` to the node at once. A request that fails immediately is reported by the next
@@ -126,9 +129,11 @@ class Peers:
     """
 
     name: str
+    """The prefix of the client id of every lane."""
     entropy: Entropy
     limits: PeerLimits = field(factory=PeerLimits)
     lanes: dict[LaneKey, _Lane] = field(factory=dict)
+    """The lanes in recent use."""
     logins: dict[str, SaslCredentials] = field(factory=dict)
     """This node's credentials, by the kind of listener."""
     ucx_listeners: tuple[str, ...] = ()
@@ -146,10 +151,12 @@ class Peers:
     _answers: list[PeerEvent] = field(factory=list)
     _effects: list[Effect] = field(factory=list)
     _sendable: dict[ConnId, _Lane] = field(factory=dict)
+    """The lanes that have encoded requests for this turn's Send."""
     _timeouts: Timeouts = field(factory=Timeouts)
     _alarms: Alarms[Hashable] = field(factory=Alarms)
     """The setup deadline of each lane, and the next sweep for idle lanes."""
     _last_conn: int = 0
+    """The id of the newest connection. The ids count down from -1, because those of clients are not negative."""
 
     # ---- the machine ---------------------------------------------------------------------------------
 
@@ -234,14 +241,14 @@ class Peers:
         assert not self._sendable
         assert not self.has_effects
         assert bool(self.lanes) == (SWEEP in self._alarms)
-        found = 0
+        request_count = 0
         for key, lane in self.lanes.items():
             assert lane.key == key
             asks = [*lane.in_flight, *lane.waiting]
             assert all(self._asked[ask.token] is lane for ask in asks), "a request is indexed under its lane"
-            found += len(asks)
+            request_count += len(asks)
             self._check(lane)
-        assert found == len(self._asked), "every request is in exactly one lane"
+        assert request_count == len(self._asked), "every request is in exactly one lane"
         assert len(self._conns) == sum(lane.conn != NO_CONNECTION for lane in self.lanes.values())
         assert all(lane.conn == conn < 0 for conn, lane in self._conns.items())
         assert not any(conn in self._conns for conn in self._closing)
@@ -388,11 +395,12 @@ class Peers:
         session = lane.session
         frames = session.frames
         try:
-            whole = frames.receive(event.data) if isinstance(event, Received) else frames.filled()
-            for frame in whole:
+            complete_frames = frames.receive(event.data) if isinstance(event, Received) else frames.filled()
+            for frame in complete_frames:
                 self._answered(lane, frame, now)
         except RemoteProtocolError as error:
             name = "login refused" if isinstance(error, LoginRefused) else "protocol violation"
+            # A login that is refused again for the same reason is not logged again.
             if not isinstance(error, LoginRefused) or lane.failed != f"{name}: {error}" or not lane.failures:
                 self._note("warning", name, lane, reason=str(error))
             self._close(lane, f"{name}: {error}", now)
@@ -407,6 +415,7 @@ class Peers:
                 self._effect(Fill(lane.conn, buffer))
 
     def _answered(self, lane: _Lane, frame: memoryview, now: Now) -> None:
+        """Handle one response: a step of the connection's setup, or the answer to the oldest request in flight."""
         was_ready, was_logged_in = lane.is_ready, lane.session.is_ready
         version, body = lane.session.response(frame, replica_fetch.decode_response)
         lane.active = now.mono
@@ -443,14 +452,15 @@ class Peers:
         self._answers.append(Answered(ask.token, version, body))
 
     def _overdue(self, lane: _Lane, token: Token, now: Now) -> None:
+        """Handle the timeout of a request: fail it alone if it is unsent, and otherwise close its connection."""
         waiting = next((ask for ask in lane.waiting if ask.token == token), None)
         if waiting is not None:
             lane.waiting.remove(waiting)
             self._unanswered(waiting, f"{_label(lane)}: not sent within {waiting.timeout_ms} ms")
             return
         late = next(ask for ask in lane.in_flight if ask.token == token)
-        kind = type(late.request).__name__
-        self._close(lane, f"no answer to {kind} within {late.timeout_ms} ms", now)
+        request_name = type(late.request).__name__
+        self._close(lane, f"no answer to {request_name} within {late.timeout_ms} ms", now)
 
     def _refuse(self, ask: Ask, reason: str) -> None:
         """Fail a request that was not queued."""

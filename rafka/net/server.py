@@ -1,26 +1,27 @@
-"""A node with protocol sessions around it: bytes and completions in, bytes and file operations out.
+"""The server: a node with protocol sessions around it, which turns bytes into requests and replies into bytes.
 
-This is the machine that a driver or the simulator runs. It owns the sessions (`session.py`), back-pressure, limits and
-idle timeouts of all connections, and knows no wire format. Requests reach the node as `Requested`; its `Reply`s leave
-as one `Send` per turn and connection. Other events and effects pass through.
+This is the state machine that an I/O driver or the simulator runs. It does no I/O itself: it takes *events*, such
+as received bytes, and returns *effects*, such as Send, at the end of each *turn* of the event loop. It owns the
+sessions (`session.py`), back-pressure, limits and idle timeouts of all connections, and knows no wire format.
+Requests reach the node as `Requested`; the node's `Reply` effects leave as one `Send` per turn and connection.
+Other events and effects pass through.
 
 Limits, with Kafka's setting where there is one:
 
-- `connections_max` (max.connections), `connections_per_ip_max` (max.connections.per.ip): one more is closed at
-  once, with a note. The node can replace both with a `Limit`.
-- `unanswered_max`: requests of one connection that wait for answers; then it is not read until half are out, and
-  surplus bytes go back to the driver. This bounds the responses queued for a client that does not read them.
-- `produces_max`: so many produces under way do not count among those. A diskless topic keeps each for a long time,
-  and librdkafka sends one for each partition.
+- `connections_max` (max.connections), `connections_per_ip_max` (max.connections.per.ip): a connection beyond these
+  is closed at once and logged. The node can replace both with a `Limit`.
+- `unanswered_max`: a connection with this many unanswered requests is not read until half are answered, and surplus
+  bytes go back to the driver. This bounds the responses queued for a client that does not read them.
+- `produces_max`: up to this many produces in progress do not count against `unanswered_max`. A diskless topic keeps
+  each for a long time, and librdkafka sends one for each partition.
 - `frame_bytes_max` (socket.request.max.bytes): a larger frame ends its connection.
 - `queued_bytes_max` (queued.max.request.bytes): the memory of all large requests together; see `memory_pool.py`.
-- `idle_ms_max` (connections.max.idle.ms): without a byte from the client and without an open request for so
-  long, a connection is closed. A frame that has begun must be whole in that time too, however slowly it drips.
-- A connection that the node mutes is not read. Its open requests neither keep it open nor keep memory from others.
+- `idle_ms_max` (connections.max.idle.ms): a connection is closed after this long without a byte from the client and
+  without an open request. A frame that has begun must be complete within that time too.
 
-Requests to other nodes go through `peers.py`, whose connections have negative ids.
-
-A client's violation ends its own connection and nothing else.
+The node *mutes* a connection that is over its quota. A muted connection is not read, and its open requests neither
+keep it open nor keep memory from others. Requests to other nodes go through `peers.py`, whose connections have
+negative ids. A client's protocol violation ends its own connection and nothing else.
 """
 
 from collections.abc import Iterable, Sequence
@@ -76,47 +77,51 @@ class PeersFactory:
 
 @mutable
 class _Connection:
+    """The server's state of one client connection."""
+
     session: Session
     peer: str
     """The client's address, "host:port"."""
     active: MonoNs
     """The last time at which the client began or completed a frame."""
     is_paused: bool = False
+    """Whether reading has stopped because of `unanswered_max`."""
     is_closing: bool = False
     is_muted: bool = False
 
 
 @mutable
 class Server(Generic[W]):
-    """Connects clients to `node`, a Machine that takes Requested and emits Reply.
-
-    listener_protocols: the kind of session that a listener opens, by listener name; other listeners use `protocol`.
-    peers: carries the node's Asks; if None, `peers_factory` creates it at the first Ask.
-    """
+    """The machine that connects clients to `node`, which takes Requested events and emits Reply effects."""
 
     node: Machine
     protocol: W
     limits: Limits = field(factory=Limits)
     peers: "Peers | None" = None
+    """Carries the node's requests to other nodes. While it is None, `peers_factory` creates it at the first Ask."""
     peers_factory: PeersFactory | None = None
     listener_protocols: dict[str, WireProtocol] = field(factory=dict)
+    """By listener name, the protocol of its sessions. Other listeners use `protocol`."""
     room: MemoryPool = field(init=False)
+    """The memory for large requests."""
     _connections: dict[ConnId, _Connection] = field(factory=dict)
     _effects: list[Effect] = field(factory=list)
     _complaints: ClientWarnings = field(factory=ClientWarnings)
     _per_ip: dict[str, int] = field(factory=dict)
-    """How many connections each address has; none with 0."""
+    """The number of connections from each IP address that has any."""
     _sendable: dict[ConnId, _Connection] = field(factory=dict)
     """Connections whose session may have answers to send, in the order they got them."""
     _released: list[ClientRequest] = field(factory=list)
-    """Requests that were held back and may be worked at in the next turn."""
+    """Requests that `request_order.py` held back, and that start in the next turn."""
     _sweep_at: MonoNs | None = None
+    """When to look for idle connections next; None: there were no connections at the last look."""
     _now: Now = Now(MonoNs(0), WallMs(0))
     """The time of the last tick."""
     accepted: int = 0
-    """How many connections were served so far, and how many refused."""
+    """How many connections were accepted so far. `refused` counts those that met a limit."""
     refused: int = 0
     _dynamic: Limit | None = None
+    """The connection limits that the node last set in place of those in `limits`."""
 
     def __attrs_post_init__(self) -> None:
         self.room = MemoryPool(self.limits.queued_bytes_max)
@@ -171,7 +176,7 @@ class Server(Generic[W]):
                 self._effects.append(effect)
         if self.peers is not None and self.peers.has_effects:
             self._effects += self.peers.drain()
-        large = self.room.whole
+        large_requests = self.room.whole
         for conn, connection in self._sendable.items():
             if connection.is_closing:
                 continue
@@ -181,7 +186,7 @@ class Server(Generic[W]):
                 self._effects.append(Send(conn, pieces))
             if connection.is_paused:
                 self._resume(conn, connection)
-            if large and conn in large:
+            if large_requests and conn in large_requests:
                 self.room.answered(conn, session.count - session.unanswered)
         self._sendable.clear()
         if self.room.waiting:
@@ -193,14 +198,14 @@ class Server(Generic[W]):
         """Return the earliest deadline of the node, the peers and the idle check."""
         if self._released:
             return MonoNs(0)
-        at = self.node.deadline()
-        if self._sweep_at is not None and (at is None or self._sweep_at < at):
-            at = self._sweep_at
+        deadline_at = self.node.deadline()
+        if self._sweep_at is not None and (deadline_at is None or self._sweep_at < deadline_at):
+            deadline_at = self._sweep_at
         if self.peers is not None and self.peers.lanes:
             peers_at = self.peers.deadline()
-            if peers_at is not None and (at is None or peers_at < at):
+            if peers_at is not None and (deadline_at is None or peers_at < deadline_at):
                 return peers_at
-        return at
+        return deadline_at
 
     @property
     def connections(self) -> int:
@@ -247,7 +252,9 @@ class Server(Generic[W]):
         limits: list[Limit | Limits] = [dynamic or self.limits]
         if dynamic is not None and port in dynamic.protected_ports:
             limits.append(self.limits)
-        return max(one.connections_max for one in limits), max(one.connections_per_ip_max for one in limits)
+        return max(limit.connections_max for limit in limits), max(
+            limit.connections_per_ip_max for limit in limits
+        )
 
     def _disconnected(self, event: Disconnected, now: Now) -> None:
         self._sendable.pop(event.conn, None)
@@ -305,6 +312,7 @@ class Server(Generic[W]):
             self._take(event.conn, connection, rest, self.limits.unanswered_max - self._counted(session), now)
 
     def _take(self, conn: ConnId, connection: _Connection, data: memoryview, free: int, now: Now) -> None:
+        """Give received bytes to a session, and start its requests. `free` is how many more it may have unanswered."""
         session = connection.session
         was_mid_frame = session.frames.is_mid_frame
         session.now = now.mono
@@ -338,6 +346,7 @@ class Server(Generic[W]):
     def _pass_on(
         self, conn: ConnId, connection: _Connection, requests: Iterable[ClientRequest], now: Now
     ) -> None:
+        """Start a connection's new requests, and pause the connection if it has too many unanswered ones."""
         if self._released:
             self._start_released(now)  # held requests start before new ones
         session = connection.session
@@ -381,8 +390,8 @@ class Server(Generic[W]):
 
     def _gathered(self, conn: ConnId, connection: _Connection, requests: Sequence[object]) -> None:
         """Account for a frame that arrived in parts and is now complete: the first of `requests`, if any."""
-        first = connection.session.count - max(0, len(requests) - 1)
-        if self.room.ended(conn, first) and not (connection.is_paused or connection.is_muted):
+        sequence_number = connection.session.count - max(0, len(requests) - 1)
+        if self.room.ended(conn, sequence_number) and not (connection.is_paused or connection.is_muted):
             self._effects.append(Resume(conn))
 
     def _resume_waiting(self) -> None:
@@ -424,6 +433,7 @@ class Server(Generic[W]):
         self._sendable[reply.conn] = connection
 
     def _acknowledge(self, produces: Sequence[PlainProduce]) -> None:
+        """Answer committed produces of the fast path (`core/plain_produce.py`)."""
         connections = self._connections
         for produce in produces:
             conn = produce.conn
@@ -463,6 +473,9 @@ class Server(Generic[W]):
         self._effects.append(Close(conn, reason))
 
     def _tick_connections(self, now: Now) -> None:
+        """Close the connections that are idle, and those that hold memory without progress while others wait for
+        it.
+        """
         silent_since = now.mono - self.limits.idle_ms_max * MS
         stalled_since = now.mono - STALLED_MS * MS if self.room.waiting else silent_since
         for conn, connection in self._connections.items():
@@ -479,15 +492,17 @@ class Server(Generic[W]):
                 and (conn in self.room.under_way or (connection.is_muted and conn in self.room.whole))
                 and (connection.is_muted or not connection.is_paused)
             ):
-                why = "its request stands still while others wait for room"
+                reason = "its request stands still while others wait for room"
                 self._effects += self._complaints.of(
-                    connection.peer, "connection given up", now.mono, reason=why
+                    connection.peer, "connection given up", now.mono, reason=reason
                 )
-                self._close(conn, connection, why)
+                self._close(conn, connection, reason)
         self._sweep_at = self._next_sweep(now) if self._connections else None
 
     def _next_sweep(self, now: Now) -> MonoNs:
-        """Look ten times per limit: a connection lives at most a tenth longer than allowed."""
+        """Return the time of the next idle check. With ten checks per limit, a connection lives at most 10% too
+        long.
+        """
         limit_ms = self.limits.idle_ms_max
         if self.room.waiting:
             limit_ms = min(limit_ms, STALLED_MS)

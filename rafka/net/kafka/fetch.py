@@ -1,7 +1,8 @@
 """A hand-written codec for Fetch (key 1) that sends records without copying them.
 
-The usual request is read with one struct call for each topic and partition. One with forgotten topics or unusual tagged
-fields, and anything malformed, is left to the compiled codec, which gives the same result. Versions 15 to 18 are
+The usual request of versions 9 to 11 and 15 to 18 is read with one struct call for each topic and partition. Other
+versions, a request with forgotten topics or unusual tagged fields, and anything malformed are left to the generated
+codec, which gives the same result. Versions 15 to 18 are
 
     max wait i32 | min bytes i32 | max bytes i32 | isolation i8 | session id i32 | session epoch i32 | topics
     | forgotten 01 | rack (compact) | tagged section: 00, or a follower's state
@@ -9,10 +10,12 @@ fields, and anything malformed, is left to the compiled codec, which gives the s
     topic       id 16 bytes | partitions | 00
     partition   index i32 | leader epoch i32 | offset i64 | last fetched epoch i32 | log start i64 | max bytes i32 | 00
 
-and versions 9 to 11 start with the replica id, name the topic, and have fixed-width lengths.
+and versions 9 to 11 start with the replica id, name the topic, and have fixed-width lengths. 00 is an empty tagged
+section. A compact length is the length plus 1, so 01 is an empty array or string, and 00 in its place is null.
 
-Every response is encoded here. A partition's `records` may be one buffer or a sequence of buffers and FileSlices; they
-appear unchanged in the resulting list. `replica_fetch.py` is the follower's side.
+Every response is encoded here, as a list of *pieces* to send. A partition's `records` may be one buffer or a
+sequence of buffers and FileSlices; they appear unchanged in that list. `replica_fetch.py` is the follower's side.
+
 Sources: Kafka's FetchRequest.json, FetchResponse.json; KIP-74, KIP-227, KIP-516, KIP-903.
 """
 
@@ -94,16 +97,16 @@ def _by_id(body: memoryview) -> FetchRequest | None:
         request.session_epoch,
     ) = ID_HEAD.unpack_from(body)
     request.replica_id = -1
-    topics, at = read_uvarint(body, ID_HEAD.size)
-    if not 0 < topics <= ARRAY_LENGTH_MAX:
+    topics_plus_one, position = read_uvarint(body, ID_HEAD.size)
+    if not 0 < topics_plus_one <= ARRAY_LENGTH_MAX:
         return None
-    for _ in range(topics - 1):
-        (topic_id,) = TOPIC_ID.unpack_from(body, at)
+    for _ in range(topics_plus_one - 1):
+        (topic_id,) = TOPIC_ID.unpack_from(body, position)
         partitions = _add_topic(request, "", Uuid(topic_id))
-        count, at = read_uvarint(body, at + TOPIC_ID.size)
-        if not 0 < count <= ARRAY_LENGTH_MAX:
+        partitions_plus_one, position = read_uvarint(body, position + TOPIC_ID.size)
+        if not 0 < partitions_plus_one <= ARRAY_LENGTH_MAX:
             return None
-        for _ in range(count - 1):
+        for _ in range(partitions_plus_one - 1):
             partition = _add_partition(partitions)
             (
                 partition.partition,
@@ -113,19 +116,20 @@ def _by_id(body: memoryview) -> FetchRequest | None:
                 partition.log_start_offset,
                 partition.partition_max_bytes,
                 tags,
-            ) = ID_PARTITION.unpack_from(body, at)
+            ) = ID_PARTITION.unpack_from(body, position)
             if tags:
                 return None
-            at += ID_PARTITION.size
-        if body[at]:
+            position += ID_PARTITION.size
+        if body[position]:
             return None
-        at += 1
-    return request if _read_ending(request, body, at) else None
+        position += 1
+    return request if _read_ending(request, body, position) else None
 
 
 def _read_ending(request: FetchRequest, body: memoryview, at: int) -> bool:
     """Read the flexible fields after the topics; return whether they are the usual ones."""
     rack_length = body[at + 1]
+    # No forgotten topics, and a rack that is not null and has a length of one byte.
     if body[at] != 1 or not 0 < rack_length < 0x80:
         return False
     end = at + 1 + rack_length
@@ -133,8 +137,9 @@ def _read_ending(request: FetchRequest, body: memoryview, at: int) -> bool:
     if end + REPLICA_STATE.size != len(body):
         return end + 1 == len(body) and not body[end]
     state = request.replica_state
-    count, tag, size, state.replica_id, state.replica_epoch, tags = REPLICA_STATE.unpack_from(body, end)
-    return count == 1 and tag == 1 and size == 13 and not tags
+    field_count, tag, size, state.replica_id, state.replica_epoch, tags = REPLICA_STATE.unpack_from(body, end)
+    # One tagged field: ReplicaState has tag 1 and 13 bytes (id 4, epoch 8, its own empty tagged section 1).
+    return field_count == 1 and tag == 1 and size == 13 and not tags
 
 
 def _by_name(version: int, body: memoryview) -> FetchRequest | None:
@@ -148,22 +153,22 @@ def _by_name(version: int, body: memoryview) -> FetchRequest | None:
         request.isolation_level,
         request.session_id,
         request.session_epoch,
-        topics,
+        topic_count,
     ) = _FIXED_HEAD.unpack_from(body)
-    at = _FIXED_HEAD.size
-    if not 0 <= topics <= ARRAY_LENGTH_MAX:
+    position = _FIXED_HEAD.size
+    if not 0 <= topic_count <= ARRAY_LENGTH_MAX:
         return None
-    for _ in range(topics):
-        (name_length,) = _INT16.unpack_from(body, at)
+    for _ in range(topic_count):
+        (name_length,) = _INT16.unpack_from(body, position)
         if name_length < 0:
             return None
-        end = at + _INT16.size + name_length
-        (count,) = _INT32.unpack_from(body, end)
-        if not 0 <= count <= ARRAY_LENGTH_MAX:
+        end = position + _INT16.size + name_length
+        (partition_count,) = _INT32.unpack_from(body, end)
+        if not 0 <= partition_count <= ARRAY_LENGTH_MAX:
             return None
-        partitions = _add_topic(request, str(body[at + _INT16.size : end], "utf-8"), ZERO_UUID)
-        at = end + _INT32.size
-        for _ in range(count):
+        partitions = _add_topic(request, str(body[position + _INT16.size : end], "utf-8"), ZERO_UUID)
+        position = end + _INT32.size
+        for _ in range(partition_count):
             partition = _add_partition(partitions)
             (
                 partition.partition,
@@ -171,24 +176,27 @@ def _by_name(version: int, body: memoryview) -> FetchRequest | None:
                 partition.fetch_offset,
                 partition.log_start_offset,
                 partition.partition_max_bytes,
-            ) = _FIXED_PARTITION.unpack_from(body, at)
+            ) = _FIXED_PARTITION.unpack_from(body, position)
             partition.last_fetched_epoch = -1
-            at += _FIXED_PARTITION.size
-    (forgotten,) = _INT32.unpack_from(body, at)
-    at += _INT32.size
+            position += _FIXED_PARTITION.size
+    (forgotten_count,) = _INT32.unpack_from(body, position)
+    position += _INT32.size
     if version < _READ_REPLICA_FROM:
         rack_length = 0
     else:
-        (rack_length,) = _INT16.unpack_from(body, at)
-        at += _INT16.size
-    if forgotten or rack_length != len(body) - at:
+        (rack_length,) = _INT16.unpack_from(body, position)
+        position += _INT16.size
+    if forgotten_count or rack_length != len(body) - position:
         return None
-    request.rack_id = str(body[at:], "utf-8") if rack_length else ""
+    request.rack_id = str(body[position:], "utf-8") if rack_length else ""
     return request
 
 
 def _blank_request() -> FetchRequest:
-    """Return a request with only the fields that its readers do not set: slots cost half as much as a constructor."""
+    """Return a request in which only the defaults are set; the caller sets the fields that it reads.
+
+    Here and below, `object.__new__` and assignments cost half as much as a call of the constructor.
+    """
     state = object.__new__(ReplicaState)
     state.replica_id = -1
     state.replica_epoch = -1
@@ -211,7 +219,7 @@ def _add_topic(request: FetchRequest, name: str, topic_id: Uuid) -> list[FetchPa
 
 
 def _add_partition(partitions: list[FetchPartition]) -> FetchPartition:
-    """Add and return a partition that has only its tagged fields."""
+    """Add and return a partition with the defaults of its tagged fields. The caller sets the other fields."""
     partition = object.__new__(FetchPartition)
     partition.replica_directory_id = ZERO_UUID
     partition.high_watermark = HIGH_WATERMARK_UNSUPPORTED
@@ -291,22 +299,34 @@ def _put_partition(out: list[bytes], version: int, partition: PartitionData) -> 
     """Write a partition up to its records."""
     flexible = version >= _FLEXIBLE_FROM
     aborted, read_replica = partition.aborted_transactions, partition.preferred_read_replica
-    count = -1 if aborted is None else len(aborted)
+    aborted_count = -1 if aborted is None else len(aborted)
     index, error_code = partition.partition_index, partition.error_code
-    end, stable, start = partition.high_watermark, partition.last_stable_offset, partition.log_start_offset
-    if version >= _READ_REPLICA_FROM and count <= 0:
+    high_watermark, last_stable, log_start = (
+        partition.high_watermark,
+        partition.last_stable_offset,
+        partition.log_start_offset,
+    )
+    if version >= _READ_REPLICA_FROM and aborted_count <= 0:
         if flexible:
-            out.append(PLAIN_PARTITION.pack(index, error_code, end, stable, start, count + 1, read_replica))
+            out.append(
+                PLAIN_PARTITION.pack(
+                    index, error_code, high_watermark, last_stable, log_start, aborted_count + 1, read_replica
+                )
+            )
         else:
-            out.append(_PLAIN_PARTITION_V11.pack(index, error_code, end, stable, start, count, read_replica))
+            out.append(
+                _PLAIN_PARTITION_V11.pack(
+                    index, error_code, high_watermark, last_stable, log_start, aborted_count, read_replica
+                )
+            )
         return
     if version > 4:
-        out.append(_PARTITION.pack(index, error_code, end, stable, start))
+        out.append(_PARTITION.pack(index, error_code, high_watermark, last_stable, log_start))
     else:
-        out.append(_PARTITION_V4.pack(index, error_code, end, stable))
-    out.append(length_bytes(count, flexible=flexible))
-    for item in aborted or ():
-        out.append(_ABORTED.pack(item.producer_id, item.first_offset))
+        out.append(_PARTITION_V4.pack(index, error_code, high_watermark, last_stable))
+    out.append(length_bytes(aborted_count, flexible=flexible))
+    for transaction in aborted or ():
+        out.append(_ABORTED.pack(transaction.producer_id, transaction.first_offset))
         if flexible:
             out.append(NO_TAGS)
     if version >= _READ_REPLICA_FROM:
@@ -354,6 +374,7 @@ def _partition_tags(partition: PartitionData) -> bytes:
     diverging, leader, snapshot = partition.diverging_epoch, partition.current_leader, partition.snapshot_id
     fields = []
     if diverging.epoch != -1 or diverging.end_offset != -1:
+        # The first two numbers are the tag and the size in bytes.
         fields.append(_DIVERGING.pack(0, 13, diverging.epoch, diverging.end_offset, 0))
     if leader.leader_id != -1 or leader.leader_epoch != -1:
         fields.append(_LEADER.pack(1, 9, leader.leader_id, leader.leader_epoch, 0))
@@ -370,6 +391,7 @@ def _endpoint_tags(version: int, endpoints: list[NodeEndpoint]) -> bytes:
     write = codec(NodeEndpoint, version).encode
     for endpoint in endpoints:
         write(endpoint, body)
+    # One tagged field, with tag 0.
     return b"\x01\x00" + _uvarint(len(body)) + bytes(body)
 
 

@@ -1,7 +1,8 @@
 """The metrics of one API: request durations and the error codes in responses.
 
-A request begins with the turn that received it and ends with the turn in which its response leaves the session. Only
-`io` has a clock, so it reports the end of that turn: see `KafkaProtocol.settle`.
+A request begins with the turn of the event loop that received it, and ends with the turn in which its response
+leaves the session. Only the package `io` has a clock, so it reports the end of that turn: see
+`KafkaProtocol.settle`.
 """
 
 from rafka.core.counters import Histogram
@@ -10,13 +11,15 @@ from rafka.net.kafka.codes import errors_in
 
 
 class Meter:
-    """One API's counters. durations: in ns; errors: the count of each error code."""
+    """The counters of one API."""
 
     __slots__ = ("durations", "errors")
 
     def __init__(self) -> None:
         self.durations = Histogram()
+        """The durations of requests, in nanoseconds."""
         self.errors: dict[int, int] = {}
+        """How often each error code was returned."""
 
     def failed(self, answer: Message) -> None:
         """Count the error codes in a response."""

@@ -1,9 +1,10 @@
-"""Recognises plain produces (core/plain_produce.py) by their repeated prefix.
+"""Recognises *plain* produces, those with one batch for one partition, by their repeated prefix.
 
-Apart from the correlation id, the bytes before the batch are the same in each request of a producer. They are looked
-up in a cache instead of being decoded, and the response is a template with three numbers to fill in. A prefix is
-cached only if the general codec has decoded its request and encodes it to the same bytes. Its meaning does not depend
-on the bytes after it, so a match is always correct.
+`core/plain_produce.py` describes the fast path that they take. Apart from the correlation id, the bytes before the
+batch are the same in each request of a producer to a partition. They are looked up in a cache instead of being
+decoded, and the response is a template with three numbers to fill in. A prefix is cached only if the general codec
+has decoded its request and encodes it to the same bytes. Its meaning does not depend on the bytes after it, so a
+match is always correct.
 
       size i32 | api key i16, version i16 | correlation id i32 | client id, …, partition index | records
                                                                  └──────── the prefix ───────┘
@@ -47,9 +48,13 @@ class ProduceTemplate:
         topic = TopicProduceResponse(name=head.topic, topic_id=head.topic_id, partition_responses=[result])
         body = encode_response(head.api_version, ProduceResponse(responses=[topic]))[0]
         assert isinstance(body, bytes)
-        at = body.rindex(_MARK.to_bytes(8, "big"))
+        offset_position = body.rindex(_MARK.to_bytes(8, "big"))
+        # A response header of version 1 has one byte more than version 0: an empty tagged section.
         tags = bytes(response_header_version(PRODUCE, head.api_version))
-        self._middle, self._tail = tags + body[:at], body[at + 24 :]  # three offsets lie in between
+        self._middle, self._tail = (
+            tags + body[:offset_position],
+            body[offset_position + 24 :],
+        )  # three offsets lie in between
         self._size = 4 + len(tags) + len(body)
 
     def answer(self, correlation_id: int, produce: PlainProduce) -> bytes:
@@ -69,16 +74,18 @@ class PrefixCache:
         self._forms: dict[bytes, ProduceTemplate] = {}
 
     def read(self, frame: memoryview, id_length: int) -> tuple[ProduceTemplate, memoryview] | None:
-        """Return a request's template and records if its prefix is cached. id_length: of the client id.
+        """Return a request's template and records if its prefix is cached. `id_length` is that of the client id.
 
-        The end of the prefix is computed from unchecked lengths. A wrong length only causes a cache miss.
+        The end of the prefix is computed from unchecked lengths. A wrong length only causes a cache miss. The first
+        attempt assumes that there is no transactional id.
         """
-        found = self._read(frame, id_length)
-        if found is None and (length := self._transactional_id_length(frame, id_length)) > 0:
+        cached = self._read(frame, id_length)
+        if cached is None and (length := self._transactional_id_length(frame, id_length)) > 0:
             return self._read(frame, id_length + length)
-        return found
+        return cached
 
     def _transactional_id_length(self, frame: memoryview, id_length: int) -> int:
+        # The transactional id follows the header: 10 bytes, the client id and, if flexible, a tagged section.
         try:
             if self._version < FLEXIBLE_FROM:
                 return int(_short(frame, id_length + 10)[0])
@@ -87,28 +94,31 @@ class PrefixCache:
             return -1
 
     def _read(self, frame: memoryview, ids: int) -> tuple[ProduceTemplate, memoryview] | None:
-        """Like `read`. ids: the length of the client id and the transactional id together."""
+        """Like `read`, given the length of the client id and the transactional id together."""
         version = self._version
         records = None
         try:
             if version < FLEXIBLE_FROM:
+                # Not counting the two ids, the topic name's length is at byte 22. It is followed by the name, the
+                # partition count and the partition index, which end at byte 32 plus that length.
                 end = ids + _short(frame, ids + 22)[0] + 32
-                form = self._forms.get(bytes(frame[CLIENT_ID_AT:end]))
-                if form is not None and _int(frame, end)[0] == len(frame) - end - 4:
+                template = self._forms.get(bytes(frame[CLIENT_ID_AT:end]))
+                if template is not None and _int(frame, end)[0] == len(frame) - end - 4:
                     records = frame[end + 4 :]
             else:
+                # Here the topic begins at byte 19, with a 16-byte id or a compact name. 5 more bytes follow it.
                 end = ids + (40 if version >= IDS_FROM else frame[ids + 19] + 24)
-                form = self._forms.get(bytes(frame[CLIENT_ID_AT:end]))
-                if form is not None:
+                template = self._forms.get(bytes(frame[CLIENT_ID_AT:end]))
+                if template is not None:
                     records = records_before_tags(frame, end)
         except (StructError, IndexError):
             return None
-        return None if form is None or records is None else (form, records)
+        return None if template is None or records is None else (template, records)
 
     def learn(self, frame: memoryview, position: int, client_id: str | None, body: Message) -> bool:
-        """Cache the prefix of a request that the general codec has decoded; return whether it is plain.
+        """Cache the prefix of a request that the general codec has decoded; return whether the request is plain.
 
-        position: where its body begins in the frame.
+        `position` is where its body begins in the frame.
         """
         version = self._version
         head = _head(version, client_id, body)

@@ -1,14 +1,17 @@
 """A hand-written codec for Produce (key 0), the most frequent request and response.
 
-The generated codecs are interpreted in every build, and this one is compiled. It reads requests without tagged fields:
+The generated codecs are interpreted in every build, and this one is compiled. It reads requests without tagged
+fields, in which every tagged section is the byte 00:
 
     v9-13   transactional id | acks i16 | timeout i32 | topics | 00                  lengths are compact
             a topic: name, or id 16 bytes (v13) | partitions | 00
             a partition: index i32 | records | 00
     v3-8    the same without the 00; a string's length is an i16, any other an i32
 
-It writes responses without messages and leader hints. Everything else, and everything malformed, is left to the
-generated codec, which gives the same results. Records are never copied: they are views of the request.
+It writes responses without error messages and leader hints. At anything else, and anything malformed, the helpers
+raise an error, and the message is left to the generated codec, which gives the same results. Records are never
+copied: they are views of the request.
+
 Source: Kafka's ProduceRequest.json, ProduceResponse.json.
 """
 
@@ -26,10 +29,13 @@ from rafka.core.node.routing.produce_messages import partition_data, produce_req
 from rafka.core.types import ZERO_UUID, Piece
 
 _LOG_START_FROM = 5
+"""The first version with the log start offset."""
 _ERRORS_FROM = 8
+"""The first version with errors by record."""
 FLEXIBLE_FROM = 9
+"""The first version with compact lengths and tagged fields."""
 IDS_FROM = 13
-"""The first version with the log start offset; with errors by record; with compact lengths and tags; with topic ids."""
+"""The first version with topic ids."""
 _VERSIONS = frozenset(ProduceRequest.VERSIONS)
 
 _BYTE = Struct(">B")
@@ -62,50 +68,50 @@ def decode_request(version: int, body: memoryview) -> ProduceRequest:
 
 
 def _read_flexible(version: int, body: memoryview) -> ProduceRequest:
-    length, at = _compact_length(body, 0)
-    transactional_id = None if length < 0 else _text(body, at, length)
-    at += max(length, 0)
-    acks, timeout_ms = _FLEXIBLE_HEAD.unpack_from(body, at)
-    topic_count, at = _compact_length(body, at + _FLEXIBLE_HEAD.size)
+    length, position = _compact_length(body, 0)
+    transactional_id = None if length < 0 else _text(body, position, length)
+    position += max(length, 0)
+    acks, timeout_ms = _FLEXIBLE_HEAD.unpack_from(body, position)
+    topic_count, position = _compact_length(body, position + _FLEXIBLE_HEAD.size)
     topics = []
     for _ in range(_checked(topic_count)):
         if version >= IDS_FROM:
-            name, topic_id, length = "", _UUID.unpack_from(body, at)[0], _UUID.size
+            name, topic_id, length = "", _UUID.unpack_from(body, position)[0], _UUID.size
         else:
-            length, at = _compact_length(body, at)
-            name, topic_id = _text(body, at, length), ZERO_UUID
-        count, at = _compact_length(body, at + length)
+            length, position = _compact_length(body, position)
+            name, topic_id = _text(body, position, length), ZERO_UUID
+        partition_count, position = _compact_length(body, position + length)
         partitions = []
-        for _ in range(_checked(count)):
-            (index,) = _INT32.unpack_from(body, at)
-            length, at = _compact_length(body, at + _INT32.size)
-            partitions.append(partition_data(index, _part(body, at, length)))
-            at = _after_no_tags(body, at + length)
+        for _ in range(_checked(partition_count)):
+            (index,) = _INT32.unpack_from(body, position)
+            length, position = _compact_length(body, position + _INT32.size)
+            partitions.append(partition_data(index, _part(body, position, length)))
+            position = _after_no_tags(body, position + length)
         topics.append(topic_data(name, topic_id, partitions))
-        at = _after_no_tags(body, at)
-    _after_no_tags(body, at)
+        position = _after_no_tags(body, position)
+    _after_no_tags(body, position)
     return produce_request(transactional_id, acks, timeout_ms, topics)
 
 
 def _read_fixed(body: memoryview) -> ProduceRequest:
     (length,) = _INT16.unpack_from(body, 0)
     transactional_id = None if length == -1 else _text(body, _INT16.size, length)
-    at = _INT16.size + max(length, 0)
-    acks, timeout_ms, topic_count = _FIXED_HEAD.unpack_from(body, at)
-    at += _FIXED_HEAD.size
+    position = _INT16.size + max(length, 0)
+    acks, timeout_ms, topic_count = _FIXED_HEAD.unpack_from(body, position)
+    position += _FIXED_HEAD.size
     topics = []
     for _ in range(_checked(topic_count)):
-        (length,) = _INT16.unpack_from(body, at)
-        name = _text(body, at + _INT16.size, length)
-        at += _INT16.size + length
-        (count,) = _INT32.unpack_from(body, at)
-        at += _INT32.size
+        (length,) = _INT16.unpack_from(body, position)
+        name = _text(body, position + _INT16.size, length)
+        position += _INT16.size + length
+        (partition_count,) = _INT32.unpack_from(body, position)
+        position += _INT32.size
         partitions = []
-        for _ in range(_checked(count)):
-            index, length = _FIXED_PARTITION.unpack_from(body, at)
-            at += _FIXED_PARTITION.size
-            partitions.append(partition_data(index, _part(body, at, length)))
-            at += length
+        for _ in range(_checked(partition_count)):
+            index, length = _FIXED_PARTITION.unpack_from(body, position)
+            position += _FIXED_PARTITION.size
+            partitions.append(partition_data(index, _part(body, position, length)))
+            position += length
         topics.append(topic_data(name, ZERO_UUID, partitions))
     return produce_request(transactional_id, acks, timeout_ms, topics)
 
@@ -207,12 +213,13 @@ def _result(version: int, result: PartitionProduceResponse) -> bytes:
     ):
         raise ValueError("more than numbers")
     index, code, offset = result.index, result.error_code, result.base_offset
-    time_ms, start = result.log_append_time_ms, result.log_start_offset
+    time_ms, log_start = result.log_append_time_ms, result.log_start_offset
+    # The numbers after `log_start` encode no record errors, a null message and, if flexible, no tagged fields.
     if version >= FLEXIBLE_FROM:
-        return _FLEXIBLE_RESULT.pack(index, code, offset, time_ms, start, 1, 0, 0)
+        return _FLEXIBLE_RESULT.pack(index, code, offset, time_ms, log_start, 1, 0, 0)
     if version == _ERRORS_FROM:
-        return _FIXED_RESULT.pack(index, code, offset, time_ms, start, 0, -1)
-    return _NUMBERS.pack(index, code, offset, time_ms, start)
+        return _FIXED_RESULT.pack(index, code, offset, time_ms, log_start, 0, -1)
+    return _NUMBERS.pack(index, code, offset, time_ms, log_start)
 
 
 def _count(version: int, count: int) -> bytes:

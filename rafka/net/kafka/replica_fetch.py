@@ -1,13 +1,15 @@
 """A follower's side of `fetch.py`: it encodes the usual Fetch request and decodes the usual response.
 
-Both are those of versions 15 to 18 without tagged fields, but for the follower's state. Every other message, and
-anything malformed, is left to the compiled codec, which gives the same result. A response is
+The usual messages are those of versions 15 to 18 with no tagged field other than the follower's state. Every other
+message, and anything malformed, is left to the generated codec, which gives the same result. A response is
 
     throttle time i32 | error i16 | session id i32 | topics | 00
 
     topic       id 16 bytes | partitions | 00
     partition   index i32 | error i16 | high watermark i64 | last stable offset i64 | log start i64
                 | aborted 00 or 01 | read replica i32 | records (compact) | 00
+
+A compact length is the length plus 1, and 0 for null. The 00 that ends a struct is its empty tagged section.
 """
 
 from struct import error as StructError  # noqa: N812  # an exception by its usual spelling
@@ -44,6 +46,7 @@ def encode_request(request: Message, version: int) -> bytes:
 
 
 def _usual_request(request: FetchRequest) -> bytes | None:
+    """Encode a follower's usual request; return None for any other."""
     state = request.replica_state
     if state.replica_id < 0 or request.replica_id != -1 or request.cluster_id is not None:
         return None
@@ -63,25 +66,27 @@ def _usual_request(request: FetchRequest) -> bytes | None:
             return None
         out.append(topic.topic_id)
         out.append(length_bytes(len(topic.partitions), flexible=True))
-        for one in topic.partitions:
+        for partition in topic.partitions:
             is_raft = (
-                one.replica_directory_id != ZERO_UUID or one.high_watermark != HIGH_WATERMARK_UNSUPPORTED
+                partition.replica_directory_id != ZERO_UUID
+                or partition.high_watermark != HIGH_WATERMARK_UNSUPPORTED
             )
-            if is_raft or one.verify:
+            if is_raft or partition.verify:
                 return None
             out.append(
                 ID_PARTITION.pack(
-                    one.partition,
-                    one.current_leader_epoch,
-                    one.fetch_offset,
-                    one.last_fetched_epoch,
-                    one.log_start_offset,
-                    one.partition_max_bytes,
+                    partition.partition,
+                    partition.current_leader_epoch,
+                    partition.fetch_offset,
+                    partition.last_fetched_epoch,
+                    partition.log_start_offset,
+                    partition.partition_max_bytes,
                     0,
                 )
             )
         out.append(NO_TAGS)
     out.append(b"\x01\x01")  # no forgotten topics, and an empty rack
+    # One tagged field: tag 1, of 13 bytes.
     out.append(REPLICA_STATE.pack(1, 1, 13, state.replica_id, state.replica_epoch, 0))
     return b"".join(out)
 
@@ -98,31 +103,32 @@ def decode_response(cls: type[Message], version: int, body: memoryview) -> Messa
 
 
 def _usual_response(body: memoryview) -> FetchResponse | None:
+    """Decode a usual response; return None for any other."""
     response = object.__new__(FetchResponse)
     response.throttle_time_ms, response.error_code, response.session_id = RESPONSE_HEAD.unpack_from(body)
     response.responses = []
     response.node_endpoints = []
-    topics, at = read_uvarint(body, RESPONSE_HEAD.size)
-    if not 0 < topics <= ARRAY_LENGTH_MAX:
+    topics_plus_one, position = read_uvarint(body, RESPONSE_HEAD.size)
+    if not 0 < topics_plus_one <= ARRAY_LENGTH_MAX:
         return None
-    for _ in range(topics - 1):
-        (topic_id,) = TOPIC_ID.unpack_from(body, at)
+    for _ in range(topics_plus_one - 1):
+        (topic_id,) = TOPIC_ID.unpack_from(body, position)
         topic = object.__new__(FetchableTopicResponse)
         topic.topic = ""
         topic.topic_id = Uuid(topic_id)
         topic.partitions = []
         response.responses.append(topic)
-        count, at = read_uvarint(body, at + TOPIC_ID.size)
-        if not 0 < count <= ARRAY_LENGTH_MAX:
+        partitions_plus_one, position = read_uvarint(body, position + TOPIC_ID.size)
+        if not 0 < partitions_plus_one <= ARRAY_LENGTH_MAX:
             return None
-        for _ in range(count - 1):
-            at = _read_partition(topic.partitions, body, at)
-            if at < 0:
+        for _ in range(partitions_plus_one - 1):
+            position = _read_partition(topic.partitions, body, position)
+            if position < 0:
                 return None
-        if body[at]:
+        if body[position]:
             return None
-        at += 1
-    return response if at + 1 == len(body) and not body[at] else None
+        position += 1
+    return response if position + 1 == len(body) and not body[position] else None
 
 
 def _read_partition(partitions: list[PartitionData], body: memoryview, at: int) -> int:
@@ -134,16 +140,16 @@ def _read_partition(partitions: list[PartitionData], body: memoryview, at: int) 
         data.high_watermark,
         data.last_stable_offset,
         data.log_start_offset,
-        aborted,
+        aborted_plus_one,
         data.preferred_read_replica,
     ) = PLAIN_PARTITION.unpack_from(body, at)
-    if aborted > 1:
+    if aborted_plus_one > 1:
         return -1
-    length, start = read_uvarint(body, at + PLAIN_PARTITION.size)
-    end = start + length - 1
-    if not length or body[end]:
+    length_plus_one, start = read_uvarint(body, at + PLAIN_PARTITION.size)
+    end = start + length_plus_one - 1
+    if not length_plus_one or body[end]:
         return -1
-    data.aborted_transactions = [] if aborted else None
+    data.aborted_transactions = [] if aborted_plus_one else None
     data.records = body[start:end]
     data.diverging_epoch = NO_DIVERGING_EPOCH
     data.current_leader = NO_CURRENT_LEADER

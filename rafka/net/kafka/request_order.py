@@ -1,13 +1,13 @@
 """The order in which the requests of one connection start.
 
-Kafka processes one request per connection at a time, so a read pipelined behind a write sees that write. Here requests
-start on arrival, so that appends share a sync and a long poll blocks nothing. A request that must see the result of an
-unanswered one is held until that is answered. This adds no latency, since responses leave in order anyway.
-`core/api_rules.py` classifies the APIs.
+Kafka processes one request per connection at a time, so a read pipelined behind a write sees that write. Here
+requests start on arrival, so that appends share a sync and a long poll blocks nothing. A request that must see the
+result of an unanswered one is held until that is answered. This adds no latency, since responses leave in order
+anyway. `core/api_rules.py` classifies the APIs.
 
-    behind a Produce        another Produce goes on at once (a log keeps their order), all else is held
-    behind another write    everything is held
-    behind a read           everything goes on, and so it does behind a JoinGroup or SyncGroup, which wait for others
+    behind a Produce        another Produce starts at once (a log keeps their order); all others are held
+    behind another write    every request is held
+    behind a read           every request starts; the same behind JoinGroup and SyncGroup, which wait for other members
 
 Source: the Kafka protocol guide, "Network".
 """
@@ -23,14 +23,17 @@ WRITES = keys_with(EXCLUSIVE)
 
 
 class RequestOrder:
-    """The order on one connection. produces, writes: the numbers in progress; held: the requests behind them."""
+    """The gate that decides when each request of one connection may start."""
 
     __slots__ = ("held", "produces", "writes")
 
     def __init__(self) -> None:
         self.produces = 0
+        """The number of Produce requests in progress."""
         self.writes = 0
+        """The number of other writes in progress."""
         self.held: deque[ClientRequest] = deque()
+        """The requests that wait for those, oldest first."""
 
     def admits(self, request: ClientRequest) -> bool:
         """Return whether a new request may start now; if not, hold it."""
@@ -58,6 +61,7 @@ class RequestOrder:
         return released
 
     def _starts(self, api_key: int) -> bool:
+        """Return whether a request of this API may start now, and count it as in progress if so."""
         if self.writes:
             return False
         if api_key == PRODUCE:

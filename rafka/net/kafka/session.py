@@ -1,13 +1,15 @@
-"""One connection's side of the Kafka protocol: frames to requests, answers to bytes in the requests' order.
+"""One connection's side of the Kafka protocol: it decodes requests, and encodes their responses in the same order.
 
 Requests may be processed concurrently (`request_order.py`), but their responses leave in request order, as Kafka
-guarantees. An early response waits here. `unanswered` counts the open requests, so that the server can stop reading.
+guarantees. Each request therefore gets a *slot* in a queue, where an early response waits. `unanswered` counts the
+open requests, so that the server can stop reading. A *plain* produce is one with a single batch for a single
+partition, which takes a fast path (`plain_produce.py`).
 
-A request that cannot be understood has no answer that its sender could understand either: the session raises
-RemoteProtocolError and the connection is to be closed (Kafka's SocketServer does the same). Requests that
-came in the same receive as the violation are dropped with it; none of them was acknowledged. One exception:
-an ApiVersions request of a version unknown here is answered in version 0 with the versions of ApiVersions
-alone (KIP-511). Bytes after the end of a request are ignored, as Kafka ignores them: some clients send them.
+If a request cannot be understood, its sender could not understand a response either. The session raises
+RemoteProtocolError, and the caller closes the connection, as Kafka's SocketServer does. Requests that came in the
+same receive as the violation are dropped with it; none of them was acknowledged. There is one exception: an
+ApiVersions request of a version unknown here is answered in version 0 with the versions of ApiVersions alone
+(KIP-511). Bytes after the end of a request are ignored, as Kafka ignores them, because some clients send them.
 """
 
 from collections import deque
@@ -39,7 +41,7 @@ _ANSWER = Struct(">ii")
 _TAGGED_ANSWER = Struct(">iiB")
 """The same for header version 1, which has tagged fields."""
 _JOIN_BYTES = 1 << 10
-"""Answers up to this size that leave together leave as one buffer: a copy costs less than one more of them."""
+"""Consecutive pieces up to this size are joined, because a copy costs less than sending one more buffer."""
 
 Decoder = Callable[[int, memoryview], Message]
 """From a version and a request's body to the request."""
@@ -51,13 +53,13 @@ class Authenticator(Protocol):
     """Sees each frame of a SASL connection before it is decoded; `sasl.py` implements it."""
 
     def takes(self, frame: memoryview) -> bool:
-        """Handle a frame, unless it is a request for the node."""
+        """Handle a frame and return True, or return False if it is a request for the node."""
 
 
 class _Dialect:
-    """The codecs of one API version: looked up once, used for every request of it.
+    """The codecs of one version of one API: looked up once, and used for every request of that version.
 
-    decode: hand-written, or None for the compiled codec of `request`; encode likewise. plains: see `plain_produce.py`.
+    `decode` and `encode` are hand-written codecs. Where they are None, the generated ones are used.
     """
 
     __slots__ = (
@@ -74,19 +76,18 @@ class _Dialect:
         self.encode = encode
         self.request: type[Message] | None = None if decode is not None else APIS[key].request
         self.has_tags = request_header_version(key, version) >= 2
+        """Whether the request header has a tagged section."""
         is_tagged = response_header_version(key, version) >= 1
         self.head = _TAGGED_ANSWER if is_tagged else _ANSWER
+        """The layout of the size and header of a response."""
         self.head_tags = (0,) if is_tagged else ()
+        """The values that `head` needs after the correlation id: the count of tagged fields, if it has one."""
         self.plains: PrefixCache | None = None
+        """The cached prefixes of plain produces; None if this version has no fast path."""
 
 
 class KafkaProtocol:
-    """Kafka's `WireProtocol`, shared by all sessions of a broker.
-
-    served: the lowest and highest version by API key, as ApiVersions advertises them. decoders, encoders: hand-written
-    codecs (Produce, Fetch); other APIs use the compiled ones. meters: the counters of each API used so far. left: sent
-    responses whose duration is not yet recorded.
-    """
+    """Kafka's `WireProtocol`: what all Kafka sessions of a broker share."""
 
     __slots__ = ("_dialects", "decoders", "encoders", "has_plain", "left", "meters", "served")
 
@@ -101,12 +102,17 @@ class KafkaProtocol:
         assert API_VERSIONS in served, "no client can start without ApiVersions"
         assert all(key in APIS for key in served)
         self.served = served
+        """By API key, the lowest and highest version, as ApiVersions advertises them."""
         self.decoders = decoders or {}
+        """By API key, the hand-written decoders, and below the encoders. Other APIs use the generated codecs."""
         self.encoders = encoders or {}
         self.has_plain = has_plain
+        """Whether plain produces take the fast path."""
         self._dialects: dict[tuple[int, int], _Dialect] = {}
         self.meters: dict[int, Meter] = {}
+        """The counters of each API that has been used."""
         self.left: list[_Slot | _PlainSlot] = []
+        """The responses that have left their sessions and whose durations are not recorded yet."""
 
     def open(self, conn: ConnId, frame_bytes_max: int) -> "KafkaSession":
         """Return the session for a new connection."""
@@ -119,14 +125,14 @@ class KafkaProtocol:
 
     def dialect(self, api_key: int, version: int) -> _Dialect | None:
         """Return the cached codecs of an API version; None if it is not served."""
-        found = self._dialects.get((api_key, version))
-        if found is None:
+        dialect = self._dialects.get((api_key, version))
+        if dialect is None:
             versions = self.served.get(api_key)
             if versions is None or not versions[0] <= version <= versions[1]:
                 return None
-            found = self.speak(api_key, version)
-            self._dialects[api_key, version] = found
-        return found
+            dialect = self.speak(api_key, version)
+            self._dialects[api_key, version] = dialect
+        return dialect
 
     def speak(self, api_key: int, version: int) -> _Dialect:
         """Build the codecs of an API version, served or not."""
@@ -138,21 +144,21 @@ class KafkaProtocol:
 
     def settle(self, ended: MonoNs) -> None:
         """Count how long the answers that left since the last call have taken, up to `ended`."""
-        begun, dialect, alike = MonoNs(0), None, 0
+        begun, dialect, same_count = MonoNs(0), None, 0
         for slot in self.left:
             if slot.begun == begun and slot.dialect is dialect:
-                alike += 1  # requests of one turn are usually answered in one turn
+                same_count += 1  # requests of one turn are usually answered in one turn
                 continue
             if dialect is not None:
-                dialect.meter.durations.add(ended - begun, alike)
-            begun, dialect, alike = slot.begun, slot.dialect, 1
+                dialect.meter.durations.add(ended - begun, same_count)
+            begun, dialect, same_count = slot.begun, slot.dialect, 1
         if dialect is not None:
-            dialect.meter.durations.add(ended - begun, alike)
+            dialect.meter.durations.add(ended - begun, same_count)
         self.left.clear()
 
 
 class _Slot:
-    """The place of one request in the order of answers. begun: when it was received."""
+    """The place of one request in the queue of responses."""
 
     __slots__ = ("begun", "correlation_id", "dialect", "pieces")
 
@@ -160,6 +166,7 @@ class _Slot:
         self.dialect = dialect
         self.correlation_id = correlation_id
         self.begun = begun
+        """When the request was received."""
         self.pieces: Sequence[Piece] | None = None
         """The whole answer, framed; empty for a request that wants none; None until it is known."""
 
@@ -177,10 +184,11 @@ class _PlainSlot(PlainProduce):
 
 
 class KafkaSession:
-    """One connection: `receive`, `filled` take bytes in, `answer` takes responses, `drain` gives bytes out.
+    """The protocol state of one client connection.
 
-    The `correlation` of a Requested is the session's own count, not the client's correlation id, which a
-    client may use twice. now: the time of the turn, set before bytes are taken in; only durations are made of it.
+    `receive` and `filled` take bytes in, `answer` takes responses, and `drain` gives bytes out. The `correlation`
+    of a Requested is the session's own sequence number, not the client's correlation id, which a client may use
+    twice.
     """
 
     __slots__ = (
@@ -204,11 +212,13 @@ class KafkaSession:
         self._protocol = protocol
         self._count = 0
         self._order: deque[_Slot | _PlainSlot] = deque()
+        """The slots of all requests whose responses have not left, oldest first."""
         self._slots: dict[int, _Slot] = {}
-        """The slots without an answer, by correlation, but for plain ones."""
+        """The unanswered slots by correlation. Plain produces are left out, because each is its own slot."""
         self.has_answers = False
         """Whether something was answered since the last drain."""
         self.now = MonoNs(0)
+        """The time of the turn, which the server sets before it passes bytes in. It is used only for durations."""
 
     @property
     def count(self) -> int:
@@ -266,7 +276,7 @@ class KafkaSession:
         return self.admission.answered(key)
 
     def error_for(self, correlation: int) -> Message | None:
-        """Return the answer that says UNKNOWN_SERVER_ERROR and nothing else; None: its version has no place for it."""
+        """Return a response with only UNKNOWN_SERVER_ERROR, or None if its version has no top-level error code."""
         from rafka.core.message.field import fields_of
 
         dialect = (self._slots.get(correlation) or self._plain_slot(correlation)).dialect
@@ -291,7 +301,7 @@ class KafkaSession:
         return admission.released() if admission.held else ()
 
     def _plain_slot(self, correlation: int) -> _PlainSlot:
-        """Find the place of a plain produce that was served like any other; it is one of the first."""
+        """Find the slot of a plain produce that the node served on the general path. It is usually near the front."""
         for slot in self._order:
             if isinstance(slot, _PlainSlot) and slot.correlation == correlation:
                 assert slot.pieces is None, "a request is answered once"
@@ -305,26 +315,26 @@ class KafkaSession:
         self.has_answers = False
         order = self._order
         left = self._protocol.left
-        only = order[0].pieces if len(order) == 1 else None
-        if only is not None and (len(only) <= 1 or isinstance(only[1], FileSlice)):
+        only_answer = order[0].pieces if len(order) == 1 else None
+        if only_answer is not None and (len(only_answer) <= 1 or isinstance(only_answer[1], FileSlice)):
             left.append(order.popleft())
-            return only  # one buffer, or buffers between slices: there is nothing to join
+            return only_answer  # one buffer, or buffers between slices: there is nothing to join
         pieces: list[Piece] = []
-        small = 0
+        small_count = 0
         while order and (answer := order[0].pieces) is not None:
             left.append(order.popleft())
             for piece in answer:
                 if isinstance(piece, FileSlice) or len(piece) > _JOIN_BYTES:
-                    _join(pieces, small)
-                    small = 0
+                    _join(pieces, small_count)
+                    small_count = 0
                 else:
-                    small += 1
+                    small_count += 1
                 pieces.append(piece)
-        _join(pieces, small)
+        _join(pieces, small_count)
         return pieces
 
     def close(self) -> Sequence[ClientRequest]:
-        """Return no requests: Kafka's clients say farewell themselves."""
+        """Return the requests that a disconnect implies. In Kafka's protocol there are none."""
         return ()
 
     def _requests(self, frames: Sequence[memoryview]) -> list[ClientRequest]:
@@ -342,9 +352,9 @@ class KafkaSession:
                 self._refuse(api_key, version, correlation_id)
                 continue
             plains = dialect.plains
-            found = None if plains is None else plains.read(frame, id_length)
-            if found is not None:
-                requests.append(self._plain(dialect, correlation_id, found))  # the usual case for a producer
+            cached = None if plains is None else plains.read(frame, id_length)
+            if cached is not None:
+                requests.append(self._plain(dialect, correlation_id, cached))  # the usual case for a producer
             else:
                 requests.append(self._any(dialect, correlation_id, frame, id_length))
         return requests
@@ -352,7 +362,7 @@ class KafkaSession:
     def _any(
         self, dialect: _Dialect, correlation_id: int, frame: memoryview, id_length: int
     ) -> ClientRequest:
-        """Read a request by its codec."""
+        """Decode a request with its codec. If it turns out to be a plain produce, cache its prefix."""
         version = dialect.version
         client_id, position = _client_id(frame, id_length)
         if dialect.has_tags:
@@ -364,9 +374,9 @@ class KafkaSession:
             body = decode_prefix(dialect.request, version, frame[position:])
         plains = dialect.plains
         if plains is not None and plains.learn(frame, position, client_id, body):
-            found = plains.read(frame, id_length)
-            assert found is not None, "a cached layout matches its own frame"
-            return self._plain(dialect, correlation_id, found)
+            cached = plains.read(frame, id_length)
+            assert cached is not None, "a cached layout matches its own frame"
+            return self._plain(dialect, correlation_id, cached)
         return Requested(
             self._conn, self._queue(dialect, correlation_id), dialect.key, version, client_id, body
         )
@@ -396,6 +406,7 @@ class KafkaSession:
         return plain
 
     def _refuse(self, api_key: int, version: int, correlation_id: int) -> None:
+        """Handle a request of an unsupported version: answer it if it is ApiVersions, and raise otherwise."""
         if api_key != API_VERSIONS:
             name = APIS[api_key].name if api_key in APIS else f"API {api_key}"
             raise RemoteProtocolError(f"{name} version {version} is not served here")
@@ -455,8 +466,8 @@ def _client_id(frame: memoryview, length: int) -> tuple[str | None, int]:
 
 def _after_tags(frame: memoryview, position: int) -> int:
     try:
-        first = frame[position]
-        return skip_tags(frame, position + 1, first) if first else position + 1
+        tag_count = frame[position]
+        return skip_tags(frame, position + 1, tag_count) if tag_count else position + 1
     except IndexError:
         raise RemoteProtocolError("the request ends in its header") from None
 
@@ -464,8 +475,8 @@ def _after_tags(frame: memoryview, position: int) -> int:
 def _unsupported(versions: tuple[int, int]) -> Message:
     from rafka.core.api.api_versions_response import ApiVersion, ApiVersionsResponse
 
-    ours = ApiVersion(api_key=API_VERSIONS, min_version=versions[0], max_version=versions[1])
-    return ApiVersionsResponse(error_code=ErrorCode.UNSUPPORTED_VERSION, api_keys=[ours])
+    supported = ApiVersion(api_key=API_VERSIONS, min_version=versions[0], max_version=versions[1])
+    return ApiVersionsResponse(error_code=ErrorCode.UNSUPPORTED_VERSION, api_keys=[supported])
 
 
 def request_bytes(

@@ -1,11 +1,14 @@
-"""Recognises the APPENDs that programs send, without cutting them into items.
+"""A fast scanner for the APPEND commands that programs send, which bypasses the general parser.
+
+APPEND is the produce command of Rafka's native, line-based protocol (docs/native-protocol.md). A *literal* is data
+that follows its announced size, and `{5+}` means that the client sends it without waiting for a prompt. The
+*target* is the part of the command that a client repeats, and which is therefore compared instead of parsed:
 
     tag APPEND [topic/0] [SEQUENCE id epoch n] {5+}␍␊value (TIME 17 KEY {1+}␍␊k VALUE NIL HEADERS (…)) …␍␊
        └─────────── the target ────────────┘
 
-They have keywords in capitals, single spaces, literals that do not wait, and no other option. A client repeats its
-target, which is therefore compared instead of read. The scanner refuses nothing: it leaves whatever is unusual or wrong
-to the `CommandReader`.
+A *usual* APPEND has keywords in capitals, single spaces, only such literals, and no other option. The scanner
+refuses nothing: it leaves whatever is unusual or wrong to the `CommandReader`.
 """
 
 import re
@@ -26,11 +29,16 @@ if TYPE_CHECKING:
 
 COMMAND_BYTES_MAX: Final = 128 << 10
 _DIGITS_MAX: Final = 18
+"""The most digits of a number, so that it fits into 64 bits."""
 _RECORD_ITEMS: Final = 9
-"""The most items of a record without those of its headers, and of a command without its records."""
+"""What a record without its headers, and a command without its records, count against the parser's ITEMS_MAX.
+
+It is the most items that either can have.
+"""
 _SPACE, _OPEN, _BRACE = 0x20, 0x28, 0x7B
 _ZERO, _NINE, _H, _K, _T = 0x30, 0x39, 0x48, 0x4B, 0x54
 _IN_TAG: Final = bytes([re.fullmatch(TAG, bytes([byte])) is not None for byte in range(256)])
+"""For each value of a byte, whether it may be part of a tag."""
 _match: Final[Callable[[bytes, int], re.Match[bytes] | None]] = re.compile(
     rb"(%b)( APPEND (?:([\w.-]{1,249})/(\d{1,9}) )?(?:SEQUENCE (\d{1,18}) (\d{1,5}) )?)" % TAG
 ).match
@@ -42,39 +50,41 @@ class _Unusual(Exception):
 
 @value
 class AppendTarget:
-    """What a client's APPENDs repeat. text: as sent; producer, epoch: -1 without SEQUENCE."""
+    """The partition and the producer that a client's APPENDs repeat."""
 
     text: bytes
+    """The target's bytes as they were sent."""
     head: PlainHead
     producer: int
+    """The producer id, and below its epoch; both are -1 without SEQUENCE."""
     epoch: int
 
 
 @value
 class ScannedAppend:
-    """One command. sequence: -1 without SEQUENCE; size: its bytes on the wire."""
+    """One APPEND command that the scanner has read."""
 
     tag: bytes
     target: AppendTarget
     sequence: int
+    """The sequence of the first record; -1 without SEQUENCE."""
     records: list[ScannedRecord]
     size: int
+    """The command's bytes on the wire."""
 
 
 class AppendScanner:
-    """The scanner of one connection.
-
-    target: that of the last APPEND, or None if another command may have changed its meaning.
-    is_cut: whether the last scan has failed in a usual APPEND whose end has yet to come.
-    wall_ms: the time of records without one; set by the caller.
-    """
+    """The scanner of one connection."""
 
     __slots__ = ("_at", "_buffer", "_connection", "_end_max", "_items", "is_cut", "target", "wall_ms")
 
     def __init__(self, connection: NativeConnection) -> None:
         self.target: AppendTarget | None = None
+        """The target of the last APPEND, or None if another command may have changed its meaning."""
         self.is_cut = False
+        """Whether the last scan failed only because the input ends inside what may be a usual APPEND."""
         self.wall_ms = 0
+        """The timestamp for records without one, which the caller sets."""
         self._connection = connection
         self._buffer = b""
         self._at = self._end_max = self._items = 0
@@ -89,43 +99,54 @@ class AppendScanner:
                 tag = self._tag_and_target()
             append = None if tag is None else self._rest(tag, start)
         except (_Unusual, IndexError):
+            # More input may help if the scan stopped within one number's length of the end, and no line end
+            # follows.
             self.is_cut = len(buffer) <= self._at + _DIGITS_MAX and b"\n" not in buffer[self._at :]
             append = None
         self._buffer = b""
         return append
 
     def _tag_and_known_target(self) -> bytes | None:
-        """Return the tag. It must end with a digit, which no reserved word does."""
+        """Return the tag if the previous target follows it, and None otherwise.
+
+        The tag must end with a digit. That is a cheap way to exclude reserved words such as OK and DONE.
+        """
         buffer, target = self._buffer, self.target
         if target is None:
             return None
         start: i64 = self._at
-        at = start
-        while at < start + 32 and _IN_TAG[buffer[at]]:
-            at += 1
-        end = at + len(target.text)
-        if at == start or not _ZERO <= buffer[at - 1] <= _NINE or not has_at(buffer, at, target.text):
+        position = start
+        while position < start + 32 and _IN_TAG[buffer[position]]:
+            position += 1
+        end = position + len(target.text)
+        if (
+            position == start
+            or not _ZERO <= buffer[position - 1] <= _NINE
+            or not has_at(buffer, position, target.text)
+        ):
             return None
         if target.producer < 0 and buffer[end] != _OPEN and buffer[end] != _BRACE:
             return None  # a longer target begins like this one
         self._at = end
-        return buffer[start:at]
+        return buffer[start:position]
 
     def _tag_and_target(self) -> bytes | None:
-        found, connection = _match(self._buffer, self._at), self._connection
-        if found is None:
+        """Parse the tag and a new target, and return the tag; None if the command is no usual APPEND."""
+        match, connection = _match(self._buffer, self._at), self._connection
+        if match is None:
             return None
-        tag, text, topic, number, producer, epoch = found.groups()
+        tag, text, topic, number, producer, epoch = match.groups()
         if self.target is None or self.target.text != text:
             partition = PartitionName(topic.decode(), int(number)) if topic else connection.selected
             if partition is None or int(epoch or 0) > EPOCH_MAX:
                 return None
             head = connection.produce_head(partition)
             self.target = AppendTarget(text, head, int(producer or -1), int(epoch or -1))
-        self._at = found.end()
+        self._at = match.end()
         return tag
 
     def _rest(self, tag: bytes, start: int) -> ScannedAppend:
+        """Read what follows the target: the sequence, the records and the line end."""
         target, sequence = self.target, -1
         assert target is not None
         if target.producer >= 0:
@@ -155,14 +176,16 @@ class AppendScanner:
         return record
 
     def _fields(self, record: ScannedRecord) -> None:
-        buffer, seen = self._buffer, 0
+        """Read the parenthesised fields of a record."""
+        buffer, seen_bits = self._buffer, 0
         while True:
             self._at += 1
             initial = buffer[self._at]
+            # The four keywords differ in their first letter, so one bit per letter detects a repeated field.
             bit = 1 << (initial & 31)
-            if seen & bit:
+            if seen_bits & bit:
                 raise _Unusual
-            seen |= bit
+            seen_bits |= bit
             if initial == _T:
                 self._expect(b"TIME ")
                 record.time = self._number()
@@ -203,6 +226,7 @@ class AppendScanner:
     def _literal(self) -> bytes:
         self._expect(b"{")
         size = self._number()
+        # 4 is the length of the rest of the announcement, which is read next.
         if self._at + size > self._end_max - 4:
             raise _Unusual
         self._expect(b"+}\r\n")
@@ -213,13 +237,13 @@ class AppendScanner:
     def _number(self) -> int:
         start: i64 = self._at
         number: i64 = 0
-        buffer, at = self._buffer, start
-        while _ZERO <= (byte := buffer[at]) <= _NINE and at - start < _DIGITS_MAX:
+        buffer, position = self._buffer, start
+        while _ZERO <= (byte := buffer[position]) <= _NINE and position - start < _DIGITS_MAX:
             number = 10 * number + byte - _ZERO
-            at += 1
-        if at == start:
+            position += 1
+        if position == start:
             raise _Unusual
-        self._at = at
+        self._at = position
         return number
 
     def _expect(self, word: bytes) -> None:

@@ -1,7 +1,11 @@
-"""Cuts received bytes into commands.
+"""Cuts the received bytes of the native protocol into commands (docs/native-protocol.md).
 
-A command is read to its end even after a mistake in it, so that the data of its literals is never taken for commands.
-A literal costs memory as its bytes arrive, not when it is announced.
+A command is a line of *items*: words, strings and lists. As in IMAP, a line may end by announcing a *literal*, that
+is, raw bytes after which the command goes on. After `{5}` the client waits for a prompt; after `{5+}` it sends the
+bytes at once.
+
+A command is read to its end even after a mistake in it, so that the data of its literals is never taken for
+commands. A literal costs memory as its bytes arrive, not when it is announced.
 """
 
 import re
@@ -15,22 +19,21 @@ from rafka.net.native.syntax import BadCommand, Item, ItemParser
 
 LINE_BYTES_MAX: Final = 64 << 10
 _LITERAL: Final = re.compile(rb"\{(\d{1,19})(\+?)\}\Z")
+"""The announcement of a literal: its size, and a plus sign if the client does not wait."""
 
 
 @value
 class ParsedCommand:
-    """The items of a command, beginning with its tag. mistake: why it is incomplete, or ""."""
+    """One command, cut into items."""
 
     items: list[Item]
+    """The items, beginning with the tag."""
     mistake: str
+    """The syntax error because of which `items` is incomplete, or ""."""
 
 
 class CommandReader:
-    """The `ReceiveBuffer` of a session. bytes_max: of a command; may_have_literals: False before the login.
-
-    buffer, position: the input that is not yet read. work: grows with each line and item, for the caller's budget.
-    prompts: the literals that the client waits to be asked for. rest, is_mid_frame: set by the session.
-    """
+    """The `ReceiveBuffer` of a native session: it holds the unread input and the command that is being parsed."""
 
     __slots__ = (
         "_bytes", "_literal", "_mistake", "_parser", "buffer", "bytes_max", "is_mid_frame", "may_have_literals",
@@ -39,18 +42,28 @@ class CommandReader:
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes_max = bytes_max
+        """The largest size of a command."""
         self.may_have_literals = True
+        """False before the login."""
         self.buffer = b""
+        """The input, which is unread from `position` on."""
         self.position = 0
         self.missing = 0
+        """The bytes of the current literal that have not arrived."""
         self.prompts = 0
+        """The number of literals for which the client is waiting for a prompt."""
         self.work = 0
+        """Grows with each line and item, so that the caller can limit the work of one turn."""
         self.rest: memoryview | None = None
+        """The input that goes back to the driver. The session sets this and `is_mid_frame`, and the server reads
+        them.
+        """
         self.is_mid_frame = False
         self._parser: ItemParser | None = None
         self._literal: bytearray | None = None
         self._mistake = ""
         self._bytes = 0
+        """The size of the current command so far, including the whole of an announced literal."""
 
     @property
     def is_between_commands(self) -> bool:
@@ -112,18 +125,25 @@ class CommandReader:
         """
         while self.work < work_max and self._read_literal() and (line := self.line()) is not None:
             parser = self._parser = self._parser or ItemParser()
-            found = _LITERAL.search(line, max(len(line) - 22, 0)) if line.endswith(b"}") else None
-            self._parse(parser, line if found is None else line[: found.start()], is_last=found is None)
-            if found is None or (self._mistake and not found[2]):  # a waiting client sends no more after BAD
+            # An announcement has at most 22 bytes: two braces, 19 digits and a plus sign.
+            announcement = _LITERAL.search(line, max(len(line) - 22, 0)) if line.endswith(b"}") else None
+            self._parse(
+                parser,
+                line if announcement is None else line[: announcement.start()],
+                is_last=announcement is None,
+            )
+            if announcement is None or (
+                self._mistake and not announcement[2]
+            ):  # a waiting client sends no more after BAD
                 command = ParsedCommand(parser.items, self._mistake)
                 self._parser, self._mistake, self._bytes = None, "", 0
                 return command
-            self._begin_literal(int(found[1]), len(line))
-            self.prompts += not found[2]
+            self._begin_literal(int(announcement[1]), len(line))
+            self.prompts += not announcement[2]
         return None
 
     def _parse(self, parser: ItemParser, line: bytes, *, is_last: bool) -> None:
-        before = parser.count
+        count_before = parser.count
         try:
             if not self._mistake:
                 parser.add_line(line)
@@ -131,7 +151,7 @@ class CommandReader:
                     parser.end()
         except BadCommand as mistake:
             self._mistake = str(mistake)
-        self.work += parser.count - before
+        self.work += parser.count - count_before
 
     def _begin_literal(self, size: int, line_bytes: int) -> None:
         if not self.may_have_literals:

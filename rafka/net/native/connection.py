@@ -1,8 +1,9 @@
-"""What the commands of one connection share: its output, its requests to the node, and its timers.
+"""What the commands of one native connection share: its output, its requests to the node, and its timers.
 
-A command is a client of its own node. It asks with the requests of Kafka's protocol, which pass the same stages
-(quotas, tenants, audit, ACLs) as any other. Timers and reads also end as a `Reply`, so all of a session's code runs
-inside a call of the server, and its output and requests leave with that call.
+A command acts as a client of its own node. It sends requests of Kafka's protocol, which pass the same *stages*
+(quotas, tenants, audit, ACLs) as any other. A *correlation* is the number that links such a request to its reply.
+Timers and reads also end as a `Reply`, so all of a session's code runs inside a call of the server, and its output
+and requests leave with that call.
 """
 
 from collections import Counter
@@ -34,9 +35,16 @@ from rafka.net.session import ClientRequest
 TIMEOUT_MS: Final = 30_000
 _PRODUCE_VERSION: Final = 12
 _AT_END: Final = AppendOptions(compares_repeats=True)
-"""A command compares a repeat itself, because the times of the records count too."""
+"""The options of an APPEND without an expected offset.
+
+The command itself compares a repeated APPEND with the stored one, because the timestamps of the records count too.
+"""
 _VERSIONS: Final = {"Fetch": 10, "OffsetCommit": 9, "OffsetFetch": 9, "InitProducerId": 5}
-"""The versions that name topics, where later ones take ids. From version 11 followers would answer a Fetch."""
+"""The request versions to use in place of the newest.
+
+They name topics, where later ones take ids. Fetch stays at 10, because from version 11 on a follower would answer
+it.
+"""
 
 Continuation = Callable[[Any], None]
 """Takes a response, or None from a timer. It is a bound method, because machines are pickled."""
@@ -58,33 +66,38 @@ class StandingCommand(Protocol):
 
 @mutable
 class CommandOutcomes:
-    """The completions on all connections of a listener. appended: those of the fast path; others: as in `totals`."""
+    """Counts how the commands on all connections of a listener have completed."""
 
     appended: int = 0
+    """The successful APPENDs of the fast path."""
     others: Counter[tuple[str, str]] = field(factory=Counter)
+    """All other completions, by command and by status or code."""
 
     def totals(self) -> Counter[tuple[str, str]]:
-        """Return them by command, and by status or code."""
+        """Return the counts of all completions, by command and by status or code."""
         return self.others + Counter({("APPEND", "OK"): self.appended})
 
 
 @mutable(repr=False)
 class NativeConnection:
-    """One client. has_plain: whether produces may take the fast path.
-
-    commands: the number begun so far. appends: those running beside each other; others: those that make the next wait.
-    """
+    """The state of one client of the native protocol."""
 
     conn: ConnId
     node: NodeContext
     has_plain: bool
+    """Whether produces may take the fast path."""
     outcomes: CommandOutcomes
     client_id: str | None = None
     selected: PartitionName | None = None
+    """The partition of the commands that name none."""
     commands: int = 0
+    """The number of commands begun so far."""
     appends: int = 0
+    """The number of running APPENDs, which may run beside each other."""
     others: int = 0
+    """The number of other running commands, which make the next command wait."""
     standing: dict[str, StandingCommand] = field(factory=dict)
+    """By tag, the commands that stay open beside the others, such as IDLE."""
     on_line: tuple[Waiter, Continuation] | None = None
     """The command that takes the client's next line."""
     heard_ns: int = 0
@@ -93,6 +106,7 @@ class NativeConnection:
     output: list[bytes] = field(factory=list)
     requests: list[ClientRequest] = field(factory=list)
     waiting: dict[int, tuple[Waiter, Continuation]] = field(factory=dict)
+    """By correlation, who gets the reply."""
     last_correlation: int = 0
     _timers: set[int] = field(factory=set)
 
@@ -103,14 +117,17 @@ class NativeConnection:
 
     @property
     def now(self) -> Now:
-        """The present time. Input arrives before the node's tick, which then still has the last turn's."""
+        """The current time.
+
+        Input arrives before the node's tick, so the node may still have the time of the last turn.
+        """
         last = self.node.router.stages.now
         return last.at(MonoNs(self.heard_ns)) if self.heard_ns > last.mono else last
 
     def partitions_of(self, topic: str) -> list[PartitionImage]:
-        """Return the image of a topic that the client has named. No stage sees this."""
-        found = self.node.image.topic(self.client.tenant + topic)
-        return [] if found is None else found.partitions
+        """Return the metadata of the partitions of a topic that the client has named. No stage checks this access."""
+        topic_image = self.node.image.topic(self.client.tenant + topic)
+        return [] if topic_image is None else topic_image.partitions
 
     def hosted(self, topic: str, number: int) -> Partition | None:
         """Return the local replica of a partition that the client has named, once its tenant is known."""
@@ -168,9 +185,12 @@ class NativeConnection:
         return timer
 
     def read_batch(self, partition: PartitionName, offset: int, owner: Waiter, then: Continuation) -> None:
-        """Pass on the result of `read_batch_at`. No stage sees this, so the client must not be sent the batch."""
-        wanted = self.expect(owner, then), self.client.tenant + partition.topic, partition.number, offset
-        self.node.out.alarms.set(bind(self._start_read, wanted), MonoNs(0))
+        """Read the batch at an offset from the local log, and pass it to `then`.
+
+        No stage checks this read, so the batch must not be sent to the client.
+        """
+        read = self.expect(owner, then), self.client.tenant + partition.topic, partition.number, offset
+        self.node.out.alarms.set(bind(self._start_read, read), MonoNs(0))
 
     def cancel(self, timer: int) -> None:
         """Stop a timer, unless it is over."""

@@ -1,4 +1,9 @@
-"""Walks through fetched batches in bounded steps, and accounts for every offset as a record or as a gap."""
+"""Walks through fetched batches in bounded steps, for the reading commands of the native protocol.
+
+The client is told about every offset: it is either a record, or part of a *vanished* range that compaction or a
+transaction has left without one. A client may state the hash of the record before its start offset. The cursor then
+fetches that record too and compares the hashes, to detect that the log has diverged from what the client read.
+"""
 
 from collections import deque
 from collections.abc import Iterator
@@ -34,15 +39,13 @@ class Vanished(NamedTuple):
 
 
 class RecordCursor:
-    """A reader's place in one partition.
-
-    entries: what was found and not yet taken. fetch_offset: where the next fetch begins, once `is_empty`.
-    """
+    """A reader's position in one partition, with the fetched data that it has yet to deliver."""
 
     __slots__ = ("_codecs", "_data", "_filter", "_header", "_runs", "_start", "entries", "fetch_offset")
 
     def __init__(self, start: HashedPosition, codecs: Codecs) -> None:
         self.entries: deque[RecordRow | Vanished] = deque()
+        """The records and vanished ranges that were decoded and not yet taken."""
         self.fetch_offset = start.offset - bool(start.previous)
         self._start = start
         self._codecs = codecs
@@ -87,7 +90,11 @@ class RecordCursor:
         self.fetch_offset = max(self.fetch_offset, offset)
 
     def step(self, *, passes_unreadable: bool = False) -> None:
-        """Add some entries, perhaps none. Raises Refused, also at an unreadable batch unless it is to be passed."""
+        """Do a bounded amount of decoding, which may add no entry.
+
+        Raises Refused if the log has diverged, or at an unreadable batch. With `passes_unreadable`, such a batch is
+        reported as vanished instead.
+        """
         work = 0
         try:
             while work < STEP_ITEMS and (self._data or self._runs is not None):
@@ -106,6 +113,7 @@ class RecordCursor:
                 ) from None
 
     def _next_batch(self) -> int:
+        """Decode the next batch if it is small, or else begin to stream it. Return the work done."""
         header = self._header = Header(self._data)
         batch, self._data = self._data[: header.size_bytes], self._data[header.size_bytes :]
         self.skip_to(header.base_offset, b"COMPACTED")
@@ -122,6 +130,7 @@ class RecordCursor:
         return 2
 
     def _next_run(self, runs: Iterator[RecordRun]) -> int:
+        """Decode the next part of a large or compressed batch, and return the work done."""
         header, run = self._header, next(runs, None)
         assert header is not None
         if run is None:
@@ -129,6 +138,7 @@ class RecordCursor:
             self.skip_to(header.last_offset + 1, b"COMPACTED")
             return 1
         data, layouts, _ = run
+        # Fields 0, 2 and 4 of a layout are the record's start, its end and its offset delta.
         if layouts and header.base_offset + layouts[-1][4] >= self.fetch_offset:
             self._add(rows_in(data[layouts[0][0] : layouts[-1][2]], header, len(layouts)))
         return STEP_ITEMS
@@ -161,8 +171,8 @@ def fetch_of(
     for (name, number), offset in offsets.items():
         if not topics or topics[-1].topic != name:
             topics.append(FetchTopic(topic=name))
-        wanted = FetchPartition(partition=number, fetch_offset=offset, partition_max_bytes=max_bytes)
-        topics[-1].partitions.append(wanted)
+        partition = FetchPartition(partition=number, fetch_offset=offset, partition_max_bytes=max_bytes)
+        topics[-1].partitions.append(partition)
     return FetchRequest(
         max_wait_ms=max_wait_ms,
         min_bytes=1,
@@ -184,7 +194,9 @@ def entry_line(tag: bytes, entry: RecordRow | Vanished, suffix: bytes = b"") -> 
     key, value, headers, time, offset = entry
     digits = record_hash(offset, time, key, value, headers).hex().encode()
     pairs = (
-        b" ".join([b"%b %b" % (string(name.encode()), string(one)) for name, one in headers])
+        b" ".join(
+            [b"%b %b" % (string(name.encode()), string(header_value)) for name, header_value in headers]
+        )
         if headers
         else b""
     )

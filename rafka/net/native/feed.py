@@ -1,10 +1,14 @@
-"""Pushes records for all IDLEs of a connection, as far as their shared credit goes.
+"""Pushes records for all IDLE commands of a connection, as far as their shared credit goes.
+
+IDLE is the native protocol's subscription, and *credit* is its flow control: the client grants credit, and each
+pushed response uses some. A subscriber is *hungry* when it has pushed all that it has fetched, and *loaded* while
+it has more.
 
     hungry ──▶ in a fetch ──▶ loaded ──▶ hungry
 
-One Fetch waits for all hungry subscribers. The next is sent only once all loaded ones are drained, and only while there
-is credit, so a client that does not read costs bounded memory. The driver stops reading from such a client, and so no
-further credit arrives.
+One Fetch waits for all hungry subscribers. The next is sent only once all loaded ones are drained, and only while
+there is credit, so a client that does not read costs bounded memory. The driver stops reading from such a client,
+and so no further credit arrives.
 """
 
 from typing import Final, Protocol
@@ -20,11 +24,14 @@ from rafka.net.native.cursor import STEP_ITEMS, fetch_of
 CREDIT_MAX: Final = 16_384
 WAIT_MS: Final = 10_000
 SUBSCRIBERS_MAX: Final = 16
-"""Of one partition or of share groups: each has a request of its own, and may hold a batch in memory."""
+"""The most subscribers that one partition, or share groups, may have on a connection.
+
+Each of them needs a request of its own, and may hold a batch in memory.
+"""
 
 
 class FeedSubscriber(Protocol):
-    """An IDLE. A failure in one of its methods completes it."""
+    """A running IDLE command, as the feed sees it. A failure in one of its methods completes the command."""
 
     def __hash__(self) -> int: ...
 
@@ -57,6 +64,7 @@ class Feed:
         self._loaded: dict[FeedSubscriber, None] = {}
         self._hungry: dict[FeedSubscriber, None] = {}
         self._fetches = 0
+        """The number of Fetch requests in flight."""
         self._is_paused = False
         """Whether a later call of `_go_on` is certain."""
 
@@ -92,6 +100,7 @@ class Feed:
         then(response)
 
     def _rest(self) -> None:
+        """Continue in the next turn, so that other clients are served in between."""
         if not self._is_paused:
             self._is_paused = True
             self._connection.sleep(0, self, self._wake)
@@ -101,11 +110,13 @@ class Feed:
         self._go_on()
 
     def _go_on(self, *, may_fetch: bool = True) -> None:
+        """Push loaded records for at most one turn's work, then fetch more if all are pushed and credit is left."""
         work = 0
         while self._loaded and self._credit > 0 and work < STEP_ITEMS:
             subscriber = next(iter(self._loaded))
             cost = subscriber.push(min(self._credit, STEP_ITEMS))
             self._credit -= cost
+            # A push that cost nothing has spent its step on decoding, so it counts as a whole turn's work.
             work += cost + 10 if cost else STEP_ITEMS
             if not subscriber.is_done and subscriber.is_drained:
                 del self._loaded[subscriber]
@@ -122,13 +133,15 @@ class Feed:
         rounds: list[dict[PartitionName, tuple[FeedSubscriber, int]]] = []
         for subscriber in hungry:
             if (wanted := subscriber.wanted(self._credit)) is not None:
-                free = next((one for one in rounds if wanted[0] not in one), None)
-                if free is None:
-                    rounds.append(free := {})
-                free[wanted[0]] = subscriber, wanted[1]
-        for one in rounds:
-            request = fetch_of({partition: offset for partition, (_, offset) in one.items()}, WAIT_MS)
-            asked = tuple((partition, subscriber) for partition, (subscriber, _) in one.items())
+                free_round = next(
+                    (fetch_round for fetch_round in rounds if wanted[0] not in fetch_round), None
+                )
+                if free_round is None:
+                    rounds.append(free_round := {})
+                free_round[wanted[0]] = subscriber, wanted[1]
+        for fetch_round in rounds:
+            request = fetch_of({partition: offset for partition, (_, offset) in fetch_round.items()}, WAIT_MS)
+            asked = tuple((partition, subscriber) for partition, (subscriber, _) in fetch_round.items())
             self._fetches += 1
             self._connection.ask(request, self, bind(self._fetched, asked))
 
@@ -137,10 +150,11 @@ class Feed:
     ) -> None:
         self._fetches -= 1
         parts = {
-            (topic.topic, one.partition_index): one
+            (topic.topic, partition_data.partition_index): partition_data
             for topic in response.responses
-            for one in topic.partitions
+            for partition_data in topic.partitions
         }
+        # `fetched` calls `add`, which must not start a fetch before every subscriber has its part.
         was_paused, self._is_paused = self._is_paused, True
         for partition, subscriber in asked:
             data = parts.get(partition)

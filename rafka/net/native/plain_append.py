@@ -1,11 +1,13 @@
-"""The fast path of APPEND: from the scanner to a `PlainProduce`, and from its offset to the completions.
+"""The fast path of the native APPEND command: from the scanner to a `PlainProduce`, and from its offset to the OK
+lines.
 
-APPENDs for one target that have arrived together share a batch, unless the topic might refuse one and not the others.
-The last of them may share it with other connections (`shared_batches.py`). They become commands only if the node's
-response is unusual.
+APPENDs that arrive together with the same *target* (partition and producer) form a *run* and share one batch,
+unless the topic might refuse one and not the others. A connection's last run may also share its batch with other
+connections (`shared_batches.py`). Command objects are created only if the node's response is unusual.
 
-With SEQUENCE they share one only if the log expects the first of them next, so a repeat goes alone. The log knows no
-repeat of a part of a batch, and refuses it as out of order; `AppendCommand` then finds its place.
+APPENDs with SEQUENCE share a batch only if the log expects the first of them next, so a retry goes alone. The log
+cannot recognise a retry of a part of a batch, and refuses it as out of order; `AppendCommand` then finds its
+offset.
 """
 
 from typing import Final
@@ -19,17 +21,18 @@ from rafka.net.native.scanned_records import ScannedRecord, batch_of
 from rafka.net.native.shared_batches import SHARED_BYTES_MAX, SharedBatches, UnbatchedProduce
 
 CUTS_MAX: Final = 8
-"""How often an incomplete command is scanned. Then the reader takes it, which never begins anew."""
+"""How often an incomplete command is scanned again as more of it arrives.
+
+Each scan starts from the command's beginning, so after that the `CommandReader` takes it, which reads each byte
+once.
+"""
 _RECORD_OVERHEAD: Final = 24
 _BATCH_OVERHEAD: Final = 128
 """The header, and what encryption adds."""
 
 
 class PlainAppender:
-    """The fast path of one connection.
-
-    runs: the APPENDs of each open batch, by correlation. is_waiting: for the rest of the command that `take` has left.
-    """
+    """The fast path of APPEND on one connection."""
 
     __slots__ = (
         "_connection", "_cuts", "_scanner", "_shared", "_time", "_time_digits", "_unbatched", "is_waiting", "runs",
@@ -37,11 +40,14 @@ class PlainAppender:
 
     def __init__(self, connection: NativeConnection, shared: SharedBatches) -> None:
         self.runs: dict[int, list[ScannedAppend]] = {}
+        """By correlation, the APPENDs of each batch that the node has not answered."""
         self.is_waiting = False
+        """Whether `take` has left an incomplete command, and waits for the rest of it."""
         self._connection = connection
         self._scanner = AppendScanner(connection)
         self._shared = shared
         self._unbatched: UnbatchedProduce | None = None
+        """The produce that may still be waiting to share a batch with other connections."""
         self._cuts = 0
         self._time, self._time_digits = 0, b"0"
 
@@ -72,32 +78,43 @@ class PlainAppender:
         return True
 
     def forget(self) -> None:
-        """Note a command from the reader, which may change the client's id or its partition, or the session's end."""
+        """Drop the cached target, and send the APPENDs that wait to share a batch.
+
+        The session calls this at its end, and before any other command, which may change the client's id or its
+        partition.
+        """
         self._stop_sharing()
         self._scanner.target = None
         self._cuts = 0
 
     def acknowledge(self, run: list[ScannedAppend], offset: int, stamped: int) -> None:
-        """Complete the APPENDs of a committed batch. stamped: the broker's timestamp, or -1."""
+        """Complete the APPENDs of a batch that was committed at `offset`. `stamped` is the log append time, or -1."""
         connection = self._connection
         connection.appends -= len(run)
         if not connection.appends:
             self._unbatched = None
         connection.outcomes.appended += len(run)
         for append in run:
-            record, last = append.records[-1], offset + len(append.records) - 1
+            record, last_offset = append.records[-1], offset + len(append.records) - 1
             time = record.time if stamped < 0 else stamped
             if time != self._time:  # many records have the same millisecond
                 self._time, self._time_digits = time, b"%d" % time
             first_digits = b"%d" % offset
-            last_digits = first_digits if last == offset else b"%d" % last
+            last_digits = first_digits if last_offset == offset else b"%d" % last_offset
             connection.output.append(
                 b"%b OK [APPENDED %b %b %b %b]\r\n"
-                % (append.tag, first_digits, last_digits, self._time_digits, record.hash_digits(last, time))
+                % (
+                    append.tag,
+                    first_digits,
+                    last_digits,
+                    self._time_digits,
+                    record.hash_digits(last_offset, time),
+                )
             )
-            offset = last + 1
+            offset = last_offset + 1
 
     def _next(self, reader: CommandReader) -> ScannedAppend | None:
+        """Scan and consume the next APPEND; None if the input has no whole and usual one."""
         if reader.position == len(reader.buffer):
             return None
         append = self._scanner.scan(reader.buffer, reader.position, reader.bytes_max)
@@ -159,6 +176,9 @@ class PlainAppender:
         return config if self._is_faultless(first, config) else None
 
     def _is_faultless(self, append: ScannedAppend, config: LogConfig) -> bool:
+        """Return whether the topic will accept the APPEND's timestamps and keys, so that it cannot fail a shared
+        batch.
+        """
         for record in append.records:
             if record.time - self._scanner.wall_ms > config.message_timestamp_after_max_ms:
                 return False
@@ -174,7 +194,7 @@ def _follows(append: ScannedAppend, last: ScannedAppend) -> bool:
 
 
 def _records_of(run: list[ScannedAppend]) -> list[ScannedRecord]:
-    return run[0].records if len(run) == 1 else [one for append in run for one in append.records]
+    return run[0].records if len(run) == 1 else [record for append in run for record in append.records]
 
 
 def _size_of(append: ScannedAppend) -> int:

@@ -1,7 +1,7 @@
-"""The records of APPEND's fast path: their batch and their hashes.
+"""The records of the native APPEND command's fast path: encoding them as a batch, and hashing them.
 
-The results are those of `build_batch` and `record_hash`, whose modules have the layouts. Those take clients' values of
-any type, and cost several times as much.
+The results are those of `build_batch` and `record_hash`, whose modules describe the layouts. Those two accept
+clients' values of any type, and cost several times as much.
 """
 
 from struct import Struct
@@ -14,15 +14,17 @@ from rafka.net.native.primitives import sha256_digits
 
 NO_TIME: Final = -1
 _TABLED: Final = 1024
+"""The varints from -1 up to this number come from a table."""
 _uncovered = Struct(">qiibI").pack
+"""Packs the fields of a batch header that its CRC does not cover, and the CRC itself."""
 _covered = Struct(">hiqqqhii").pack
-"""A batch's header, before and behind the beginning of what its CRC covers."""
+"""Packs the rest of the header."""
 _hashed_start = Struct(">bqqi").pack
 _int32 = Struct(">i").pack
 
 
 class ScannedRecord:
-    """One record. headers: names and values, or None if it has none."""
+    """One record of an APPEND."""
 
     __slots__ = ("headers", "key", "time", "value")
 
@@ -31,13 +33,16 @@ class ScannedRecord:
         self.key: bytes | None = None
         self.value: bytes | None = None
         self.headers: list[tuple[bytes, bytes | None]] | None = None
+        """The names and values of its headers, or None if it has none."""
 
     def encoded(self, time_delta: int, offset_delta: int) -> bytes:
-        """Return it as it lies in a batch."""
+        """Return the record as it is encoded in a batch."""
         key, content, headers = self.key, self.value, self.headers
         tail = b"\0"
         if headers is not None:
-            tail = _varint(len(headers)) + b"".join([_stored(name) + _stored(one) for name, one in headers])
+            tail = _varint(len(headers)) + b"".join(
+                [_stored(name) + _stored(header_value) for name, header_value in headers]
+            )
         fields = b"\0%b%b%b%b%b%b%b" % (
             _varint(time_delta), _varint(offset_delta),
             _varint(_length(key)), _data(key), _varint(_length(content)), _data(content), tail,
@@ -49,7 +54,9 @@ class ScannedRecord:
         key, content, headers = self.key, self.value, self.headers
         tail = b"\0\0\0\0"
         if headers is not None:
-            tail = _int32(len(headers)) + b"".join([_hashed(name) + _hashed(one) for name, one in headers])
+            tail = _int32(len(headers)) + b"".join(
+                [_hashed(name) + _hashed(header_value) for name, header_value in headers]
+            )
         fields = b"%b%b%b%b%b" % (
             _hashed_start(0, offset, time, _length(key)), _data(key), _int32(_length(content)), _data(content), tail,
         )  # fmt: skip
@@ -58,14 +65,16 @@ class ScannedRecord:
 
 def batch_of(records: list[ScannedRecord], producer: int, epoch: int, sequence: int) -> bytearray:
     """Return an uncompressed batch."""
-    count, first, latest = len(records), records[0].time, 0
+    count, first_time, max_time = len(records), records[0].time, 0
     for record in records:
-        latest = max(latest, record.time)
+        max_time = max(max_time, record.time)
     if count == 1:
         body = records[0].encoded(0, 0)
     else:
-        body = b"".join([one.encoded(one.time - first, index) for index, one in enumerate(records)])
-    covered = _covered(0, count - 1, first, latest, producer, epoch, sequence, count) + body
+        body = b"".join(
+            [scanned.encoded(scanned.time - first_time, index) for index, scanned in enumerate(records)]
+        )
+    covered = _covered(0, count - 1, first_time, max_time, producer, epoch, sequence, count) + body
     length = len(covered) + CRC_STARTS - LENGTH_OVERHEAD
     return bytearray(_uncovered(0, length, -1, MAGIC, summed(covered, 0)) + covered)
 

@@ -1,9 +1,12 @@
-"""One connection's side of the native protocol: reads commands, and starts them in their order.
+"""One connection's side of the native protocol: it reads commands, and starts them in their order.
 
-The session takes no more input than it can work at. When a command must wait for earlier ones, or a turn's work is
-done, it keeps the input that it has, and gives only the last byte back to the driver. That byte comes again as soon
-as the connection is read from, which is not while much output is unsent. So a client that does not read gets no
-further answers.
+The protocol is line-based and resembles IMAP (docs/native-protocol.md). A *standing* command, such as IDLE, stays
+open beside later ones. The *gate* of a listener with authentication is shut until the client has logged in.
+
+The session takes no more input than it can process. When a command must wait for earlier ones, or the work allowed
+in one turn of the event loop is done, the session keeps its input and gives only the last byte back to the driver.
+The driver delivers that byte again as soon as it reads from the connection, which wakes the session. The driver
+does not read while much output is unsent, so a client that does not read gets no further answers.
 """
 
 import re
@@ -28,8 +31,9 @@ from rafka.net.native.syntax import TAG, Item, sentence
 from rafka.net.session import ClientRequest
 
 WORK_MAX: Final = 2_000
-"""The work of one receive, in items."""
+"""The most work in one receive, counted in parsed items."""
 COMMAND_WORK: Final = 20
+"""The work that the start of one command counts as."""
 _is_tag: Final = re.compile(TAG.decode(), re.ASCII).fullmatch
 
 
@@ -46,7 +50,9 @@ class NativeSession:
         self._transport = context.transport
         self._appender = PlainAppender(connection, shared)
         self._next: ParsedCommand | None = None
+        """The command that is parsed and waits for its turn."""
         self._has_given_back = False
+        """Whether the driver holds the last byte of the input, so that the next receive begins with it."""
         self._has_input_ended = False
         greeting = (
             f"* OK [CAPABILITY {context.capabilities}] broker {connection.node.image.node_id} is ready\r\n"
@@ -60,7 +66,7 @@ class NativeSession:
 
     @property
     def open_produces(self) -> int:
-        """None count apart: this protocol has limits of its own."""
+        """Always 0: this protocol has limits of its own, so no produces are exempt from the server's."""
         return 0
 
     @property
@@ -76,7 +82,7 @@ class NativeSession:
         return True
 
     def receive(self, data: memoryview, requests_max: int) -> Sequence[ClientRequest]:
-        """See `Session`. A violation gets its BYE, so nothing is raised."""
+        """See `Session`. A protocol violation is answered with BYE, so nothing is raised."""
         connection, reader = self._connection, self.frames
         connection.heard_ns, reader.work = self.now, 0
         self._has_input_ended |= not data
@@ -101,8 +107,8 @@ class NativeSession:
         connection = self._connection
         if connection.has_ended:
             return ()
-        if (found := connection.waiting.pop(correlation, None)) is not None:
-            found[0].resume(found[1], body)
+        if (waiter := connection.waiting.pop(correlation, None)) is not None:
+            waiter[0].resume(waiter[1], body)
         elif isinstance(body, ProduceResponse):
             answer_run(self._context, self._appender, correlation, body)
         return self._requests()
@@ -147,7 +153,7 @@ class NativeSession:
         return requests
 
     def _take(self, data: memoryview, appends_max: int) -> memoryview | None:
-        """Work at the input, and return the bytes to give back."""
+        """Process the input, and return the bytes to give back to the driver, if any."""
         if self._has_given_back:
             if self._read(appends_max):
                 return data
@@ -254,5 +260,9 @@ def _unknown(tag: str, name: str) -> str:
         return "there is no STARTTLS: a listener with TLS begins it with the first byte"
     if name == "LOGIN":
         return "a login is AUTHENTICATE with one of the mechanisms that CAPABILITY names"
-    near = get_close_matches(name[:20], COMMANDS, 1)
-    return f"no such command; did you mean {near[0]}?" if near else f"the commands are {' '.join(COMMANDS)}"
+    similar = get_close_matches(name[:20], COMMANDS, 1)
+    return (
+        f"no such command; did you mean {similar[0]}?"
+        if similar
+        else f"the commands are {' '.join(COMMANDS)}"
+    )

@@ -1,8 +1,9 @@
-"""Lets the APPENDs that different connections send in one turn share a batch.
+"""Lets the APPENDs that different connections send in one turn of the event loop share a batch.
 
-A lone record of 100 bytes costs the log a header of 61, and the broker more work for the batch than for the record. So
-a connection's last APPENDs without SEQUENCE wait until the turn's input is read, and no longer. Each remains a produce
-of its own client. If the node does not take the shared batch at once, each gets a batch and a verdict of its own.
+A lone record of 100 bytes costs the log a batch header of 61 bytes, and costs the broker more work for the batch
+than for the record. So a connection's last APPENDs without SEQUENCE wait until the turn's input is read, and no
+longer. Each remains a produce of its own client. If the node does not accept the shared batch at once, each produce
+is retried with a batch of its own and gets its own result.
 """
 
 from typing import Final
@@ -16,13 +17,15 @@ SHARED_BYTES_MAX: Final = 16 << 10
 
 
 class UnbatchedProduce(PlainProduce):
-    """A produce that has no `records` yet. size: at least that of `scanned` in a batch."""
+    """A produce whose records are not encoded as a batch yet."""
 
     __slots__ = ("is_waiting", "scanned", "size")
 
     is_waiting: bool
+    """Whether it is still in `SharedBatches` and has not gone to the node."""
     scanned: list[ScannedRecord]
     size: int
+    """An upper bound on the bytes that `scanned` takes in a batch."""
 
     def alone(self) -> PlainProduce:
         """Stop waiting, and return it with a batch of its own."""
@@ -62,6 +65,7 @@ class SharedBatches:
             for produce in produces:
                 if not produce.is_waiting:
                     continue
+                # A produce that must pass a stage, such as a quota or an ACL check, goes alone.
                 if not router.needs_no_stage(produce):
                     router.route_plain(produce.alone(), now)
                     continue
@@ -74,11 +78,14 @@ class SharedBatches:
 
     def _submit(self, sharing: list[UnbatchedProduce], now: Now) -> None:
         if len(sharing) > 1:
-            batch = memoryview(batch_of([one for produce in sharing for one in produce.scanned], -1, -1, -1))
-            before = 0
+            batch = memoryview(
+                batch_of([record for produce in sharing for record in produce.scanned], -1, -1, -1)
+            )
+            records_before = 0
             for produce in sharing:
-                produce.is_waiting, produce.records, produce.base_offset = False, batch, before
-                before += len(produce.scanned)
+                # Until the append, `base_offset` holds the produce's offset delta within the shared batch.
+                produce.is_waiting, produce.records, produce.base_offset = False, batch, records_before
+                records_before += len(produce.scanned)
             if self._node.produces.fast_path.try_shared(sharing, now):
                 return
         for produce in sharing:

@@ -1,4 +1,8 @@
-"""The items of a line, in both directions. docs/native-protocol.md has the grammar."""
+"""Parsing and writing the *items* that make up a line of the native protocol.
+
+An item is an atom (a bare word), a string, a list in parentheses, or NIL. A string is quoted, or is a *literal*:
+raw bytes that follow their announced size. docs/native-protocol.md has the grammar.
+"""
 
 import re
 from typing import Final, TypeAlias
@@ -11,10 +15,12 @@ ITEMS_MAX: Final = 10_000
 RECORDS_MAX: Final = 1000
 EPOCH_MAX: Final = (1 << 15) - 1
 TAG: Final = rb"(?!(?i:OK|NO|BAD|BYE|DONE)(?![\w.-]))[\w.-]{1,32}"
+"""The pattern of a command's tag, which must not be a word that begins a response, nor DONE."""
 
 _TOKEN: Final = re.compile(
     rb'[ \t]*+(?:([^\x00-\x20"()\[\\\]{}\x7f-\xff]++)|"((?:[^\0\r"\\]++|\\["\\])*+)"|(.))', re.DOTALL
 )
+"""One token, as three groups: an atom, the content of a quoted string, or any other single byte."""
 _CLOSING: Final = b"", b"", b")"
 _ESCAPE: Final = re.compile(rb"\\(.)")
 _is_quotable: Final = re.compile(rb"[ !#-\[\]-~]{0,200}").fullmatch
@@ -26,14 +32,16 @@ class BadCommand(Exception):
 
 
 class ItemParser:
-    """Collects the items of one command from its lines and literals. count: how many there are so far."""
+    """Collects the items of one command from its lines and literals."""
 
     __slots__ = ("_open", "count", "items")
 
     def __init__(self) -> None:
         self.items: list[Item] = []
         self.count = 0
+        """The number of items so far, including those in lists."""
         self._open = [self.items]
+        """The command's items, followed by the lists whose closing parenthesis has not come."""
 
     def add_line(self, line: bytes) -> None:
         """Add the items of a line, without its end and its literal's announcement. Raises BadCommand."""

@@ -1,4 +1,4 @@
-"""The layers between a connection's bytes and its lines: a WebSocket, and deflate inside it. Both are optional."""
+"""The optional layers between a native connection's bytes and its lines: a WebSocket, and deflate inside it."""
 
 import zlib
 from typing import Final
@@ -9,17 +9,21 @@ from rafka.net.native.command_reader import CommandReader
 from rafka.net.native.websocket import WebSocket
 
 PIECE_BYTES: Final = 64 << 10
-"""Compressed input grows a thousandfold, so it is inflated only as the reader needs it."""
+"""The most that is inflated at a time. Input can grow a thousandfold, so it is inflated only as the reader needs
+it.
+"""
 PIECE_WORK: Final = 100
 _RAW_DEFLATE: Final = -15
+"""zlib's code for a window of 32 KiB, without header or checksum."""
 _LEVEL: Final = 1
 
 
 class NativeTransport:
-    """Feeds a reader, and wraps the output. has_layers: whether it may have output of its own."""
+    """Unwraps a connection's input for its `CommandReader`, and wraps its output."""
 
     def __init__(self, reader: CommandReader, websocket: WebSocket | None) -> None:
         self.has_layers = websocket is not None
+        """Whether a layer is in use, which may have output although no command has."""
         self._websocket = websocket
         self._reader = reader
         self._inflater: zlib._Decompress | None = None
@@ -35,7 +39,10 @@ class NativeTransport:
         return self._inflater is not None
 
     def compress(self, output: list[bytes]) -> None:
-        """Compress everything behind the last command and this output, which is taken."""
+        """Turn compression on, for the input after the last command and for all output after `output`.
+
+        The lines in `output` are taken out of the list, and will be sent uncompressed.
+        """
         self._uncompressed = b"".join(output)
         output.clear()
         self.has_layers = True
