@@ -425,9 +425,8 @@ class Peers:
             elif not lane.is_ready:
                 self._effect(Send(lane.conn, [_setup_request(lane.session)]))
                 return
-            while (
-                lane.key[2] == SASL_PROBE.lane and lane.waiting
-            ):  # Kafka allows one ApiVersions before a login
+            # Kafka allows only one ApiVersions before a login, so the setup's response answers the probes too.
+            while lane.key[2] == SASL_PROBE.lane and lane.waiting:
                 self._complete(lane.waiting.popleft(), version, body)
             self._alarms.clear(lane.key)
             if lane.failures:

@@ -363,7 +363,7 @@ class Server(Generic[W]):
             rest, session.frames.rest = session.frames.rest, None
             if rest is not None:
                 self._effects.append(Unread(conn, rest))
-        if session.has_answers:  # it has answered by itself
+        if session.has_answers:  # the session has answered a request without the node
             self._sendable[conn] = connection
 
     def _gather(self, conn: ConnId, connection: _Connection, now: Now) -> None:

@@ -43,13 +43,13 @@ def errors_in(answer: Message) -> list[int]:
     return codes
 
 
-def _gather(messages: list[Message], plan: _Plan, found: list[int]) -> None:
+def _gather(messages: list[Message], plan: _Plan, codes: list[int]) -> None:
     """Collect the codes in messages of one class, and then those in all of their children."""
     if plan.has_code:
-        found += [message.error_code for message in messages if message.error_code]  # type: ignore[attr-defined]
+        codes += [message.error_code for message in messages if message.error_code]  # type: ignore[attr-defined]
     for name, is_array, inner in plan.inside:
         children: list[Message] = []
         for message in messages:
             if child := getattr(message, name):
                 children += child if is_array else [child]
-        _gather(children, inner, found)
+        _gather(children, inner, codes)

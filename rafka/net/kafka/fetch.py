@@ -126,14 +126,14 @@ def _by_id(body: memoryview) -> FetchRequest | None:
     return request if _read_ending(request, body, position) else None
 
 
-def _read_ending(request: FetchRequest, body: memoryview, at: int) -> bool:
+def _read_ending(request: FetchRequest, body: memoryview, position: int) -> bool:
     """Read the flexible fields after the topics; return whether they are the usual ones."""
-    rack_length = body[at + 1]
+    rack_length = body[position + 1]
     # No forgotten topics, and a rack that is not null and has a length of one byte.
-    if body[at] != 1 or not 0 < rack_length < 0x80:
+    if body[position] != 1 or not 0 < rack_length < 0x80:
         return False
-    end = at + 1 + rack_length
-    request.rack_id = "" if rack_length == 1 else str(body[at + 2 : end], "utf-8")
+    end = position + 1 + rack_length
+    request.rack_id = "" if rack_length == 1 else str(body[position + 2 : end], "utf-8")
     if end + REPLICA_STATE.size != len(body):
         return end + 1 == len(body) and not body[end]
     state = request.replica_state
@@ -223,7 +223,7 @@ def _add_partition(partitions: list[FetchPartition]) -> FetchPartition:
     partition = object.__new__(FetchPartition)
     partition.replica_directory_id = ZERO_UUID
     partition.high_watermark = HIGH_WATERMARK_UNSUPPORTED
-    partition.verify = False
+    partition.verify = False  # a tagged field of Rafka's own
     partitions.append(partition)
     return partition
 

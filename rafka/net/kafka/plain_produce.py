@@ -51,10 +51,8 @@ class ProduceTemplate:
         offset_position = body.rindex(_MARK.to_bytes(8, "big"))
         # A response header of version 1 has one byte more than version 0: an empty tagged section.
         tags = bytes(response_header_version(PRODUCE, head.api_version))
-        self._middle, self._tail = (
-            tags + body[:offset_position],
-            body[offset_position + 24 :],
-        )  # three offsets lie in between
+        # Between the two parts lie three int64: base offset, log append time and log start offset.
+        self._middle, self._tail = tags + body[:offset_position], body[offset_position + 24 :]
         self._size = 4 + len(tags) + len(body)
 
     def answer(self, correlation_id: int, produce: PlainProduce) -> bytes:
@@ -93,7 +91,7 @@ class PrefixCache:
         except (StructError, IndexError):
             return -1
 
-    def _read(self, frame: memoryview, ids: int) -> tuple[ProduceTemplate, memoryview] | None:
+    def _read(self, frame: memoryview, id_bytes: int) -> tuple[ProduceTemplate, memoryview] | None:
         """Like `read`, given the length of the client id and the transactional id together."""
         version = self._version
         records = None
@@ -101,13 +99,13 @@ class PrefixCache:
             if version < FLEXIBLE_FROM:
                 # Not counting the two ids, the topic name's length is at byte 22. It is followed by the name, the
                 # partition count and the partition index, which end at byte 32 plus that length.
-                end = ids + _short(frame, ids + 22)[0] + 32
+                end = id_bytes + _short(frame, id_bytes + 22)[0] + 32
                 template = self._forms.get(bytes(frame[CLIENT_ID_AT:end]))
                 if template is not None and _int(frame, end)[0] == len(frame) - end - 4:
                     records = frame[end + 4 :]
             else:
                 # Here the topic begins at byte 19, with a 16-byte id or a compact name. 5 more bytes follow it.
-                end = ids + (40 if version >= IDS_FROM else frame[ids + 19] + 24)
+                end = id_bytes + (40 if version >= IDS_FROM else frame[id_bytes + 19] + 24)
                 template = self._forms.get(bytes(frame[CLIENT_ID_AT:end]))
                 if template is not None:
                     records = records_before_tags(frame, end)
@@ -144,7 +142,8 @@ def _bytes_around_names(version: int) -> int:
     """Return the bytes before the records in a plain request's body, without the transactional id and the topic."""
     if version < FLEXIBLE_FROM:
         return 22  # transactional id 2, acks 2, timeout 4, topics 4, name's length 2; partitions 4, index 4
-    return 13 if version >= IDS_FROM else 14  # 1, 2, 4, 1, and 1 of a name; 1, 4
+    # Transactional id 1, acks 2, timeout 4, topics 1, name's length 1 (not with a topic id); partitions 1, index 4.
+    return 13 if version >= IDS_FROM else 14
 
 
 def _head(version: int, client_id: str | None, body: Message) -> PlainHead | None:

@@ -116,15 +116,15 @@ def _read_fixed(body: memoryview) -> ProduceRequest:
     return produce_request(transactional_id, acks, timeout_ms, topics)
 
 
-def _compact_length(body: memoryview, at: int) -> tuple[int, int]:
+def _compact_length(body: memoryview, position: int) -> tuple[int, int]:
     """Return a length, which is -1 for null, and the position after it. At least one more byte must follow."""
-    low, high = _TWO_BYTES.unpack_from(body, at)
+    low, high = _TWO_BYTES.unpack_from(body, position)
     if low < 0x80:
-        return low - 1, at + 1
+        return low - 1, position + 1
     if high < 0x80:
-        return (low & 0x7F | high << 7) - 1, at + 2
-    length, at = read_uvarint(body, at)
-    return length - 1, at
+        return (low & 0x7F | high << 7) - 1, position + 2
+    length, position = read_uvarint(body, position)
+    return length - 1, position
 
 
 def _checked(count: int) -> int:
@@ -133,22 +133,22 @@ def _checked(count: int) -> int:
     return count
 
 
-def _part(body: memoryview, at: int, length: int) -> memoryview:
-    if not 0 <= length <= len(body) - at:
+def _part(body: memoryview, position: int, length: int) -> memoryview:
+    if not 0 <= length <= len(body) - position:
         raise ValueError("a null, or a length past the end")
-    return body[at : at + length]
+    return body[position : position + length]
 
 
-def _text(body: memoryview, at: int, length: int) -> str:
+def _text(body: memoryview, position: int, length: int) -> str:
     if length > STRING_LENGTH_MAX:
         raise ValueError("a string that is too long")
-    return str(_part(body, at, length), "utf-8")
+    return str(_part(body, position, length), "utf-8")
 
 
-def _after_no_tags(body: memoryview, at: int) -> int:
-    if _BYTE.unpack_from(body, at)[0]:
+def _after_no_tags(body: memoryview, position: int) -> int:
+    if _BYTE.unpack_from(body, position)[0]:
         raise ValueError("tagged fields")
-    return at + 1
+    return position + 1
 
 
 def records_before_tags(body: memoryview, at: int) -> memoryview | None:
@@ -199,7 +199,7 @@ def _name_or_id(version: int, topic: TopicProduceResponse) -> bytes:
             raise ValueError("not a topic id")
         return topic.topic_id
     name = topic.name.encode()
-    length = _INT16.pack(len(name))  # also the limit of a compact string
+    length = _INT16.pack(len(name))  # raises for a name that is too long, also for a compact string
     return (_compact(len(name)) if version >= FLEXIBLE_FROM else length) + name
 
 

@@ -131,7 +131,7 @@ def _usual_response(body: memoryview) -> FetchResponse | None:
     return response if position + 1 == len(body) and not body[position] else None
 
 
-def _read_partition(partitions: list[PartitionData], body: memoryview, at: int) -> int:
+def _read_partition(partitions: list[PartitionData], body: memoryview, position: int) -> int:
     """Add the partition at a position, and return its end; -1 if it is unusual."""
     data = object.__new__(PartitionData)
     (
@@ -142,10 +142,10 @@ def _read_partition(partitions: list[PartitionData], body: memoryview, at: int) 
         data.log_start_offset,
         aborted_plus_one,
         data.preferred_read_replica,
-    ) = PLAIN_PARTITION.unpack_from(body, at)
+    ) = PLAIN_PARTITION.unpack_from(body, position)
     if aborted_plus_one > 1:
         return -1
-    length_plus_one, start = read_uvarint(body, at + PLAIN_PARTITION.size)
+    length_plus_one, start = read_uvarint(body, position + PLAIN_PARTITION.size)
     end = start + length_plus_one - 1
     if not length_plus_one or body[end]:
         return -1

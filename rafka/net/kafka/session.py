@@ -271,7 +271,8 @@ class KafkaSession:
         self._slots.pop(correlation, None)
         self.has_answers = True
         key = slot.dialect.key
-        if key > FETCH and isinstance(body, Message):  # Produce and Fetch count where they make them
+        # Produce (0) and Fetch (1) count their errors where they arise, which saves a search of the response.
+        if key > FETCH and isinstance(body, Message):
             slot.dialect.meter.failed(body)
         return self.admission.answered(key)
 
@@ -389,14 +390,14 @@ class KafkaSession:
         return count
 
     def _plain(
-        self, dialect: _Dialect, correlation_id: int, found: tuple[ProduceTemplate, memoryview]
+        self, dialect: _Dialect, correlation_id: int, cached: tuple[ProduceTemplate, memoryview]
     ) -> PlainProduce:
         """Create a plain produce and queue its response slot."""
         self._count = count = self._count + 1
         plain = _PlainSlot()
         plain.conn = self._conn
         plain.correlation = count
-        plain.form, plain.records = found
+        plain.form, plain.records = cached
         plain.head = plain.form.head
         plain.begun = self.now
         plain.correlation_id = correlation_id

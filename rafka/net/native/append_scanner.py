@@ -232,7 +232,7 @@ class AppendScanner:
         self._expect(b"+}\r\n")
         start = self._at
         self._at += size
-        return self._buffer[start : self._at]  # if it is cut, the next step fails
+        return self._buffer[start : self._at]  # if the input ends early, the next step fails
 
     def _number(self) -> int:
         start: i64 = self._at

@@ -132,9 +132,8 @@ class CommandReader:
                 line if announcement is None else line[: announcement.start()],
                 is_last=announcement is None,
             )
-            if announcement is None or (
-                self._mistake and not announcement[2]
-            ):  # a waiting client sends no more after BAD
+            # A client that waits for a prompt gets BAD instead after a mistake, and then sends no literal.
+            if announcement is None or (self._mistake and not announcement[2]):
                 command = ParsedCommand(parser.items, self._mistake)
                 self._parser, self._mistake, self._bytes = None, "", 0
                 return command

@@ -220,8 +220,8 @@ class NativeConnection:
         self._timers.discard(timer)
         self._reply(timer, None, now)
 
-    def _start_read(self, wanted: tuple[int, str, int, int], now: Now) -> None:
-        correlation, topic, number, offset = wanted
+    def _start_read(self, read: tuple[int, str, int, int], now: Now) -> None:
+        correlation, topic, number, offset = read
         partition = self.node.partitions.find(topic, number)
         if partition is None:
             self._reply(correlation, ErrorCode.NOT_LEADER_OR_FOLLOWER, now)

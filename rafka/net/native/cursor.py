@@ -46,7 +46,9 @@ class RecordCursor:
     def __init__(self, start: HashedPosition, codecs: Codecs) -> None:
         self.entries: deque[RecordRow | Vanished] = deque()
         """The records and vanished ranges that were decoded and not yet taken."""
+        # One offset earlier if the hash of the previous record must be compared.
         self.fetch_offset = start.offset - bool(start.previous)
+        """The first offset that is not decoded yet. Once `is_empty`, the next fetch begins here."""
         self._start = start
         self._codecs = codecs
         self._data = memoryview(b"")
@@ -60,7 +62,7 @@ class RecordCursor:
         if not self.entries:
             return max(self.fetch_offset, self._start.offset)
         entry = self.entries[0]
-        return entry.first if isinstance(entry, Vanished) else entry[4]
+        return entry.first if isinstance(entry, Vanished) else entry[4]  # the record's offset
 
     @property
     def is_verified(self) -> bool:

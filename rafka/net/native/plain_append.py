@@ -137,11 +137,9 @@ class PlainAppender:
 
     def _share(self, run: list[ScannedAppend], size: int) -> None:
         produce = self._unbatched = UnbatchedProduce()
-        produce.conn, produce.correlation, produce.head = (
-            self._connection.conn,
-            self._open(run),
-            run[0].target.head,
-        )
+        produce.conn = self._connection.conn
+        produce.correlation = self._open(run)
+        produce.head = run[0].target.head
         produce.scanned, produce.size, produce.is_waiting = _records_of(run), size, True
         self._shared.add(produce)
 

@@ -157,7 +157,7 @@ class NativeSession:
         if self._has_given_back:
             if self._read(appends_max):
                 return data
-            data = data[1:]
+            data = data[1:]  # the reader already has the byte that was given back
         if not data or self._connection.has_ended:
             return None
         self._transport.receive(data)
@@ -195,7 +195,8 @@ class NativeSession:
     def _take_command(self, appends_max: int) -> bool:
         connection, reader, gate = self._connection, self.frames, self._context.gate
         if connection.others and gate is not None and not gate.is_open:
-            self._next = ParsedCommand([], "")  # the login that is under way decides how to read on
+            # How the input is read depends on the login that is under way, so an empty command waits for it.
+            self._next = ParsedCommand([], "")
             return True
         reader.may_have_literals = is_open = gate is None or gate.is_open
         if is_open and not connection.others and reader.is_between_commands:
