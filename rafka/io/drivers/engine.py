@@ -1,4 +1,7 @@
-"""The event loop's turn on real sockets and files: all of a driver's work except waiting.
+"""The event loop's work on real sockets and files: everything that an I/O driver does, except waiting.
+
+The broker is a *machine* that does no I/O: it takes *events* and returns *effects*, such as Send and Write. One
+pass of the loop is a *turn*:
 
     loop:  wait for readiness, completions, a signal or the deadline       (the driver: uring.py, portable.py)
            receive once from every readable connection                     ┐
@@ -7,14 +10,15 @@
 
 A response of up to `SENDFILE_MIN` bytes is sent at once, with the effects, if its connection has nothing queued.
 
-Synchronous operations (writes, renames, listening) complete with events of the next turn, so the driver must not wait
-while `Engine.is_busy`. A connection gives at most one Received per turn, so a Fill issued in response applies before
-the next receive. `Poller` hides how a driver waits. With TLS (`rafka.io.tls`), Connected and Dialled follow the
-handshake, and an accepted connection that fails it causes no event.
+Synchronous operations (writes, renames, listening) complete with events of the next turn, so the driver must not
+wait while `Engine.is_busy`. A connection gives at most one Received per turn, so a Fill (a buffer to receive into)
+that is issued in response applies before the next receive. `Poller` hides how a driver waits. With TLS
+(`rafka.io.tls`), Connected and Dialled follow the handshake, and an accepted connection that fails the handshake
+causes no event. Accepted connections have positive ids, and outgoing (*dialled*) ones negative ids.
 
-A connection ends with exactly one Disconnected: when the peer closes it, on an error, or after a Close, once its data
-is sent or `CLOSE_GRACE_NS` has passed. After Stop the machine is not called again: connections flush for at most
-`STOP_GRACE_NS`, disk operations complete, and `turn` returns the exit code.
+A connection ends with exactly one Disconnected: when the peer closes it, on an error, or after a Close, once its
+data is sent or `CLOSE_GRACE_NS` has passed. After Stop the machine is not called again: connections flush for at
+most `STOP_GRACE_NS`, disk operations complete, and `turn` returns the exit code.
 """
 
 import contextlib
@@ -78,14 +82,19 @@ TURN_BYTES_MAX = 4 << 20
 Skipped connections go first in the next turn, so a small request waits behind a few MiB at most, under any load.
 """
 SHORT_TURN_NS = 1_000_000
+"""Only after a turn shorter than this may `turns` run another without polling."""
 UNSENT_MAX = 1 << 20
-"""A connection with more than this unsent is not read from, until it is down to half (law 7)."""
+"""A connection with more unsent bytes than this is *choked*: it is not read from until they are down to half."""
 UNSENT_ALL_MAX = 256 << 20
 """The same limit for all blocked connections together. Each gets an equal share, if that is below `UNSENT_MAX`."""
 
 
 class Engine:
-    """Turns of one machine. The driver calls readable, writable, acceptable, terminated and turn."""
+    """Runs the turns of one machine.
+
+    The driver reports what it has waited for through `readable`, `writable`, `acceptable` and `terminated`, and
+    then calls `turns`.
+    """
 
     def __init__(
         self,
@@ -103,6 +112,7 @@ class Engine:
         self.poller = poller
         self.log_output = log_output
         self.events: list[Event] = []
+        """The events that the machine gets in the next turn."""
         self.files = OpenFiles(data_dir, files_max)
         self._reclaimer = Reclaimer(poller.soon)
         self.disk = Disk(self.files, poller, self.events, tally, self._reclaimer)
@@ -111,11 +121,16 @@ class Engine:
         self.exit_code: int | None = None
         self._slab = Slab()
         self._ready: list[SocketConnection] = []
+        """The connections to receive from."""
         self._unflushed: list[SocketConnection] = []
+        """The connections to flush."""
         self._closing: dict[int, int] = {}
+        """By id, the connections that are sending their last data, each with the time at which it ends regardless."""
         self._blocked = 0
+        """The number of connections whose sockets are full."""
         self._unsent_max = UNSENT_MAX
         self._stop_at = 0
+        """When the grace period after Stop ends; 0 before Stop."""
         self._last_turn_ns = 0
         self._acceptor = Acceptor(
             self.events,
@@ -195,6 +210,7 @@ class Engine:
         now = read_clock()
         handshakes = self._handshakes
         if self._acceptable and now.mono >= self._acceptor.paused_until:
+            # Accept slowly while TLS handshakes are queueing.
             self._acceptor.accept(now.mono, 1 if handshakes and handshakes.is_behind else ACCEPTS_A_TURN)
         if self._ready:
             self._receive_all()
@@ -230,7 +246,7 @@ class Engine:
         return bool(self._acceptable) and not self._acceptor.paused_until
 
     def wait_ns(self, now: int) -> int | None:
-        """Return how long the driver may wait; None: indefinitely. now: monotonic ns."""
+        """Return how long the driver may wait, or None for no limit. `now` is the monotonic time in ns."""
         wait = self._idle_ns(now)
         return wait if self._ucx is None else self._ucx.poll(now, wait)
 
@@ -243,8 +259,8 @@ class Engine:
         if self._acceptable:
             due = self._acceptor.paused_until if due is None else min(due, self._acceptor.paused_until)
         if self._closing:
-            first = min(self._closing.values())
-            due = first if due is None else min(due, first)
+            earliest_close = min(self._closing.values())
+            due = earliest_close if due is None else min(due, earliest_close)
         if self._handshakes is not None and self._handshakes.due is not None:
             due = self._handshakes.due if due is None else min(due, self._handshakes.due)
         return None if due is None else max(0, due - now)
@@ -252,11 +268,12 @@ class Engine:
     # ---- receiving ----------------------------------------------------------------------------------
 
     def _receive_all(self) -> None:
+        """Receive once from each readable connection, until the turn's byte budget is used up."""
         ready, self._ready = self._ready, []
-        share = TURN_BYTES_MAX
+        budget_bytes = TURN_BYTES_MAX
         slab, events, poller = self._slab, self.events, self.poller
         for index, conn in enumerate(ready):
-            if share <= 0:
+            if budget_bytes <= 0:
                 self._ready = ready[index:] + self._ready
                 break
             if conn.is_paused or conn.is_choked or conn.has_ended:
@@ -269,7 +286,7 @@ class Engine:
                 continue
             try:
                 if conn.fill is not None:
-                    share -= self._receive_fill(conn, conn.fill)
+                    budget_bytes -= self._receive_fill(conn, conn.fill)
                     continue
                 data = slab.receive(conn.stream)
                 if data or conn.may_half_close:
@@ -279,14 +296,15 @@ class Engine:
                 if not data:
                     continue
                 poller.rearm(conn, is_drained=not (slab.is_full if conn.tls is None else conn.tls.has_more))
-                share -= len(data)
+                budget_bytes -= len(data)
             except BlockingIOError:
                 poller.rearm(conn, is_drained=conn.tls is None or not conn.tls.has_more)
             except OSError as error:
                 self._end(conn, error.strerror or "connection lost")
-        self.tally.received_bytes += TURN_BYTES_MAX - share
+        self.tally.received_bytes += TURN_BYTES_MAX - budget_bytes
 
     def _receive_fill(self, conn: SocketConnection, buffer: memoryview) -> int:
+        """Receive into the buffer that the machine has lent with a Fill; return the number of bytes."""
         rest = buffer[conn.filled : conn.filled + TURN_BYTES]
         count = conn.stream.recv_into(rest)
         if not count:
@@ -361,26 +379,27 @@ class Engine:
             self._unflushed.append(conn)
 
     def _flush_all(self) -> None:
+        """Flush the queued connections. Once the turn's byte budget is used up, only those with little to send."""
         unflushed, self._unflushed = self._unflushed, []
         postponed: list[SocketConnection] = []
-        share = TURN_BYTES_MAX
+        budget_bytes = TURN_BYTES_MAX
         for conn in unflushed:
-            if share <= 0 and conn.unsent >= SENDFILE_MIN:
+            if budget_bytes <= 0 and conn.unsent >= SENDFILE_MIN:
                 postponed.append(conn)
                 continue
             conn.is_queued = False
             if conn.has_ended or conn.is_blocked:
                 continue
-            share -= self._flush(conn)
-        self.tally.sent_bytes += TURN_BYTES_MAX - share
+            budget_bytes -= self._flush(conn)
+        self.tally.sent_bytes += TURN_BYTES_MAX - budget_bytes
         if postponed:
             self._unflushed = postponed + self._unflushed
 
     def _flush(self, conn: SocketConnection) -> int:
         """Send as much as possible without blocking; return the number of bytes."""
-        before = conn.unsent
+        unsent_before = conn.unsent
         try:
-            found = conn.flush(self.files)
+            outcome = conn.flush(self.files)
         except SliceError as error:
             self._slice_failed(conn, str(error))
             return 0
@@ -388,23 +407,23 @@ class Engine:
             self._end(conn, error.strerror or "connection lost")
             return 0
         unsent = conn.unsent
-        if found == MORE:
+        if outcome == MORE:
             conn.is_queued = True
             self._unflushed.append(conn)
-        elif found == BLOCKED:
+        elif outcome == BLOCKED:
             self._count_blocked(conn, is_blocked=True)
             if conn.ucx is None:
                 self.poller.await_room(conn)
         else:
-            assert found == SENT
+            assert outcome == SENT
             if conn.closing is not None:
                 conn.discard_input()
                 self._end(conn, conn.closing)
-                return before
+                return unsent_before
         if conn.is_choked and unsent <= self._unsent_max // 2:
             conn.is_choked = False
             self._requeue(conn)
-        return before - unsent
+        return unsent_before - unsent
 
     def _count_blocked(self, conn: SocketConnection, *, is_blocked: bool) -> None:
         """Update the count of blocked connections, and their share of `UNSENT_ALL_MAX`."""
@@ -456,6 +475,7 @@ class Engine:
         if conn.is_handshaking and self._handshakes is not None:
             conn.is_handshaking = False
             self._handshakes.forget(conn)
+            # The machine has not heard of an accepted connection before its handshake ends.
             if conn.id > 0:
                 return
         self.events.append(Disconnected(conn.id, reason))
@@ -475,7 +495,7 @@ class Engine:
     def _dialled(
         self, conn: SocketConnection, dial: Dial, is_established: bool, early: Sequence[Piece]
     ) -> None:
-        """Register an outgoing connection."""
+        """Register an outgoing connection. `early` is what the machine has already sent on it."""
         self.connections[conn.id] = conn
         self.poller.watch(conn)
         if self._handshakes is None and dial.login is not None and dial.login.tls is not None:
@@ -541,6 +561,7 @@ class Engine:
             self.poller.soon(call)
 
     def _await_peer(self, conn: SocketConnection) -> None:
+        """Wait for the socket on behalf of a TLS handshake that cannot continue."""
         assert conn.tls is not None
         if conn.tls.is_blocked:
             self._count_blocked(conn, is_blocked=True)
@@ -549,7 +570,10 @@ class Engine:
             self.poller.rearm(conn, is_drained=not conn.tls.has_more)
 
     def _secured(self, conn: SocketConnection, event: Connected | Dialled) -> None:
-        """Hand a connection to the machine. Data may have come with the handshake, or wait to be sent."""
+        """Hand a connection to the machine after its TLS handshake.
+
+        Data may have come with the handshake, or may be waiting to be sent.
+        """
         conn.is_handshaking = False
         self.events.append(event)
         self.readable(conn)
@@ -569,8 +593,8 @@ class Engine:
         self.events.clear()
         if self._unflushed:
             self._flush_all()
-        unsent = any(conn.has_unsent for conn in self.connections.values())
-        if self.disk.pending or (unsent and now < self._stop_at):
+        has_unsent = any(conn.has_unsent for conn in self.connections.values())
+        if self.disk.pending or (has_unsent and now < self._stop_at):
             self.events.clear()
             return None
         for conn in list(self.connections.values()):

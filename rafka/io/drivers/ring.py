@@ -1,6 +1,8 @@
-"""One io_uring over mmap, ctypes and struct: submissions in, completions out, nothing about their meaning.
+"""A minimal io_uring binding over mmap, ctypes and struct. It queues submissions and collects completions.
 
-Three system calls: setup (425), enter (426), register (427, not needed). The ring is shared memory, mapped twice:
+`uring.py` decides what they mean. SQ and CQ are the submission and completion queues, and SQE and CQE their
+entries. Two system calls are needed, io_uring_setup and io_uring_enter. The ring is shared memory, mapped in two
+parts:
 
     ring fd, offset 0            u32 SQ head, tail, mask, …, array of SQE indices; u32 CQ head, tail, mask, …,
                                  then the CQEs; their offsets are in io_uring_params, 120 bytes:
@@ -11,9 +13,9 @@ Three system calls: setup (425), enter (426), register (427, not needed). The ri
                                  u64 address, u32 length, u32 operation's flags, u64 user_data, 24 bytes rest
     a CQE is 16 bytes            u64 user_data, s32 result or -errno, u32 flags
 
-Memory order. With SINGLE_ISSUER | DEFER_TASKRUN (Linux 6.1) the kernel touches the rings only inside our own
-`enter`, so a system call stands between every store and its reader and Python needs no barriers. Without them a
-worker may post a CQE at any time: then only x86 is trusted, whose stores stay in order.
+Python has no memory barriers. With SINGLE_ISSUER | DEFER_TASKRUN (Linux 6.1) it needs none: the kernel touches the
+rings only inside our own `enter`, so a system call stands between every store and its reader. Without those flags a
+kernel worker may post a CQE at any time. The ring is then used only on x86, whose stores stay in order.
 
 Sources: io_uring_setup(2), io_uring_enter(2), <linux/io_uring.h>.
 """
@@ -31,6 +33,7 @@ from rafka.compiled import FINDER
 from rafka.core.time_units import SECOND
 
 SETUP, ENTER = 425, 426
+"""The numbers of the two system calls."""
 SETUP_CQSIZE = 1 << 3
 SETUP_CLAMP = 1 << 4
 SETUP_SUBMIT_ALL = 1 << 7
@@ -40,7 +43,7 @@ SETUP_SINGLE_ISSUER = 1 << 12
 SETUP_DEFER_TASKRUN = 1 << 13
 PREFERRED = SETUP_SUBMIT_ALL | SETUP_SINGLE_ISSUER | SETUP_DEFER_TASKRUN | SETUP_TASKRUN_FLAG
 FLAGS = (PREFERRED, SETUP_SUBMIT_ALL | SETUP_COOP_TASKRUN, 0)
-"""Tried in this order: Linux 6.1, 5.19, 5.11."""
+"""The sets of setup flags, tried in this order. They need Linux 6.1, 5.19 and 5.11."""
 FEATURE_SINGLE_MMAP, FEATURE_NODROP, FEATURE_EXT_ARG = 1 << 0, 1 << 1, 1 << 8
 FEATURES = FEATURE_SINGLE_MMAP | FEATURE_NODROP | FEATURE_EXT_ARG
 ENTER_GETEVENTS, ENTER_EXT_ARG = 1 << 0, 1 << 3
@@ -57,7 +60,7 @@ MORE = 1 << 1
 SQ_TASKRUN = 1 << 2
 """Ring flag: deferred completions wait for the next entry into the kernel."""
 REENTRIES_MAX = 64
-"""Of one call of `completions`, which must end under any load."""
+"""How often one call of `completions` may enter the kernel again, so that it ends under any load."""
 
 Completion = tuple[int, int, int]
 """user_data, result, flags."""
@@ -69,13 +72,14 @@ _PARAMS_SIZE = 120
 
 
 class RingKernel(Protocol):
-    """The kernel side of a ring: Linux, or a simulation of it.
-
-    syscall: called with a number and its arguments, those wider than 32 bits as `c_void_p`, `c_size_t` or None;
-    -1 is a failure, whose number is `ctypes.get_errno()`.
-    """
+    """The kernel side of a ring: Linux, or a simulation of it."""
 
     syscall: Callable[..., int]
+    """Takes the number of a system call and its arguments, and returns -1 on a failure, with `ctypes.get_errno()`
+    set.
+
+    Arguments wider than 32 bits are `c_void_p`, `c_size_t` or None.
+    """
 
     def map(self, fd: int, size: int, offset: int) -> mmap.mmap:
         """Map a ring's memory, shared with the kernel."""
@@ -92,8 +96,8 @@ class Linux:
 
     def map(self, fd: int, size: int, offset: int) -> mmap.mmap:
         """Map a ring's memory, shared with the kernel."""
-        how = mmap.MAP_SHARED | getattr(mmap, "MAP_POPULATE", 0)
-        return mmap.mmap(fd, size, flags=how, offset=offset)
+        map_flags = mmap.MAP_SHARED | getattr(mmap, "MAP_POPULATE", 0)
+        return mmap.mmap(fd, size, flags=map_flags, offset=offset)
 
     def close(self, fd: int) -> None:
         """Close a ring's descriptor."""
@@ -115,9 +119,10 @@ def _syscall_function() -> Callable[..., int]:
 
 
 class Ring:
-    """A submission and a completion queue. Owned by the thread that made it.
+    """One io_uring: a submission queue and a completion queue, owned by the thread that created it.
 
-    entries: submissions before `push` must enter the kernel. Raises: OSError where there is no io_uring.
+    `entries` is the number of submissions that fit before `push` must enter the kernel. The constructor raises
+    OSError where there is no io_uring.
     """
 
     def __init__(self, entries: int = 256, completions: int = 4096, kernel: RingKernel | None = None) -> None:
@@ -139,6 +144,7 @@ class Ring:
         self._arg_size = ctypes.c_size_t(ctypes.sizeof(self._arg))
 
     def _setup(self, entries: int, completions: int) -> tuple[int, int, list[int]]:
+        """Create the ring with the best flags that the kernel accepts; return its descriptor, flags and parameters."""
         for flags in FLAGS:
             params = (ctypes.c_uint32 * (_PARAMS_SIZE // 4))()
             params[1] = completions
@@ -154,6 +160,9 @@ class Ring:
         raise _error("io_uring_setup")
 
     def _map(self, params: list[int]) -> None:
+        """Map the ring's memory, and locate its fields as indices of 32-bit words. The module docstring has the
+        layout.
+        """
         sq_entries, cq_entries = params[0], params[1]
         sq, cq = params[10:20], params[20:30]
         size = max(sq[6] + 4 * sq_entries, cq[5] + _CQE.size * cq_entries)
@@ -183,8 +192,9 @@ class Ring:
         offset: int = 0,
         flags: int = 0,
     ) -> None:
-        """Queue one submission; it reaches the kernel with the next `enter`. flags: the operation's own."""
+        """Queue one submission, which reaches the kernel with the next `enter`. `flags` are the operation's own."""
         words = self._words
+        # Head and tail are 32-bit counters that wrap. While the queue is full, submit what it has.
         while (self._tail - words[self._sq_head]) & 0xFFFFFFFF >= self._sq_entries:
             self.enter(0)
             self._early += self._take()  # a kernel may refuse submissions until there is room for completions
@@ -217,18 +227,19 @@ class Ring:
     def completions(self) -> list[Completion]:
         """Remove and return all completions, oldest first.
 
-        Since Linux 6.13 an entry posts at most twenty deferred completions, and a wake-up only one. Without further
-        entries a turn would see few of the ready sockets, and those would wait behind hundreds of syncs.
+        Since Linux 6.13 one `enter` posts at most twenty deferred completions, and a wake-up only one. Without
+        further calls of `enter` a turn would see few of the ready sockets, and those would wait behind hundreds of
+        syncs.
         """
-        found = self._take()
+        completions = self._take()
         for _ in range(REENTRIES_MAX):
             if not self._words[self._sq_flags] & SQ_TASKRUN:
                 break
             self.enter(0)
-            found += self._take()
+            completions += self._take()
         if self._early:
-            found, self._early = self._early + found, []
-        return found
+            completions, self._early = self._early + completions, []
+        return completions
 
     def _take(self) -> list[Completion]:
         words = self._words
@@ -237,12 +248,12 @@ class Ring:
         if not count:
             return []
         mask = self._cq_entries - 1
-        found = [
-            _CQE.unpack_from(self._ring, self._cqes + (at & mask) * _CQE.size)
-            for at in range(head, head + count)
+        completions = [
+            _CQE.unpack_from(self._ring, self._cqes + (index & mask) * _CQE.size)
+            for index in range(head, head + count)
         ]
         words[self._cq_head] = tail
-        return found
+        return completions
 
     def close(self) -> None:
         """Close the ring, which cancels the operations in flight."""

@@ -1,10 +1,11 @@
 """A connection's receive state and send queue, and the system calls for both.
 
-Sockets never block. All connections receive into a shared slab with `recv_into`, and each event gets a writable view
-of its bytes, without a copy. A slab is reused or freed after its last view. Sending gathers buffers into one `sendmsg`.
-A file slice below `SENDFILE_MIN` is read and gathered with them. A longer one goes by `sendfile`, after MSG_MORE so
-that header and data share packets. With TLS or UCX every slice is read, `TLS_GATHER_BYTES` at a time, as the stream
-takes them.
+Sockets never block. All connections receive into one shared buffer, the *slab*, with `recv_into`, and each event
+gets a writable view of its bytes, without a copy. A slab is reused or freed when its last view is gone.
+
+Sending gathers buffers into one `sendmsg`. A *slice* is a range of a file that is to be sent. One below
+`SENDFILE_MIN` is read and gathered with the buffers. A longer one goes by `sendfile`, after MSG_MORE so that header
+and data share packets. With TLS or UCX every slice is read, `TLS_GATHER_BYTES` at a time, as the stream takes them.
 """
 
 import contextlib
@@ -30,14 +31,16 @@ SLAB_ROOM_MIN = 64 * 1024
 SENDFILE_MIN = 32 * 1024
 """Below this size, one read and one send cost less than sendfile with a separate header."""
 GATHER_MAX = 512
+"""The most buffers in one call of `sendmsg`."""
 GATHER_BYTES_MAX = 256 * 1024
 TLS_GATHER_BYTES = 126 * 1024
-"""With the records' overhead, this still fits two of the kernel's 64 KiB packets."""
+"""With the overhead of TLS records, this still fits two of the kernel's 64 KiB packets."""
 TURN_BYTES = (1 << 20) + (64 << 10)
 """Bytes that one connection may send, or receive into a Fill, in one turn: a default fetch with its headers."""
 PIECE_BYTES_MIN = TURN_BYTES // GATHER_MAX + 1
 """A shorter piece counts as this much of a turn's bytes, since reading a slice costs a system call."""
 CLOSE_DRAINS = 16
+"""The most receives with which `discard_input` empties a socket."""
 
 HAS_SENDFILE = hasattr(os, "sendfile") and sys.platform == "linux"
 HAS_SENDMSG = hasattr(socket.socket, "sendmsg")
@@ -56,7 +59,7 @@ class SliceError(Exception):
 
 
 class Slab:
-    """The receive buffer that a driver's connections share. is_full: the last receive used all its space."""
+    """The receive buffer that a driver's connections share."""
 
     __slots__ = ("_end", "_memory", "_previous", "_view", "is_full")
 
@@ -66,6 +69,7 @@ class Slab:
         self._view = memoryview(self._memory)
         self._end = 0
         self.is_full = False
+        """Whether the last receive used all the space, so that its socket may have more data."""
 
     def receive(self, sock: "socket.socket | TlsStream | UcxStream") -> memoryview:
         """Receive once; an empty view is the end of the stream. Raises OSError, BlockingIOError among them."""
@@ -86,6 +90,7 @@ class Slab:
 
 
 def _has_views(memory: bytearray) -> bool:
+    """Return whether a memoryview of the bytearray is still alive."""
     try:
         memory.append(memory.pop())
     except BufferError:  # only then does a bytearray refuse to change its length
@@ -108,8 +113,10 @@ def _loaded(pieces: Sequence[Piece], files: OpenFiles) -> list[Buffer]:
     """Return the pieces with their slices read. Raises SliceError."""
     try:
         return [
-            _read(files.existing(one.file), one.length, one.position) if isinstance(one, FileSlice) else one
-            for one in pieces
+            _read(files.existing(piece.file), piece.length, piece.position)
+            if isinstance(piece, FileSlice)
+            else piece
+            for piece in pieces
         ]
     except OSError as error:
         raise SliceError(f"not there: {error.strerror}") from error
@@ -127,15 +134,7 @@ class Slice:
 
 
 class SocketConnection:
-    """The state of one accepted or outgoing socket.
-
-    is_paused: paused by the core. is_choked: not read from, because too much is unsent.
-    is_readable: reported by the poller, and not read since. unread: data to deliver again.
-    fill, filled: the buffer of a Fill, and the bytes received into it. closing: the reason of the core's Close.
-    is_queued: waits for a flush. is_blocked: waits for the socket to become writable.
-    is_dialling: not established yet. stream: the socket, its TLS, or UCX in its place.
-    may_half_close: see `Listen.allows_half_close`.
-    """
+    """The state of one accepted or outgoing socket."""
 
     __slots__ = (
         "closing", "fd", "fill", "filled", "has_ended", "id", "is_blocked", "is_choked", "is_dialling",
@@ -147,23 +146,35 @@ class SocketConnection:
         self.id = conn
         self.sock = sock
         self.stream: socket.socket | TlsStream | UcxStream = sock
+        """What the bytes go through: the socket itself, TLS on top of it, or UCX in its place."""
         self.tls: TlsStream | None = None
         self.ucx: UcxStream | None = None
         self.is_handshaking = False
         self.fd = sock.fileno()
         self.outgoing: deque[Buffer | Slice] = deque()
         self.unsent = 0
+        """The number of bytes in `outgoing`."""
         self.fill: memoryview | None = None
+        """The buffer that the machine has lent to receive into, of which `filled` bytes have arrived."""
         self.filled = 0
         self.unread: memoryview | None = None
+        """Data that the machine has given back, to be delivered again."""
         self.closing: str | None = None
+        """The reason of the machine's Close; None before that."""
         self.is_paused = False
+        """Whether the machine has paused reading."""
         self.is_choked = False
+        """Whether reading has stopped because too much is unsent."""
         self.is_dialling = False
+        """Whether it is an outgoing connection that is not established yet."""
         self.is_readable = False
+        """Whether the poller has reported data, and the socket has not been read since."""
         self.may_half_close = False
+        """Whether the end of the input is an empty Received, after which the machine may still answer."""
         self.is_queued = False
+        """Whether it waits for a flush."""
         self.is_blocked = False
+        """Whether it waits for the socket to become writable."""
         self.has_ended = False
         self.poll: object = None
         """Private state of the poller."""
@@ -197,8 +208,8 @@ class SocketConnection:
 
         The queue must be empty. Raises OSError, SliceError.
         """
-        if len(pieces) == 1 and not isinstance(only := pieces[0], FileSlice):
-            size, buffers = len(only), [only]
+        if len(pieces) == 1 and not isinstance(only_piece := pieces[0], FileSlice):
+            size, buffers = len(only_piece), [only_piece]
         else:
             size = 0
             for piece in pieces:
@@ -225,18 +236,18 @@ class SocketConnection:
     def flush(self, files: OpenFiles) -> int:
         """Send up to TURN_BYTES without blocking; return SENT, BLOCKED or MORE. Raises OSError, SliceError."""
         outgoing = self.outgoing
-        share = TURN_BYTES
+        budget_bytes = TURN_BYTES
         try:
             while outgoing:
-                if share <= 0:
+                if budget_bytes <= 0:
                     return MORE
                 first = outgoing[0]
                 if self.stream is not self.sock:
-                    share -= self._send_gathered(min(share, TLS_GATHER_BYTES), files)
+                    budget_bytes -= self._send_gathered(min(budget_bytes, TLS_GATHER_BYTES), files)
                 elif isinstance(first, Slice) and first.length >= SENDFILE_MIN and HAS_SENDFILE:
-                    share -= self._send_slice(first, min(share, first.length), files)
+                    budget_bytes -= self._send_slice(first, min(budget_bytes, first.length), files)
                 else:
-                    share -= self._send_gathered(share, files)
+                    budget_bytes -= self._send_gathered(budget_bytes, files)
         except BlockingIOError:
             return BLOCKED
         return SENT
@@ -321,11 +332,13 @@ class SocketConnection:
 def bound_socket(host: str, port: int) -> socket.socket:
     """Bind to a name or an address. "", "*" and "::" serve both IP families where the machine can. Raises OSError."""
     is_dual = host in ("", "*", "::") and socket.has_dualstack_ipv6()
-    wanted = "::" if is_dual else None if host in ("", "*") else host
-    name = wanted.encode() if wanted and wanted.isascii() else wanted  # text would load the IDNA tables
-    found = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-    family, kind, protocol, _, address = found[0]
-    sock = socket.socket(family, kind, protocol)
+    bind_host = "::" if is_dual else None if host in ("", "*") else host
+    name = (
+        bind_host.encode() if bind_host and bind_host.isascii() else bind_host
+    )  # text would load the IDNA tables
+    addresses = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    family, socket_type, protocol, _, address = addresses[0]
+    sock = socket.socket(family, socket_type, protocol)
     try:
         if os.name == "posix":
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

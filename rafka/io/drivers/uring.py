@@ -1,15 +1,16 @@
-"""The Linux driver: the event loop waits only on one io_uring.
+"""The Linux I/O driver: the event loop waits only on one io_uring. `engine.py` does the work between the waits.
 
 Operations that wait go through the ring: a multishot poll per connection and listener, a one-shot poll for a full
-socket, fdatasync, fsync of directories, and uncached reads. Receives, sends and appends are direct system calls: they
-never wait, and from Python a submission with its completion costs more than the call (see
+socket, fdatasync, fsync of directories, and uncached reads. Receives, sends and appends are direct system calls:
+they never wait, and from Python a submission with its completion costs more than the call (see
 docs/decisions/0003-own-io-uring-ring.md). An idle connection costs one poll request in the kernel, and nothing per
-turn.
+turn of the loop.
 
-A multishot poll reports edges: after it fires, the connection stays readable until a receive comes back short.
-A hang-up in the same edge as the last bytes is remembered (`HUNG`), since no second edge will tell.
+A multishot poll reports edges: after it fires, the connection counts as readable until a receive comes back short.
+A hang-up in the same edge as the last bytes is remembered (`HUNG`), because no second edge will report it.
 
-user_data of a submission: a number that is never used twice, times 8, plus its kind.
+The user_data of a submission is `number * KINDS + kind`. The kind says what is awaited, and the number identifies
+the connection, listener, disk operation or descriptor.
 """
 
 import contextlib
@@ -48,21 +49,27 @@ if TYPE_CHECKING:
     from rafka.io.tls.listeners import TlsListeners
 
 IGNORED, READABLE, ROOM, LISTENER, OPERATION, SIGNAL, DESCRIPTOR = range(7)
+"""The kinds of submission. ROOM waits for a full socket to take bytes again, and OPERATION for the disk."""
 KINDS = 8
 DIALLED = 1 << 40
 """Numbers from here on encode outgoing connections, whose ids are negative."""
 POLL_IN = select.POLLIN | select.POLLRDHUP
 POLL_ENDED = select.POLLHUP | select.POLLERR | select.POLLRDHUP
 HUNG = True
+"""The value of `SocketConnection.poll` once the peer has hung up."""
 READ_MAX = 1 << 30
 AGAIN = (-errno.EINTR, -errno.EAGAIN)
 """Results after which the operation is resubmitted, because it was not performed."""
 COMPLETIONS_A_TURN = 32
-"""A thousand syncs can end with one journal commit, and each may be followed by a slow call that creates a file."""
+"""The most disk completions that are handled before one turn.
+
+A thousand syncs can end with one commit of the file system's journal, and each may be followed by a slow call that
+creates a file.
+"""
 
 
 class UringDriver:
-    """Runs a machine over an io_uring; also the poller of its own engine."""
+    """Runs a machine over an io_uring. It is also the `Poller` of its own engine."""
 
     def __init__(self, notes: LogOutput | None = None, ring: Callable[[], Ring] = Ring) -> None:
         self._log_output = notes if notes is not None else open_log_output()
@@ -72,14 +79,16 @@ class UringDriver:
         self.tally = Tally()
         self._operations: dict[int, DiskOperation] = {}
         self._ended: deque[tuple[int, int]] = deque()
-        """The numbers and results of operations that wait for their turn."""
+        """The numbers and results of completed disk operations that are not handled yet."""
         self._dirs: set[int] = set()
         """The numbers of operations that sync a directory."""
         self._listeners: dict[int, socket.socket] = {}
         self._descriptors: dict[int, Callable[[], None]] = {}
         self._last_number = 0
         self._soon: deque[Callable[[], None]] = deque()
+        """The calls that other threads have asked for with `soon`."""
         self._signal_from, self._signal_to = socket.socketpair()
+        """A socket pair that wakes the ring. A byte is a signal's number, or 0 from `soon`."""
         self._signal_from.setblocking(False)
         self._signal_to.setblocking(False)
 
@@ -101,9 +110,9 @@ class UringDriver:
         engine, ring, ended = self._engine, self._ring, self._ended
         while (code := engine.turns()) is None:
             ring.enter(0 if ended else engine.wait_ns(monotonic_ns()))
-            found = ring.completions()
-            if found:
-                self._dispatch(found)
+            completions = ring.completions()
+            if completions:
+                self._dispatch(completions)
             for _ in range(min(len(ended), COMPLETIONS_A_TURN)):
                 self._completed(*ended.popleft())
         ring.enter(0)  # closed sockets are released once their polls are removed
@@ -221,7 +230,7 @@ class UringDriver:
 
     def unlisten(self, listener: socket.socket) -> None:
         """Stop reporting `listener`."""
-        for number in [number for number, known in self._listeners.items() if known is listener]:
+        for number in [number for number, candidate in self._listeners.items() if candidate is listener]:
             del self._listeners[number]
             self._ring.push(CANCEL, -1, IGNORED, address=number * KINDS + LISTENER)
 
@@ -306,8 +315,10 @@ class UringDriver:
 
     def _take_signals(self, flags: int) -> None:
         with contextlib.suppress(BlockingIOError):
-            while told := self._signal_from.recv(4096):  # drain it: leftover bytes cause no new edge
-                for number in told:
+            while signal_numbers := self._signal_from.recv(
+                4096
+            ):  # drain it: leftover bytes cause no new edge
+                for number in signal_numbers:
                     if number in TERMINATING:
                         self._engine.terminated(number)
         while self._soon:

@@ -1,10 +1,12 @@
-"""Performs disk effects, synchronously or in the background, and reports disk events.
+"""Performs the broker's disk operations (*effects*), synchronously or in the background, and reports them as
+events.
 
 Writes, truncations and name changes are direct system calls: a write to the page cache costs less than handing it
-off. Syncs and reads may wait for the device, so they go to the driver's `Background`, which calls `finish(result)` on
-them in a later turn, in any order. A small read first tries the page cache.
+off. Syncs and reads may wait for the device, so they go to the driver's `Background`, which calls `finish(result)`
+on them in a later turn of the event loop, in any order. A small read first tries the page cache.
 
-Order on one file (law 2 of `effects.py`), with the least waiting that keeps it:
+`core/effects.py` promises that the operations on one file take effect in order. This is the least waiting that
+keeps that promise:
 
     Write, Truncate   start once no Read is in flight; a Sync in flight may cover more than it promised
     Read              starts at once, beside other Reads and a Sync
@@ -14,8 +16,8 @@ Order on one file (law 2 of `effects.py`), with the least waiting that keeps it:
 Rename and Unlink never wait, because an operation in flight holds a descriptor rather than a name. The storage of a
 removed file is freed in the background (`reclaimer.py`), and an Unlink is answered after that.
 
-The exception is a shortage of descriptors, as when a thousand partitions are written in one turn. The effect and all
-later ones are then queued until operations in flight release some.
+The exception is a shortage of descriptors, as when a thousand partitions are written in one turn. The effect and
+all later ones are then queued until operations in flight release some.
 """
 
 import errno
@@ -72,7 +74,7 @@ class Background(Protocol):
 
 
 class Disk:
-    """Performs disk effects for one machine. answers: where events go; pending: operations in flight."""
+    """Performs the disk effects of one machine, and appends the resulting events to `answers`."""
 
     def __init__(
         self,
@@ -87,8 +89,10 @@ class Disk:
         self.answers = answers
         self.tally = tally
         self.pending = 0
+        """The number of operations that are in flight or wait for their file."""
         self._reclaimer = reclaimer
         self._headroom = Headroom(files.root)
+        """The reserved disk space, with which data can still be deleted on a full disk."""
         files.sync_before_close = self._sync_before_close
         self._queued: deque[DiskEffect] = deque()
         """Effects that wait for descriptors. Empty unless an operation is in flight."""
@@ -111,7 +115,7 @@ class Disk:
             self.answers.append(event)
 
     def synced(self, kind: int, began: int, result: int) -> None:
-        """Count a sync that has ended. kind: FILE or DIRECTORY; began: monotonic ns."""
+        """Count a sync that has ended. `kind` is FILE or DIRECTORY, and `began` is its start in monotonic ns."""
         self.tally.syncs[kind].add(monotonic_ns() - began)
         if result < 0:
             self.tally.sync_failures[kind] += 1
@@ -134,12 +138,13 @@ class Disk:
         """Perform the queued effects after an operation has ended, until descriptors run out again."""
         if not self._queued:
             return
-        line, self._queued = self._queued, deque()
-        while line and not self._queued:
-            effect = line.popleft()
+        queue, self._queued = self._queued, deque()
+        while queue and not self._queued:
+            effect = queue.popleft()
             self.perform[type(effect)](effect)
-        line.extendleft(self._queued)
-        self._queued = line
+        # An effect that found no descriptor again goes back to the front.
+        queue.extendleft(self._queued)
+        self._queued = queue
 
     # ---- one file's operations, in order --------------------------------------------------------
 
@@ -180,6 +185,7 @@ class Disk:
         return False
 
     def _in_order(self, effect: Sync | Read | Truncate) -> None:
+        """Start an effect on an existing file, or let it wait for the file's earlier operations."""
         if self._queued:
             self._queued.append(effect)
             return
@@ -226,6 +232,7 @@ class Disk:
             self._write_late(opened, effect)
 
     def _sync_before_close(self, opened: OpenFile) -> None:
+        """Sync a segment that is to leave the cache of descriptors; `files.py` says why."""
         opened.syncing, opened.is_dirty = True, False
         self._begin(opened)
         self.background.sync(EvictionSync(self, opened), is_dir=False)
@@ -257,6 +264,7 @@ class Disk:
         self.answer(Done(effect.file, effect.token))
 
     def _write_late(self, opened: OpenFile, effect: Write) -> None:
+        """Perform a Write that had to wait for its file's earlier operations."""
         opened.is_dirty = True
         try:
             self.files.write(opened, effect.position, effect.buffers)
@@ -280,29 +288,31 @@ class Disk:
     def _change_name(
         self, effect: Rename | Unlink | MakeDir, op: str, change: Callable[[], None], removed: File | None
     ) -> None:
-        """Make a change now. removed: the name whose file it removes, if there is one."""
+        """Make a change of names now. `removed` is the name of the file that it deletes or replaces, if any."""
         if self._queued:
             self._queued.append(effect)
             return
-        reclaimer, held = self._reclaimer, None
+        reclaimer, held_fd = self._reclaimer, None
         try:
             # A reserve that is short must get the space before a producer does.
             if reclaimer is not None and removed is not None and not self._headroom.is_short:
-                held = hold(self.files.path(removed))
+                held_fd = hold(self.files.path(removed))
             change()
         except OSError as error:
-            if held is not None:
-                os.close(held)
+            if held_fd is not None:
+                os.close(held_fd)
             self.fail(effect.file, effect.token, op, error)
             return
         self._headroom.refill()
-        is_deferred = held is not None and isinstance(effect, Unlink)
-        if reclaimer is not None and held is not None:
+        is_deferred = held_fd is not None and isinstance(effect, Unlink)
+        if reclaimer is not None and held_fd is not None:
             self.pending += 1
             token = effect.token if is_deferred else NO_ANSWER
             # A truncation must not wait for the thousands of files of a deleted topic.
             is_urgent = not effect.file.partition("/")[0].endswith(DELETED)
-            reclaimer.release(held, partial(self._reclaimed, Done(effect.file, token)), is_urgent=is_urgent)
+            reclaimer.release(
+                held_fd, partial(self._reclaimed, Done(effect.file, token)), is_urgent=is_urgent
+            )
         if not is_deferred:
             self.answer(Done(effect.file, effect.token))
 
@@ -365,6 +375,7 @@ class PendingSync:
         """Answer Synced or Failed, and let the next one start."""
         effect = self.effect
         self.opened.syncing = False
+        # An error of an earlier `EvictionSync` takes precedence, because the kernel reports each error only once.
         result, self.opened.sync_error = self.opened.sync_error or result, 0
         self.disk.synced(FILE, self.began, result)
         if result < 0:

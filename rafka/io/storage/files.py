@@ -1,17 +1,18 @@
 """Open files under the data directory: path safety, a bounded descriptor cache, and the synchronous operations.
 
 Every name that comes here is relative, with forward slashes; anything that could leave the data directory is
-refused with EINVAL before the system sees it. One descriptor per file serves reads, writes, syncs and slices.
-The cache closes the least recently used file once `limit` are open, but never one that is held (an operation in
-flight, or a slice that waits to be sent): a held file stays open through a rename and an unlink, so the
-operation reaches the bytes it was meant for.
+refused with EINVAL before the system sees it. One descriptor per file serves reads, writes, syncs and *slices*,
+which are ranges of a file to be sent to a client. The cache closes the least recently used file once `limit` are
+open, but never one that is *held* by an operation in flight or by an unsent slice. A held file stays open through a
+rename and an unlink, so the operation reaches the bytes it was meant for.
 
-A segment with unsynced bytes is synced in the background before the cache closes it: Linux forgets a failed write-back
-when the inode of a closed file leaves memory, and a later sync would succeed. If that sync fails the file stays open,
-and its next Sync reports the error. Indexes and snapshots need none of this, because their checksums are verified.
+A segment with unsynced bytes is synced in the background before the cache closes it: Linux forgets a failed
+write-back when the inode of a closed file leaves memory, and a later sync would succeed. If that sync fails the
+file stays open, and its next Sync reports the error. Indexes and snapshots need none of this, because their
+checksums are verified.
 
-A consumer at the end of a log asks for the bytes that have just been written. So after a slice of a file has been sent,
-its next small writes stay in memory, and their slices need no read.
+A consumer at the end of a log asks for the bytes that have just been written. So after a slice of a file has been
+sent, its next small writes stay in memory as the file's *tail*, and their slices need no read.
 """
 
 import errno
@@ -31,7 +32,7 @@ from rafka.io.storage.positional_io import pread, pwrite
 IOV_MAX = 1024
 """Buffers that one pwritev takes (POSIX: at least 16; Linux, macOS and the BSDs: 1024)."""
 TAIL_BYTES_MAX = 8 << 10
-"""Beyond this, the copy costs a good part of the read that it may save."""
+"""The largest tail. Beyond this, the copy costs a good part of the read that it may save."""
 TAILS_BYTES_MAX = 2 << 20
 """After this many bytes have been kept, all tails are dropped."""
 HAS_PWRITEV = hasattr(os, "pwritev")
@@ -44,10 +45,7 @@ _NAME = attrgetter("name")
 
 
 class OpenFile:
-    """One open file.
-
-    holds: the users that keep it open. reads, syncing, waiting: see `disk.py`. room_at: see `metadata_reserve.py`.
-    """
+    """One open file, with the state of the operations on it."""
 
     __slots__ = (
         "fd",
@@ -69,20 +67,25 @@ class OpenFile:
         self.name = name
         self.fd = fd
         self.holds = 0
+        """The number of operations and slices that keep it open."""
         self.is_cached = True
         self.is_dirty = False
         """Whether it was written to since its last sync began."""
         self.sync_error = 0
         """The negated errno of a failed sync that the machine has not heard of."""
         self.reads = 0
+        """The number of reads in flight."""
         self.room_at = first_room_at(name)
+        """The position from which a write preallocates more space; see `metadata_reserve.py`."""
         self.syncing = False
+        """Whether a sync is in flight."""
         self.is_followed = False
         """Whether a slice was taken since the last write."""
         self.tail = b""
         """A copy of the bytes at `tail_at`. Whoever changes the file must drop it."""
         self.tail_at = 0
         self.waiting: list[DiskEffect] = []
+        """The effects that wait for earlier ones on this file, in order; see `disk.py`."""
 
     def read_slice(self, length: int, position: int) -> bytes:
         """Like `read_some`, for bytes that are to be sent."""
@@ -106,6 +109,7 @@ class OpenFiles:
         self.sync_before_close: Callable[[OpenFile], None] | None = None
         """Holds and syncs a segment that is to leave the cache, then calls `synced_for_close`."""
         self._closing = 0
+        """The number of files that stay in the cache only until their sync has ended."""
         self._with_tails: list[OpenFile] = []
         self._tails_bytes = 0
 
@@ -174,9 +178,10 @@ class OpenFiles:
             self._drop(opened)
 
     def write(self, opened: OpenFile, position: int, buffers: Sequence[Buffer]) -> None:
-        """Write to a file, and keep what its follower has not taken yet."""
+        """Write to a file. If a consumer is reading at its end, keep a copy of a small write as the tail."""
         tail, opened.tail = opened.tail, b""
         size = write_all(opened.fd, position, buffers)
+        # A slice since the last write begins a new tail. Otherwise a write can only extend the existing one.
         if opened.is_followed:
             opened.is_followed, opened.tail_at, tail = False, position, b""
         elif not tail or opened.tail_at + len(tail) != position:
@@ -224,7 +229,7 @@ class OpenFiles:
         return self._open.pop(name)
 
     def _within(self, file: str) -> list[str]:
-        """Return the open names among a file, or the files of a directory."""
+        """Return the names of the open files that are `file` itself or lie in that directory."""
         return [name for name in self._by_top.get(_top(file), ()) if f"{name}/".startswith(f"{file}/")]
 
     def rename(self, file: str, to: str) -> None:
@@ -285,15 +290,15 @@ class OpenFiles:
     def list_dir(self, file: str) -> list[Entry]:
         """List a directory, sorted by name. Entries that vanish meanwhile are left out."""
         entries: list[Entry] = []
-        with os.scandir(self.path(file)) as found:
-            for item in found:
+        with os.scandir(self.path(file)) as listing:
+            for entry in listing:
                 try:
-                    status = item.stat()
+                    status = entry.stat()
                 except FileNotFoundError:
                     continue
                 is_dir = stat.S_ISDIR(status.st_mode)
                 size = 0 if is_dir else status.st_size
-                entries.append(Entry(item.name, size, is_dir, status.st_mtime_ns // 1_000_000))
+                entries.append(Entry(entry.name, size, is_dir, status.st_mtime_ns // 1_000_000))
         entries.sort(key=_NAME)
         return entries
 
@@ -333,9 +338,9 @@ def write_all(fd: int, position: int, buffers: Sequence[Buffer]) -> int:
         written = _write_some(fd, position, buffers)
     rest = after(buffers, written)
     while rest:
-        more = _write_some(fd, position + written, rest)
-        rest = after(rest, more)
-        written += more
+        written_now = _write_some(fd, position + written, rest)
+        rest = after(rest, written_now)
+        written += written_now
     return written
 
 
@@ -366,11 +371,11 @@ def read_some(fd: int, length: int, position: int) -> bytes:
     if len(data) == length or not data:
         return data
     parts = [data]
-    have = len(data)
-    while have < length:
-        data = pread(fd, length - have, position + have)
+    read_bytes = len(data)
+    while read_bytes < length:
+        data = pread(fd, length - read_bytes, position + read_bytes)
         if not data:
             break
         parts.append(data)
-        have += len(data)
+        read_bytes += len(data)
     return b"".join(parts)
