@@ -352,7 +352,7 @@ class Engine:
     def _send(self, effect: Send) -> None:
         conn = self.connections.get(effect.conn)
         if conn is None or conn.closing is not None:
-            if effect.conn < 0:
+            if effect.conn < 0:  # an outgoing connection may still be waiting for its socket
                 self._connector.send_early(effect.conn, effect.pieces)
             return
         pieces = effect.pieces

@@ -137,9 +137,8 @@ class Ring:
         self._early: list[Completion] = []
         """Completions that `push` has reaped and `completions` has not yet returned."""
         self._timespec = (ctypes.c_int64 * 2)()
-        self._arg = (ctypes.c_uint64 * 3)(
-            0, 0, ctypes.addressof(self._timespec)
-        )  # sigmask, its size, timeout
+        # The extended argument of `enter`: a signal mask (none), its size, and the address of the timeout.
+        self._arg = (ctypes.c_uint64 * 3)(0, 0, ctypes.addressof(self._timespec))
         self._arg_at = ctypes.c_void_p(ctypes.addressof(self._arg))
         self._arg_size = ctypes.c_size_t(ctypes.sizeof(self._arg))
 
@@ -169,12 +168,10 @@ class Ring:
         self._ring = self._kernel.map(self.fd, size, 0)
         self._sqes = self._kernel.map(self.fd, _SQE.size * sq_entries, SQES_OFFSET)
         self._words = memoryview(self._ring)[: size & ~3].cast("I")
-        self._sq_head, self._sq_tail, self._cq_head, self._cq_tail = (
-            sq[0] // 4,
-            sq[1] // 4,
-            cq[0] // 4,
-            cq[1] // 4,
-        )
+        self._sq_head = sq[0] // 4
+        self._sq_tail = sq[1] // 4
+        self._cq_head = cq[0] // 4
+        self._cq_tail = cq[1] // 4
         self._sq_flags = sq[4] // 4
         self._sq_entries, self._cq_entries, self._cqes = sq_entries, cq_entries, cq[5]
         for index in range(sq_entries):  # the indirection is unused: slot n is always SQE n
@@ -279,7 +276,7 @@ def probe() -> str | None:
     try:
         if ring.flags != PREFERRED and platform.machine() not in ("x86_64", "AMD64"):
             return "this processor needs Linux 6.1 for a ring without barriers"
-        ring.push(NOP, -1, 7)
+        ring.push(NOP, -1, 7)  # 7 is arbitrary user data, which must come back
         ring.enter(1_000_000_000)
         return None if ring.completions() == [(7, 0, 0)] else "the probe ring does not complete operations"
     except OSError as error:

@@ -129,10 +129,10 @@ class UringDriver:
                     del self._operations[user_data // KINDS]
         self._dirs.clear()
 
-    def _dispatch(self, found: list[tuple[int, int, int]]) -> None:
+    def _dispatch(self, completions: list[tuple[int, int, int]]) -> None:
         engine = self._engine
         connections = engine.connections
-        for user_data, result, flags in found:
+        for user_data, result, flags in completions:
             kind = user_data % KINDS
             number = user_data // KINDS
             if kind == READABLE:

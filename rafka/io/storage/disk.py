@@ -294,7 +294,8 @@ class Disk:
             return
         reclaimer, held_fd = self._reclaimer, None
         try:
-            # A reserve that is short must get the space before a producer does.
+            # An open descriptor defers the slow freeing of the file's blocks to the reclaimer. If the reserve is
+            # short, they are freed at once, so that the reserve gets the space before a producer does.
             if reclaimer is not None and removed is not None and not self._headroom.is_short:
                 held_fd = hold(self.files.path(removed))
             change()
