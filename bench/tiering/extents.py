@@ -8,6 +8,7 @@ segments runs in this process, on a directory: it stores their rows, reads them 
 """
 
 import argparse
+import os
 import shutil
 import subprocess
 import sys
@@ -100,7 +101,7 @@ def append(address: str, partitions: int) -> set[int]:
         return {producer.send("t", b"", partition=index).offset for index in range(partitions)}
 
 
-def usage(pid: int | str) -> str:
+def usage(pid: int) -> str:
     status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
     now, peak = (int(status[name].split()[0]) >> 10 for name in ("VmRSS", "VmHWM"))
     return f"{now} MiB, at most {peak} MiB, {cpu_seconds(pid):.1f} s of CPU"
@@ -134,7 +135,7 @@ def coordinate(store: Path, cuts: list[Cut], home: bytes) -> None:
         yield PutObject(point.name, encode_point(point, None, b"", rows, PointState("", cuts, [])))
         assert sum(map(len, spare.values())) == sum(one.end_offset for one in cuts)
 
-    print(f"the coordinator's work, before: {usage('self')}")
+    print(f"the coordinator's work, before: {usage(os.getpid())}")
     rows = bytearray()
     for cut in cuts:
         rows += b"".join(segment_row(cut.key, one) for one in extents_of(cut, home))
@@ -147,7 +148,7 @@ def coordinate(store: Path, cuts: list[Cut], home: bytes) -> None:
             break
         answer, effect = client.perform(effect), None
     print(
-        f"after: {usage('self')}; it took {sum(turns):.1f} s, the longest turn {1000 * max(turns):.0f} ms",
+        f"after: {usage(os.getpid())}; it took {sum(turns):.1f} s, the longest turn {1000 * max(turns):.0f} ms",
         flush=True,
     )
 
