@@ -168,15 +168,19 @@ class NeverSyncsNames(NeverSyncs):
 
 
 class CutsShort(Tampered):
-    """Writes a byte less of every tenth write."""
+    """Writes only the start of every tenth append to a user's topic.
+
+    A record often ends in zeros, which a later write would restore, so the cut lies inside the batch's header.
+    """
 
     count = 0
 
     def change(self, effect):
-        if isinstance(effect, Write) and effect.file.endswith(".log") and effect.position:
+        is_append = isinstance(effect, Write) and effect.file.endswith(".log") and effect.position
+        if is_append and not effect.file.startswith("__"):
             CutsShort.count += 1
             if CutsShort.count % 10 == 0:
-                return Write(effect.file, effect.position, [b"".join(effect.buffers)[:-1]], effect.token)
+                return Write(effect.file, effect.position, [b"".join(effect.buffers)[:20]], effect.token)
         return effect
 
 
@@ -193,8 +197,7 @@ def first_violation(mutant, profile, seeds):
 
 @pytest.mark.parametrize(
     ("mutant", "names"),
-    # A short write to the offsets topic loses a commit, which is GR3.
-    [(NeverSyncs, ("LO1",)), (NeverSyncsNames, ("LO1",)), (CutsShort, ("LO", "LV", "GR3"))],
+    [(NeverSyncs, ("LO1",)), (NeverSyncsNames, ("LO1",)), (CutsShort, ("LO", "LV"))],
 )
 def test_a_broker_that_breaks_a_promise_is_found_out(mutant, names) -> None:
     violation = first_violation(mutant, DEFAULT, range(1, 12))
