@@ -176,9 +176,9 @@ def hunt_again(bug: Bug, known: KnownCatch) -> Catch:
     return hunt(bug, seeds_from(known))
 
 
-def seeds_from(known: KnownCatch | None) -> list[int]:
-    """Return the seeds of a hunt: the recorded one, if there is any, and then the first `SEEDS`."""
-    seeds = range(1, SEEDS + 1)
+def seeds_from(known: KnownCatch | None, count: int = SEEDS) -> list[int]:
+    """Return the seeds of a hunt: the recorded one, if there is any, and then the seeds from 1 to `count`."""
+    seeds = range(1, count + 1)
     if known is None:
         return list(seeds)
     return [known.seed, *(seed for seed in seeds if seed != known.seed)]
@@ -201,9 +201,7 @@ def hunt_all(
 
 def _hunt(task: tuple[str, int, KnownCatch | None]) -> Catch:
     name, seeds_max, known = task
-    if known is not None:
-        return hunt_again(BUGS[name], known)
-    return hunt(BUGS[name], range(1, seeds_max + 1))
+    return hunt(BUGS[name], seeds_from(known, seeds_max))
 
 
 # ---- the record ----------------------------------------------------------------------------------------

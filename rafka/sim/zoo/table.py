@@ -8,7 +8,7 @@ from rafka.sim.zoo.all import ABSENT, BUGS, OPEN
 from rafka.sim.zoo.hunt import TIME_MS, Catch
 from rafka.sim.zoo.registry import Bug
 
-HEAD = ("id", "bug", "first met", "adversary", "seeds to find", "caught by", "did wrong")
+HEAD = ("id", "bug", "first met", "adversary", "found at seed", "caught by", "did wrong")
 
 
 def adversary(bug: Bug) -> str:
@@ -63,8 +63,8 @@ def markdown(catches: Sequence[Catch]) -> str:
     total += len(still_open)
     text = [
         "# The bug zoo\n",
-        f"`rafka sim zoo` plants each of these {total} bugs in the broker, from outside, and runs seeds 1, 2, 3 …",
-        f"of the simulator (faults for {TIME_MS / 1000:g} virtual seconds) until a checker reports a violation.",
+        f"`rafka sim zoo` plants each of these {total} bugs in the broker, one at a time. It then runs one seed of the",
+        f"simulator after another, with faults for {TIME_MS / 1000:g} virtual seconds, until a checker fails.",
         f"**{found} of {total} are found.**\n",
         "- *adversary*: the profile, with its fixed knobs and heavy faults; *packets* stands for",
         "  `rafka sim raft`, which simulates the quorum alone;",
