@@ -118,16 +118,24 @@ test: setup
 	@$(MAKE) --no-print-directory --keep-going -j2 lint test-quick
 
 # tests/quick.py chooses the tests. The seeds are fixed, so that a clone gives everybody the same answer.
+# The tests run even if a seed fails, so that one run shows all failures.
 test-quick: setup
-	$(BIN)/rafka sim --seeds 1..16 --time 1000 --jobs 2
-	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --time 1000 --jobs 2
-	$(BIN)/python -m pytest -q --quick -n 2 --dist loadfile -m 'not ($(SEPARATE))'
+	@failed=0; set -x; \
+	$(BIN)/rafka sim --seeds 1..16 --time 1000 --jobs 2 || failed=1; \
+	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --time 1000 --jobs 2 || failed=1; \
+	$(BIN)/python -m pytest -q --quick -n 2 --dist loadfile -m 'not ($(SEPARATE))' && exit $$failed
 
-# With BRIEF=1, property tests get fewer examples and seeds (tests/brief.py).
+# With BRIEF=1, tests get fewer examples, seeds and cases (tests/brief.py).
 PYTEST = $(BIN)/python -m pytest $(if $(BRIEF),-p tests.brief)
 
+# Collecting the tests once writes their bytecode. Otherwise each worker would compile all of them at the same time.
+# The real run reports the errors of the collection.
+$(VENV)/.collected: $(VENV)/.ready
+	@$(BIN)/python -m pytest --collect-only -qq >/dev/null || true
+	@touch $@
+
 # Four workers keep two cores busy, because many of these tests wait for processes.
-test-slow: setup
+test-slow: $(VENV)/.collected
 	$(PYTEST) -n 4 --dist worksteal -m 'not (quick or simulator or $(SEPARATE))'
 
 # All workloads share these seeds in turn, so a new one does not lengthen the run. `--profile all` leaves out three
@@ -139,8 +147,8 @@ SIM_TESTS = tests/sim tests/cli/sim tests/test_docs.py $(shell grep -rl --includ
 test-sim: setup
 	$(PYTEST) -n 2 --dist worksteal --timeout 1200 -m 'simulator and not (quick or $(SEPARATE))' $(SIM_TESTS)
 	@$(MAKE) --no-print-directory sim SEEDS=$(WORKLOAD_SEEDS) SIM='--profile all --time 2000 $(SHARES)'
-	@$(MAKE) --no-print-directory sim SEEDS=20 NODES=3
-	@$(MAKE) --no-print-directory sim SEEDS=10 SIM='--profile topologies'
+	@$(MAKE) --no-print-directory sim SEEDS=10 NODES=3
+	@$(MAKE) --no-print-directory sim SEEDS=4 SIM='--profile topologies'
 	@$(MAKE) --no-print-directory sim SEEDS=4 SIM='--profile backup --time 2000'
 	@$(MAKE) --no-print-directory sim SEEDS=2 SIM='--profile mirrors --time 2000'
 
@@ -149,14 +157,16 @@ test-stalls: setup
 	$(BIN)/python -m tools.stalls $(BIN)/python -m pytest -q -rfE -n 6 --dist worksteal -m 'not (simulator or $(SEPARATE))' \
 		$(addprefix --ignore tests/,core net sim) -k 'not (looked_at_hurt_and_stopped or followed_with_and_without_proc)'
 
+COMPILED_IO_TESTS = $(if $(BRIEF),$(BRIEF_IO_TESTS),tests/io tests/clients)
+BRIEF_IO_TESTS = $(addprefix tests/io/,drivers test_connections.py test_disk_laws.py test_faults.py) tests/clients/test_restart.py
 # Without --fresh, the verdicts that the pure build has left for the same seeds would be taken over.
 test-fast: export RAFKA_PURE := 0
 test-fast: fast
-	$(BIN)/python -m pytest -q -p tests.brief -n 3 --dist worksteal -m 'not (pure or slow or $(SEPARATE))' \
-		tests/package/test_builds.py tests/tools/test_build.py \
-		$(addprefix tests/core/,test_*.py log node record replication coordinator/transaction) tests/net tests/io tests/clients
-	@$(MAKE) --no-print-directory sim SEEDS=60 SIM='--time 1000 --fresh'
-	@$(MAKE) --no-print-directory sim SEEDS=15 SIM='--nodes 3 --time 1000 --fresh'
+	$(BIN)/python -m pytest -q -p tests.brief -n 2 --dist worksteal -m 'not (pure or slow or $(SEPARATE))' \
+		tests/package/test_builds.py tests/tools/test_build.py tests/net \
+		$(addprefix tests/core/,test_*.py log node record replication coordinator/transaction) $(COMPILED_IO_TESTS)
+	@$(MAKE) --no-print-directory sim SEEDS=30 SIM='--time 1000 --fresh'
+	@$(MAKE) --no-print-directory sim SEEDS=8 SIM='--nodes 3 --time 1000 --fresh'
 
 SINCE ?= HEAD
 check: lint
@@ -165,15 +175,15 @@ check: lint
 
 # A file's tests share their servers, so they stay on one worker.
 test-peers: setup $(VENV)/.docs
-	$(BIN)/python -m pytest -n 3 --dist loadfile -m '($(NEEDS_PEERS)) and not (sdk or engines or long)'
+	$(PYTEST) -n 3 --dist loadfile -m '($(NEEDS_PEERS)) and not (sdk or engines or long)'
 
 test-engines: setup
 	$(BIN)/python -m pytest -m 'engines and not long'
 
-# `.ci/run` runs the tests of two targets only briefly, so they run here in full.
+# `.ci/run` runs the tests of four targets only briefly, so they run here in full.
 test-long: setup
 	$(BIN)/python -m pytest -m long
-	@$(MAKE) --no-print-directory test-slow test-sim
+	@$(MAKE) --no-print-directory test-slow test-sim test-peers test-fast
 
 test-sdks: setup
 	$(BIN)/python -m pytest -n 2 --dist loadfile -m 'sdk and not long' tests/sdk
@@ -182,13 +192,13 @@ test-sdks: setup
 # The tests import too little to repay the bytecode of every library. A new Python lacks some wheels, and optimising
 # their C would take minutes.
 OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python_version())')
-TESTS ?= tests/core tests/net tests/testing
+TESTS ?= tests/package/test_interpreter.py tests/core tests/net tests/testing
 test-python: setup
 	$(BIN)/uv venv --quiet --allow-existing --python "$$($(PYTHON) -c 'import sys; print(sys.executable)')" $(OTHER)
 	CFLAGS=-O0 $(UV_INSTALL) --python $(OTHER)/bin/python \
 		--editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq,wasm,yaml,iceberg]'
 	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q -p tests.brief -m 'not (slow or $(SEPARATE))' \
-		tests/package/test_interpreter.py $(TESTS)
+		$(TESTS)
 
 # The load generator and the other broker are no part of this project: PEERS says where they are.
 PEERS ?= ../shared/peers

@@ -53,7 +53,7 @@ def pytest_runtest_logreport(report) -> None:
     """Append the time of each phase of a test to the file that TEST_TIMES names, for `tools/ci_times.py`."""
     if (path := os.environ.get("TEST_TIMES")) and "PYTEST_XDIST_WORKER" not in os.environ:
         with Path(path).open("a", encoding="utf-8") as file:
-            file.write(f"{report.duration:.3f} {report.fspath}\n")
+            file.write(f"{report.duration:.3f} {report.nodeid}\n")
 
 
 @pytest.fixture(scope="session")

@@ -16,7 +16,6 @@ from tests.kubernetes.control_plane import PACKAGES as KUBERNETES
 from tests.matrix.support import HERE, js_program, make
 from tests.sdk.javascript import package
 from tests.sdk.support import ROOT
-from tests.wasm.support import RUST
 
 SERVICES = [
     ("postgresql", "postgresql"),
@@ -25,7 +24,6 @@ SERVICES = [
     ("redis", "redis-server"),
     ("rabbitmq", "rabbitmq-server"),
     ("seaweedfs", "seaweedfs"),
-    RUST,
     KUBERNETES,
 ]
 JUDGES = ("industries/quickfix", "industries/hapi")
@@ -36,7 +34,7 @@ STEPS = {
     ],
     "cargo": [partial(make, ["cargo", "fetch", "--locked"], ROOT / "sdk/rust")],
     "go": [partial(make, ["go", "list", "-mod=readonly", "-deps", "."], HERE / "go")],
-    "npm": [js_program, partial(js_program, "registry/js"), partial(js_program, "recipes"), package],
+    "npm": [js_program, partial(js_program, "registry/js"), package],
     "micromamba": [partial(install, *service) for service in SERVICES],
 }
 """By the program that they need. Each program does one thing at a time, because it has one cache."""

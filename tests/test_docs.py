@@ -43,6 +43,8 @@ RUNBOOKS = ROOT / "docs/runbooks.md"
 """tests/docs/test_runbooks.py follows each of its sections on a new cluster."""
 PROVIDER = ROOT / "docs/provider.md"
 """tests/kubernetes/test_provider.py follows it on an API server."""
+LONG_PAGES = [ROOT / "docs/internals/replication-bugs.md"]
+"""Its examples hunt planted bugs in clusters, which takes more than a minute."""
 FENCE = re.compile(r"^```([\w ]*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 READY = re.compile(r"^Rafka is ready: bootstrap\.servers=(\S+)$", re.MULTILINE)
 DOCUMENTED = "127.0.0.1:9092"
@@ -212,7 +214,11 @@ def uses_a_broker(page):
 
 @pytest.mark.parametrize(
     "page",
-    [page for page in PAGES if page not in (RUNBOOKS, PROVIDER)],
+    [
+        pytest.param(page, marks=[pytest.mark.long] if page in LONG_PAGES else [])
+        for page in PAGES
+        if page not in (RUNBOOKS, PROVIDER)
+    ],
     ids=lambda page: str(page.relative_to(ROOT)),
 )
 def test_the_examples_of_a_page_print_what_it_shows(page, reader):

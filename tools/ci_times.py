@@ -3,8 +3,8 @@
     python -m tools.ci_times FOLDER SECONDS
 
 For each stage the folder has NAME.time, with the seconds elapsed, in user mode and in the kernel, NAME.status with
-the exit code, and NAME.log. NAME.tests has a line of seconds and file for each phase of a test. SECONDS is the whole
-run's time.
+the exit code, and NAME.log. NAME.tests has a line with the seconds and the test's id for each phase of a test.
+SECONDS is the whole run's time.
 """
 
 import re
@@ -57,8 +57,8 @@ def slowest_files(folder: Path) -> Iterator[str]:
     totals = Counter()
     for path in folder.glob("*.tests"):
         for line in path.read_text("utf-8").splitlines():
-            seconds, file = line.split(" ", 1)
-            totals[path.stem, file] += float(seconds)
+            seconds, test = line.split(" ", 1)
+            totals[path.stem, test.partition("::")[0]] += float(seconds)
     yield f"{'stage':<14}{'seconds':>8}  slowest files"
     for (stage, file), seconds in totals.most_common(SLOWEST):
         yield f"{stage:<14}{seconds:>8.0f}  {file}"

@@ -18,12 +18,14 @@ PARTS = 4
 EACH_PART = [0, 1, *(pytest.param(part, marks=pytest.mark.long) for part in range(2, PARTS))]
 
 
+@pytest.mark.sampled("part")
 @pytest.mark.parametrize("part", EACH_PART)
 def test_hostile_frames_end_their_own_connection_and_nothing_else(part) -> None:
     for seed in range(part, FRAMES, PARTS):
         frames.attack(seed)
 
 
+@pytest.mark.sampled("part")
 @pytest.mark.parametrize("part", EACH_PART)
 def test_hostile_batches_are_taken_refused_or_corrupt(part) -> None:
     for seed in range(part, BATCHES, PARTS):

@@ -27,6 +27,7 @@ def held(broker, sender, topic):
     assert found == wanted
 
 
+@pytest.mark.sampled("driver")
 def test_a_full_disk_refuses_writes_serves_reads_and_is_used_again_once_there_is_room(driver, tmp_path):
     ballast = Ballast(tmp_path / "small")
     print("the full disk is", ballast.how)
@@ -73,6 +74,7 @@ def test_a_partition_whose_disk_fails_refuses_writes_for_good_and_the_others_go_
             assert again.send(topic, 5) == [""] * 5
 
 
+@pytest.mark.sampled("op")
 @pytest.mark.parametrize("op", ["write", "sync"])
 def test_logs_sync_themselves_while_the_journal_fails(driver, tmp_path, op):
     with Broker(tmp_path, driver) as broker:

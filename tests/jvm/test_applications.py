@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+import pytest
 from confluent_kafka import TopicPartition
 
 import rafka.testing
@@ -137,6 +138,7 @@ def test_kafka_streams_counts_and_restores_its_state_from_the_changelog(
             assert counts == {b"red": 3 * run, b"green": run, b"blue": run}
 
 
+@pytest.mark.long
 def test_mirror_maker_copies_records_and_group_offsets(
     bootstrap: str, name: str, tmp_path: Path, request
 ) -> None:

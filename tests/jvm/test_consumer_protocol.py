@@ -4,6 +4,8 @@ import json
 import re
 from contextlib import closing
 
+import pytest
+
 from tests.clients.support import create, producer_of, send, until
 from tests.core.coordinator.group.consumer.members import RawMember
 from tests.core.coordinator.group.streams.thread import StreamThread
@@ -28,6 +30,7 @@ def test_java_consumers_change_their_protocol_and_read_each_record_once(bootstra
     }
 
 
+@pytest.mark.long
 def test_kafkas_tools_consume_describe_delete_and_dump(lives, bootstrap, name):
     send(producer_of(bootstrap), create(bootstrap, name), [b"x"] * 5)
     options = f"--bootstrap-server {bootstrap} --topic {name} --group-id {name} --group-protocol consumer"

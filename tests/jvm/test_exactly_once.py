@@ -149,6 +149,7 @@ def is_accepted(url, config):
         return False
 
 
+@pytest.mark.long
 def test_a_source_connector_of_a_distributed_worker_copies_every_record_once(broker, tmp_path):
     url, properties = f"http://127.0.0.1:{steady_port()}", tmp_path / "worker.properties"
     properties.write_text(WORKER.format(bootstrap=broker.address, url=url))

@@ -8,6 +8,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from tests.jvm.conftest import SETTINGS
 from tests.jvm.support import FLAGS, LOGGING, MARKS, driver
 from tests.process.cluster import Cluster
@@ -46,6 +48,7 @@ def survive(bootstrap: str, directory: Path, happen: Callable[[], None]) -> None
     }
 
 
+@pytest.mark.long
 def test_java_clients_survive_a_broker_that_is_killed(java: None, tmp_path: Path) -> None:
     chance = random.Random(7)
     lives = RestartableBroker(tmp_path, SETTINGS)

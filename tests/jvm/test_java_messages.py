@@ -10,6 +10,8 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+import pytest
+
 from rafka.client.partitioner import murmur2
 from rafka.core.api import APIS
 from rafka.core.message import encode
@@ -48,6 +50,7 @@ def test_javas_classes_say_the_same_bytes(java: None, tmp_path: Path) -> None:
     assert (seen["unknown"], seen["checked"]) == ([], len(forms) * EXAMPLES)
 
 
+@pytest.mark.long
 def test_keys_have_the_hashes_that_java_gives_them(java: None, tmp_path: Path) -> None:
     random = Random(45)
     keys = [random.randbytes(random.randrange(40)) for _ in range(KEYS)]

@@ -3,6 +3,7 @@
 import shutil
 from pathlib import Path
 
+import pytest
 from confluent_kafka import Consumer, TopicPartition
 
 from tests.clients.support import create, offsets, producer_of, read, send
@@ -60,6 +61,7 @@ def move(source: Path, target: Path) -> None:
             shutil.copy(path, target / path.name)
 
 
+@pytest.mark.long
 def test_we_and_apache_kafka_serve_each_others_files(java: None, tmp_path: Path) -> None:
     theirs = tmp_path / "kafka"
     theirs.mkdir()

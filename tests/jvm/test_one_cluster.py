@@ -4,6 +4,7 @@ import json
 from contextlib import closing, suppress
 from pathlib import Path
 
+import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
@@ -112,6 +113,7 @@ def keep_tasks(threads: list[StreamThread], bootstrap: str) -> None:
         assert (thread.beat().error_code, len(thread.tasks)) == (0, 2)
 
 
+@pytest.mark.long
 def test_a_cluster_moves_from_kafka_to_rafka_node_by_node(java: None, tmp_path: Path) -> None:
     ports = steady_ports(2)
     second = Member(tmp_path, 2, "broker,controller", SETTINGS)

@@ -72,6 +72,7 @@ def test_a_store_with_keys_trusts_its_entries_and_not_their_chains(tmp_path):
         server_context({"ssl.keystore.location": str(path), "ssl.keystore.password": "changeit"})
 
 
+@pytest.mark.long
 def test_a_jks_file_converted_as_advised_serves_java_with_mutual_tls_in_both_versions(tmp_path):
     files, password = init_directory(tmp_path), "changeit"
     keytool(

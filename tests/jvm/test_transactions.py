@@ -5,6 +5,8 @@ import re
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from tests.clients.support import create, read
 from tests.core.coordinator.transaction.producer import RawProducer, read_committed
@@ -55,6 +57,7 @@ def test_the_verifiable_producer_and_the_transactional_copier(lives: Restartable
     assert {copies, "__consumer_offsets"} in prepared
 
 
+@pytest.mark.long
 def test_kafka_transactions_finds_and_aborts_a_hanging_transaction(java: None, tmp_path: Path) -> None:
     broker = RestartableBroker(tmp_path, {"transaction.state.log.num.partitions": "1"})
 

@@ -43,6 +43,7 @@ def test_java(broker, tmp_path):
     does_what_the_page_says(broker, command, tmp_path)
 
 
+@pytest.mark.long
 @needs("cc", "micromamba")
 def test_librdkafka(broker, tmp_path):
     version = example("librdkafka", broker, tmp_path / "example.c")

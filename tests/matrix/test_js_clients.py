@@ -1,5 +1,7 @@
 """JavaScript's clients against the broker: kafkajs and @platformatic/kafka."""
 
+import pytest
+
 from tests.matrix.conftest import Broker
 from tests.matrix.support import CONTENT, MARKS, asked, content, documented, js_program, judge, needs, play
 
@@ -17,6 +19,7 @@ def test_kafkajs(broker: Broker, name: str) -> None:
     assert asked(broker, "kafkajs") == documented("kafkajs")
 
 
+@pytest.mark.long
 def test_platformatic_kafka(broker: Broker, name: str) -> None:
     """It has zstd where Node.js has it."""
     codecs = ["gzip", "snappy", "lz4"]

@@ -22,6 +22,7 @@ def run_round(directory, seed, kinds):
     return bank
 
 
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_short_round_keeps_the_books_and_would_not_with_one_record_less(tmp_path):
     bank = run_round(tmp_path, SEEDS[0], ["power_cut", "isolate", "kill"])

@@ -70,6 +70,7 @@ def test_random_edits_under_faults(seed):
     assert site.faults.struck.total() > 0
 
 
+@pytest.mark.long
 def test_a_seed_repeats():
     first, second = run_seed(2), run_seed(2)
     assert (first.log, first.world.trace.digest) == (second.log, second.world.trace.digest)
@@ -105,6 +106,7 @@ def test_the_budget_waits_for_a_pod_that_is_catching_up(kubelet, is_safe):
             site.evict(f"shop-{leader}")
 
 
+@pytest.mark.long
 def test_a_planner_that_does_not_wait_is_found(monkeypatch):
     site = SimSite(1)
     scenarios.begin(site)

@@ -113,6 +113,7 @@ class Container:
         return self.execute("rafka", "consume", "t", "--from-beginning", "--to-end", "-b", address)
 
 
+@pytest.mark.long
 def test_the_compose_service_is_healthy_and_keeps_its_records(image, ports, tmp_path):
     schema = ["--builtin-schema", "vendor.compose-spec"]
     run(sys.executable, "-m", "check_jsonschema", *schema, "compose.yaml", cwd=DEPLOY)
@@ -130,6 +131,7 @@ def test_the_compose_service_is_healthy_and_keeps_its_records(image, ports, tmp_
     assert (tmp_path / "var/lib/rafka/data/t-0").is_dir()
 
 
+@pytest.mark.long
 def test_the_unit_starts_a_broker_and_systemd_accepts_it(image, ports, tmp_path):
     machine = Container(image, tmp_path, ports, {})
     unit = (DEPLOY / "rafka.service").read_text()
@@ -154,6 +156,7 @@ def pod_variables(specification, number):
     return variables
 
 
+@pytest.mark.long
 def test_the_pods_form_a_cluster_that_survives_a_lost_volume(image, ports, tmp_path):
     run(sys.executable, "-m", "kubernetes_validate", "--strict", "kubernetes.yaml", cwd=DEPLOY)
     *_, stateful_set = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
@@ -183,6 +186,7 @@ def test_the_pods_form_a_cluster_that_survives_a_lost_volume(image, ports, tmp_p
         assert last.read("rafka:9092") == "kept\n"
 
 
+@pytest.mark.long
 def test_the_charts_pods_form_a_cluster_with_their_settings(image, ports, tmp_path):
     settings = {"log.retention.ms": 259_200_000, "num.partitions": 2, "min.insync.replicas": 1}
     values = {"id": "q1Sh-9_ISia_zwGINzRvyQ", "nodes": 2, "voters": 1, "settings": settings}

@@ -114,6 +114,7 @@ def pipx(source, home):
     run(sys.executable, "-m", "pipx", "install", source, cwd=home, **tool_folders(home))
 
 
+@pytest.mark.sampled("install", "origin")
 @pytest.mark.parametrize(
     ("install", "origin"),
     [

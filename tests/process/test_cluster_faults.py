@@ -37,6 +37,7 @@ def test_one_full_disk_stops_no_client(tmp_path: Path) -> None:
         ballast.close()
 
 
+@pytest.mark.long
 def test_a_node_that_stands_still_is_replaced_and_comes_back(tmp_path: Path) -> None:
     with Cluster(tmp_path / "nodes", SETTINGS) as cluster, Trial(cluster, tmp_path) as trial:
         node = cluster.leader()

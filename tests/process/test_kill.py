@@ -138,6 +138,7 @@ class Work:
         assert {one.partition: one.offset for one in answer.topic_partitions} == self.committed
 
 
+@pytest.mark.long
 @pytest.mark.timeout(300)  # a loaded machine is slow, not wrong
 def test_nothing_acknowledged_is_lost_or_repeated_by_twenty_kills(lives: RestartableBroker) -> None:
     chance = random.Random(SEED)

@@ -141,6 +141,7 @@ def check_the_way_back(cluster, directory):
     until(lambda: not in_process("upgrade", "rollback", *at).returncode, "the way back is open again")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("released", [SECOND], indirect=True)
 def test_a_cluster_with_transactions_and_security_is_upgraded_and_rolled_back_under_load(released, tmp_path):
     directory = tmp_path / "cluster"
@@ -244,6 +245,7 @@ def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(release
         command_of(ROOT, *transaction, "--bootstrap", cluster.bootstrap)
 
 
+@pytest.mark.sampled("end")
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_a_single_broker_changes_its_version_on_the_same_directory(released, tmp_path, end):
     written = []

@@ -60,6 +60,7 @@ def test_a_node_that_may_have_its_vote_is_not_stopped(cluster, tmp_path):
     assert created.returncode == 0, created.stderr
 
 
+@pytest.mark.long
 def test_a_node_that_is_gone_is_replaced_by_another(cluster, tmp_path):
     cluster("up", "--nodes", 3, "--port", 0)
     cluster("kill", 1)
@@ -116,6 +117,7 @@ def test_a_controller_is_unregistered_once_it_has_no_vote(cluster):
     assert "there is no broker 1" in in_process("unregister", 1, *at).stderr
 
 
+@pytest.mark.long
 def test_a_broker_that_stays_offline_is_replaced_automatically(cluster, tmp_path):
     """Every partition has three replicas again, and the one that comes back keeps nothing that others have now."""
     up = ["up", "--nodes", 4, "--port", 0, "--set", "broker.replacement.delay.ms=1000"]

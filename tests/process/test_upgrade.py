@@ -3,12 +3,15 @@
 import shutil
 from pathlib import Path
 
+import pytest
+
 from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, ROOT, rafka
 from tests.clients.support import until
 from tests.process.cluster import Cluster, replica_counts
 
 
+@pytest.mark.long
 def test_a_cluster_goes_on_without_the_files_that_it_was_started_from(tmp_path: Path) -> None:
     old = tmp_path / "old"
     unfinished = shutil.ignore_patterns("*.pyc.*")  # other processes rename these

@@ -1,6 +1,7 @@
 """Nodes of a cluster, recorded in short segments: each goes on from the machine that was written down."""
 
 import attrs
+import pytest
 
 from rafka.core.config.settings import Settings
 from rafka.core.recording.frozen import freeze
@@ -31,6 +32,7 @@ def written_down(seat, entropy):
     return freeze(server, entropy)
 
 
+@pytest.mark.long
 def test_a_node_of_a_cluster_is_written_down_and_goes_on_from_there(tmp_path, monkeypatch):
     monkeypatch.setattr(recording, "freeze", written_down)
     members = {}

@@ -4,6 +4,8 @@ import re
 import shutil
 from contextlib import contextmanager
 
+import pytest
+
 import rafka.testing
 from tests.jvm.support import made
 from tests.matrix.support import needs
@@ -48,6 +50,7 @@ def test_it_conforms(tmp_path):
     conform([driver])
 
 
+@pytest.mark.long
 @needs("cargo-clippy", "cargo-fmt")
 def test_the_linters_are_content():
     with locked_crate() as crate:

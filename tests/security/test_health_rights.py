@@ -2,9 +2,12 @@
 
 import json
 
+import pytest
+
 from rafka.client import Producer
 
 
+@pytest.mark.long
 def test_each_missing_right_is_named_and_a_live_transaction_is_never_taken_for_hanging(site):
     bob, topic = site.file(site.login("PLAIN", "bob")), site.topic()
     site.run("health --wait 60")

@@ -178,6 +178,7 @@ def test_a_repeated_batch_shrinks_to_the_fault_that_lost_its_response(monkeypatc
     assert_small_and_needed(shrunk, Case.run)
 
 
+@pytest.mark.long
 def test_a_bug_of_the_third_process_shrinks_to_two_crashes() -> None:
     def wrap(boot):
         lives = count(1)

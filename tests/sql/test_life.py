@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from decimal import Decimal
 
 import attrs
+import pytest
 from click.testing import CliRunner
 
 import rafka.testing
@@ -134,6 +135,7 @@ def test_views_on_the_engine_equal_their_queries(tmp_path):
                 until(lambda: sql(broker, f"FROM {name} ORDER BY ALL") == expected, name)  # noqa: B023
 
 
+@pytest.mark.long
 def test_a_source_gets_more_partitions_and_is_then_replaced(tmp_path):
     queries = {
         "some": "SELECT _key FROM orders WHERE who = 'ann'",

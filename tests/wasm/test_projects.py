@@ -60,6 +60,7 @@ def build_rust(folder):
     return folder / "target" / target / "release/shout.wasm"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("language", "build"), [("go", build_go), ("rust", build_rust)])
 def test_a_new_project_builds_and_does_what_it_says(tmp_path, language, build):
     run("init", folder := tmp_path / "shout", "--language", language)

@@ -50,6 +50,7 @@ def check_console(cluster):
             assert page.status == 200, (path, page.text)
 
 
+@pytest.mark.long
 def test_two_registries_the_http_api_and_the_console(tmp_path):
     """One test, so that several workers do not each start Kafka."""
     with kafka(tmp_path) as address:

@@ -237,6 +237,7 @@ def test_moves_that_are_taken_back_leave_every_replica_where_it_was(cluster) -> 
         assert cluster("balance", "--cancel") == "nothing was under way\n"
 
 
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_no_throttle_is_left_by_a_balance_that_was_killed_once_its_moves_are_over(cluster) -> None:
     cluster("topic", "create", "t", "--partitions", "4", "--replication-factor", "2")
@@ -515,6 +516,7 @@ def test_no_broker_replaces_an_offline_broker_in_its_rack(scripted) -> None:
     assert shown[1].startswith("nothing to do")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("breaks", [False, True])
 def test_a_plan_is_tried_in_the_simulator_and_dropped_if_that_breaks_a_promise(
     scripted, monkeypatch, breaks

@@ -13,6 +13,7 @@ super.users=User:ANONYMOUS
 """
 
 
+@pytest.mark.long
 def test_the_life_of_a_teams_files(tmp_path):
     with kafka(tmp_path, settings=SETTINGS) as address:
         check_whole_life(address, tmp_path)

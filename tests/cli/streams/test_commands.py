@@ -61,6 +61,7 @@ class Load(threading.Thread):
             self.counts.update(" ".join(lines).split())
 
 
+@pytest.mark.long
 def test_one_four_and_one_workers_under_load_count_exactly_once_though_one_is_killed(broker, app):
     run, log = ["streams", "run", f"{app}:topology", "--state-dir", app.parent / "state"], app.parent / "log"
 

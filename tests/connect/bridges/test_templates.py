@@ -115,6 +115,7 @@ def test_orders(server, broker, tmp_path):  # noqa: F811
     server.run(cleaning)
 
 
+@pytest.mark.long
 @pytest.mark.services
 def test_sensors(s3, broker, tmp_path):
     lake = s3.settings | {"prefix": "readings"}

@@ -22,6 +22,7 @@ def write(data, count):
     return "leader epochs raised" in broker.err
 
 
+@pytest.mark.sampled("loss")
 @pytest.mark.parametrize("loss", ["directory", "partition", "repair"])
 def test_a_consumer_ahead_of_a_shortened_log_reads_all_new_records(tmp_path, loss):
     data, backup, segment = tmp_path / "data", tmp_path / "backup", f"t-0/{0:020d}.log"

@@ -42,6 +42,7 @@ def moved_to(log_output: str) -> set[int]:
     return {int(port) for port in re.findall(r"connection on UCX to=\S+:(\d+)", log_output)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "test",
     [

@@ -122,11 +122,13 @@ def compare(both, role, api, versions, **fields):
         assert ours == theirs, (user, version, set(ours) - set(theirs), set(theirs) - set(ours))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("role", "api"), SERVED)
 def test_each_api_with_each_right(both, role, api):
     compare(both, role, api, versions_of(api))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("api", "version", "fields"),
     [
@@ -149,6 +151,7 @@ def test_requests_that_need_other_rights(both, api, version, fields):
     compare(both, "broker", api, [version], **fields)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("api", ["Metadata", "DeleteTopics"])
 @pytest.mark.parametrize("rights", [[], ["Topic.Describe"]])
 def test_a_topic_id_betrays_no_name(both, api, rights):
@@ -166,6 +169,7 @@ def test_a_topic_id_betrays_no_name(both, api, rights):
     assert ours == theirs
 
 
+@pytest.mark.long
 def test_acls_are_created_filtered_and_deleted_alike(both):
     good = [acl("x", "Topic.Read", name, pattern_type=kind) for name in ("a", "ab", "*") for kind in (3, 4)]
     odd = [{"host": host} for host in ("", "name", "10.0.0.1/8", "10.0.0.0/33", "::1/64", "/")]

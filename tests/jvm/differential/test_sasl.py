@@ -128,6 +128,7 @@ def delegation_tokens(wire, _chance, _name):
         yield wire.ask(renewal), wire.ask(expiry), on_new_connection(wire.address, login)
 
 
+@pytest.mark.sampled("program")
 @pytest.mark.parametrize("program", [logins, scram_users, delegation_tokens])
 def test_both_brokers_answer_alike(brokers, program):
     assert compare(program, 0, *brokers)

@@ -144,6 +144,7 @@ def test_flink_sql_commits_each_result_once_although_it_is_killed(shop, tmp_path
     kill_and_resume_flink(shop, tmp_path, *client, *options, FLINK_CONF_DIR=tmp_path)
 
 
+@pytest.mark.long
 def test_kafka_streams_writes_the_same_results(shop, tmp_path):
     with until_killed(tmp_path, "java", "-cp", f"{jars('applications')}/*", "Totals.java") as streams:
         shop.advance(streams)

@@ -1,5 +1,7 @@
 """An application of rafka.streams is a streams group to Kafka's tool, and to Kafka's broker."""
 
+import pytest
+
 import rafka.testing
 from rafka.client import Admin, Producer
 from rafka.streams import Application, stream
@@ -27,6 +29,7 @@ def counts(app):
     return [row.value for row in app.query("lengths", 3, timeout_s=120)]
 
 
+@pytest.mark.long
 def test_it_counts_and_restores_on_apache_kafka(java, tmp_path):
     settings = "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\ntransaction.state.log.num.partitions=1\n"
     with kafka(tmp_path, settings=settings) as bootstrap, Admin(bootstrap) as admin:

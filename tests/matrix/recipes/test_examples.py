@@ -48,6 +48,7 @@ def test_junit(tmp_path):
     assert " 1 tests successful" in output_of([*java, *launcher], tmp_path)
 
 
+@pytest.mark.long
 @needs("node", "npm")
 def test_jest(tmp_path):
     saved("js", tmp_path / "orders.test.js")
@@ -57,6 +58,7 @@ def test_jest(tmp_path):
     assert "Tests:       1 passed, 1 total" in output_of(jest, tmp_path)
 
 
+@pytest.mark.long
 @needs("go")
 def test_go(tmp_path):
     saved("go", tmp_path / "orders_test.go")

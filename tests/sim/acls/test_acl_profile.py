@@ -9,6 +9,7 @@ from rafka.sim.run import run
 from tests.sim.seed_search import run_until_checked, search
 
 
+@pytest.mark.sampled("nodes", "invariants")
 @pytest.mark.parametrize(("nodes", "invariants"), [(1, "AC1 AC2"), (3, "AC1 AC2 AC3")])
 def test_rights_hold_under_faults(nodes, invariants):
     assert run_until_checked(with_nodes(profile_of("acls"), nodes), invariants.split(), 5000, range(4, 30))

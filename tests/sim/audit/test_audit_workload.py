@@ -13,6 +13,7 @@ def violation(seed, nodes=1):
     return run(seed, with_nodes(profile_of("audit"), nodes), time_ms=3000).violation
 
 
+@pytest.mark.sampled("nodes", "seeds")
 @pytest.mark.parametrize(("nodes", "seeds"), [(1, range(1, 4)), (3, [1])])
 def test_the_audit_log_holds_under_faults(nodes, seeds):
     assert {violation(seed, nodes) for seed in seeds} == {""}

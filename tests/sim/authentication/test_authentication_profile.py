@@ -22,6 +22,7 @@ PROFILE = profile_of("authentication")
 ACCEPT, LOOK_UP = SaslAuthenticator._accept, sasl.scram_credential
 
 
+@pytest.mark.sampled("nodes")
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_logins_hold_under_faults(nodes):
     assert run_until_checked(with_nodes(PROFILE, nodes), ("AU1", "AU3", "AU5"), 4000)
@@ -63,6 +64,7 @@ def caches_users(image, name, mechanism, cached={}):  # noqa: B006 – the bug
     return cached.setdefault(name, LOOK_UP(image, name, mechanism))
 
 
+@pytest.mark.sampled("invariant", "nodes", "bug")
 @pytest.mark.parametrize(
     ("invariant", "nodes", "bug"),
     [

@@ -38,6 +38,7 @@ def test_a_fault_of_several_hosts_breaks_a_naive_register(kind) -> None:
     assert search(SEEDS, breaks)
 
 
+@pytest.mark.sampled("kind")
 @pytest.mark.parametrize("kind", [kind for kind in OF_CLUSTERS if kind not in UNSAFE])
 def test_no_fault_of_several_hosts_breaks_one_that_is_right(kind) -> None:
     for seed in range(1, 4):
@@ -56,6 +57,7 @@ def test_a_kind_world_breaks_neither(machine) -> None:
         assert run.world.book.struck == []
 
 
+@pytest.mark.sampled("hosts")
 @pytest.mark.parametrize("hosts", [3, 5])
 @pytest.mark.parametrize("seed", range(4))
 def test_nor_do_all_of_them_together(seed, hosts) -> None:

@@ -69,6 +69,7 @@ def judge(events, name, **limits):
     return found
 
 
+@pytest.mark.sampled("name")
 @pytest.mark.parametrize("name", sorted(MODELS))
 def test_it_agrees_with_trying_everything(name):
     @settings(max_examples=200)
@@ -208,6 +209,7 @@ def test_long_histories_are_judged():
     assert judge(many(2, 4000, broken=True), "register").valid is False
 
 
+@pytest.mark.long
 def test_remembered_state_does_not_grow_with_the_history():
     history = history_of(many(2, 8_000, broken=True))
     operations = gather(history, MODELS["register"], history.calls[""])

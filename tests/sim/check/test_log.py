@@ -25,6 +25,7 @@ def judge(events, **header):
     return history, judge_as(history, "log")
 
 
+@pytest.mark.sampled("seeds")
 @pytest.mark.parametrize("seeds", [range(n, n + 250) for n in range(0, 1000, 250)], ids=str)
 def test_a_valid_history_has_no_violation(seeds):
     for seed in seeds:
@@ -112,6 +113,7 @@ def small(draw):
     return events
 
 
+@pytest.mark.long
 @settings(max_examples=600)
 @given(small())
 def test_it_agrees_with_the_definitions_on_small_histories(events):

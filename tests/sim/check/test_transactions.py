@@ -182,6 +182,7 @@ def small(draw):
     return events + final(read("x", *values["x"]), read("y", *values["y"]))
 
 
+@pytest.mark.long
 @settings(max_examples=400)
 @given(small())
 def test_it_agrees_with_all_cycles_of_small_histories(events):

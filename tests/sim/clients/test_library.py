@@ -31,6 +31,7 @@ def found(seeds: range, asked: Profile, time_ms: int = 2000) -> str:
     return search(seeds, lambda seed: run(seed, asked, time_ms=time_ms).violation)
 
 
+@pytest.mark.long
 def test_every_library_client_works_under_faults() -> None:
     wanted = profile(compacts=True, silent_share=0.3, cleaner_backoff_ms=100, think_ms=60)
     done: dict[str, int] = {}
@@ -112,6 +113,7 @@ def skipped_after_power_cuts(seed: int) -> list[str]:
     return skipped
 
 
+@pytest.mark.long
 def test_validation_keeps_a_consumer_from_skipping_records_after_power_cuts() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(AssignedPartition, "needs_validation", lambda self, epoch: False)

@@ -24,6 +24,7 @@ def ran(seed, nodes, profile=BLANK):
     return runs[0], outcome
 
 
+@pytest.mark.sampled("nodes", "profile")
 @pytest.mark.parametrize(("nodes", "profile"), [(3, BLANK), (5, ROUGH)])
 def test_a_node_with_a_new_disk_votes_again_and_has_everything(nodes, profile) -> None:
     for seed in range(1, 5):
@@ -43,6 +44,7 @@ def test_a_node_with_a_new_disk_votes_again_and_has_everything(nodes, profile) -
         assert voters.key_of(host.number).directory_id == directory != b"simulated-disk-%d" % host.number
 
 
+@pytest.mark.long
 def test_it_repeats_itself() -> None:
     one, same = (ran(2, 3)[1] for _ in range(2))
     assert one.fired["node.blank"]
@@ -68,6 +70,7 @@ def test_a_leader_that_adds_voters_without_asking_them_is_found(monkeypatch) -> 
     assert search(range(2, 9), lambda seed: ran(seed, 3, HASTY)[1].violation.startswith("QV1"))
 
 
+@pytest.mark.long
 def test_a_cluster_comes_up_at_new_addresses() -> None:
     def has_moved(seed):
         outcome = ran(seed, 3, MOVING)[1]
@@ -77,6 +80,7 @@ def test_a_cluster_comes_up_at_new_addresses() -> None:
     assert search(range(1, 9), has_moved)
 
 
+@pytest.mark.long
 def test_voters_that_dial_only_their_stored_addresses_are_found(monkeypatch) -> None:
     monkeypatch.setattr(PeerAddresses, "elsewhere", lambda *_, **__: [])
     assert search(range(1, 9), lambda seed: ran(seed, 3, MOVING)[1].violation)

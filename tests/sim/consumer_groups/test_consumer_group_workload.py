@@ -7,6 +7,7 @@ from rafka.sim.run import run
 from tests.sim.seed_search import run_until_checked
 
 
+@pytest.mark.sampled("nodes")
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_consumer_groups_hold_under_faults(nodes):
     profile = with_nodes(profile_of("consumer-groups"), nodes)

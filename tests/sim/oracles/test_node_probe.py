@@ -77,6 +77,7 @@ def run_brokers(seed, steps=60):
     return cluster
 
 
+@pytest.mark.long
 def test_brokers_that_come_and_go_keep_every_rule() -> None:
     counts, led = Counter(), 0
     for seed in range(6):

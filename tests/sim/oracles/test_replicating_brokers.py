@@ -28,6 +28,7 @@ def settled(world):
     return world.acked
 
 
+@pytest.mark.sampled("faults")
 @pytest.mark.parametrize("faults", FAULTS)
 def test_acknowledged_records_reach_every_replica(faults) -> None:
     world = run_brokers(1, FAULTS[faults], time_ms=3000)
@@ -48,6 +49,7 @@ def test_a_leader_that_does_not_wait_for_its_followers_is_found(monkeypatch) -> 
         run_brokers(1, ())
 
 
+@pytest.mark.long
 def test_it_repeats_itself() -> None:
     kinds = FAULTS["cuts"] + FAULTS["kills"]
     one, same = (run_brokers(3, kinds, time_ms=1000).trace for _ in range(2))

@@ -9,6 +9,7 @@ from rafka.sim.run import run
 from tests.sim.seed_search import run_until_checked, search
 
 
+@pytest.mark.sampled("nodes")
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_records_pass_once_under_faults(nodes):
     profile = with_nodes(profile_of("pipeline"), nodes)

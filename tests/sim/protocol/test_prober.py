@@ -83,6 +83,7 @@ def test_it_finds_a_field_that_an_old_version_lacks(monkeypatch, nodes):
     assert probed(nodes).violation.startswith("AP1: DescribeQuorum version ")
 
 
+@pytest.mark.long
 def test_it_finds_a_forwarded_request_that_is_dropped(monkeypatch):
     forward = Forwarder.forward
 

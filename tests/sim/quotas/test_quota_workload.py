@@ -7,6 +7,7 @@ from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
 
 
+@pytest.mark.sampled("nodes")
 @pytest.mark.parametrize(("nodes", "seed"), [(1, 1), (1, 4), (3, 5)])
 def test_throttled_clients_keep_their_promises_under_faults(nodes, seed):
     assert run(seed, with_nodes(profile_of("quotas"), nodes), time_ms=3000).violation == ""

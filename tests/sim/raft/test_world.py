@@ -63,6 +63,7 @@ def test_a_history_does_not_depend_on_the_hash_seed() -> None:
     assert len(said) == 1
 
 
+@pytest.mark.long
 def test_without_faults_one_leader_leads_for_ever() -> None:
     knobs = draw_knobs(RandomStream(1, "knobs"), {"voters": 3, "observers": 1})
     knobs.faults.clear()

@@ -94,6 +94,7 @@ def test_the_run_log_has_processes_messages_disk_operations_and_offsets(failed) 
     assert sum(map(len, notes.points.values())) == sum(len(line["value"]) for line in acknowledged) > 0
 
 
+@pytest.mark.long
 def test_the_run_log_of_a_cluster_has_senders_and_receivers() -> None:
     case = Case(3, 600, faults={"proc.kill": "heavy", "net.reset": "heavy"}, knobs={"nodes": 3})
     notes = record(case)

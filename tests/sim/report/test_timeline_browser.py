@@ -95,6 +95,7 @@ def shown(browser, path):
     assert shown.asked == [path.as_uri()], "it needs no network"
 
 
+@pytest.mark.sampled("scheme", "width", "height")
 @pytest.mark.parametrize("scheme, width, height", [("light", 1280, 800), ("dark", 1920, 1080)])
 def test_it_opens_at_the_violation(browser, path, recording, scheme, width, height) -> None:
     shown = TimelinePage(browser, path, color_scheme=scheme, viewport={"width": width, "height": height})

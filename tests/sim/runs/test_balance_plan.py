@@ -26,6 +26,7 @@ def cluster(brokers, partitions, **more):
     return attrs.evolve(standing, **more)
 
 
+@pytest.mark.long
 def test_a_plan_is_carried_out_under_faults_and_comes_out_the_same_again() -> None:
     standing = cluster([11, 12, 13, 14], [(11, 12, 13), (12, 13, 11), (13, 11, 12), (11, 12, 13)])
     moves = plan(standing.brokers, standing.partitions)

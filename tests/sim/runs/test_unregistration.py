@@ -25,6 +25,7 @@ class Forgetful(ReplicatedRun):
                 self.ledger.count("brokers unregistered")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("profile", ["calm", "default"])
 def test_a_cluster_that_forgets_its_brokers_keeps_every_promise(profile):
     unregistered = 0

@@ -9,6 +9,7 @@ from tests.sim.oracles.test_oracles import KEY, state
 from tests.sim.seed_search import run_until_checked
 
 
+@pytest.mark.long
 def test_the_other_site_has_every_acknowledged_record_and_goes_on():
     assert run_until_checked(PROFILES["stretch"], ("SI1", "SI2", "SI3"), 1500)
 

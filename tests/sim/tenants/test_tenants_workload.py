@@ -7,6 +7,7 @@ from rafka.sim.run import run
 from tests.sim.seed_search import run_until_checked, search
 
 
+@pytest.mark.sampled("nodes")
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_tenants_stay_apart_under_faults(nodes):
     checks = [f"TN{rule}" for rule in range(1, 6)]

@@ -15,6 +15,7 @@ FINDINGS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", FINDINGS.values(), ids=list(FINDINGS))
 def test_a_seed_that_breaks_the_old_protocol_passes(name):
     catch = hunt_again(BUGS[name], recorded()[name])

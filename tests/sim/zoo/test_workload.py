@@ -22,6 +22,7 @@ WEAKER = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "what", "knobs"), WEAKER, ids=[what for _, what, _ in WEAKER])
 def test_without_a_part_of_the_workload_a_bug_is_missed(name, what, knobs) -> None:
     bug = BUGS[name]

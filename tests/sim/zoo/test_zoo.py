@@ -39,16 +39,27 @@ PACKAGE = ROOT / "rafka"
 KNOWN = recorded()
 IN_CLUSTERS = {**replication.BUGS, **controllers.BUGS, **sites.BUGS, **mirrors.BUGS, "T45": BUGS["T45"]}
 """The bugs that need three brokers."""
-SLOW = {"S20", "P07", *backup.BUGS} - {"BU02", "BU06", "BU10"}
+SLOW = {"S20", "P07", "J12", "L23", *backup.BUGS} - {"BU02", "BU06", "BU10"}
 """Their runs take ten or twenty times as long as the average."""
 
 
-def hunt_case(name):
-    """Leave a bug to `make test-long` unless most seeds expose it.
+def bugs_of_ci():
+    """Return one bug for each checker, among the bugs that most seeds expose. `make test-long` hunts the others.
 
     Any change of the broker can alter the recorded seed's run, and the hunt for a rare bug then takes minutes.
     """
-    if name not in SLOW and KNOWN[name].seed <= (1 if name in IN_CLUSTERS else 2):
+    by_checker = {}
+    for name, catch in KNOWN.items():
+        if name not in SLOW and catch.seed <= (1 if name in IN_CLUSTERS else 2):
+            by_checker.setdefault(catch.caught_by, name)
+    return set(by_checker.values())
+
+
+IN_CI = bugs_of_ci()
+
+
+def hunt_case(name):
+    if name in IN_CI:
         return name
     return pytest.param(name, marks=[pytest.mark.long, pytest.mark.timeout(3600)])
 
