@@ -12,13 +12,16 @@ Epoch n is followed by n + 1, and the largest int32 by 1. The broker rejects a w
 client starts again with a full fetch. Partitions that returned records move to the end of the session, so that full
 responses do not starve the other partitions.
 
-A session may have thousands of partitions, and a record in any of them completes its fetch. So a fetch reads only the
-entries that are awake. One whose client knows everything is idle until the request names it or its partition changes.
+A session may have thousands of partitions, and a record in any of them completes its fetch. So a fetch reads only
+the entries that are *awake*. An entry whose client knows everything is *idle* until a request names it or its
+partition changes.
 
 Sessions cost memory, so the cache holds at most `slots_max`. A full cache evicts the least recently used session if
-it has been idle for `eviction_ms`, or else one of the party that has most: the parties are the followers, each tenant,
-and the other consumers. Failing that, the new client gets no session (id 0), which every client handles. Nor does a
-client that names far more partitions than the broker has: a session outlives its connection, and needs no right.
+it has been unused for `eviction_ms`, or else a session of the *party* that has the most: the parties are the
+followers, each tenant, and the other consumers. Failing that, the new client gets no session (id 0), which every
+client handles. Nor does a client get one if it names far more partitions than the broker has, because a session
+outlives its connection and needs no permission.
+
 Source: KIP-227; Kafka's FetchSession, FetchManager (without the eviction of smaller sessions by larger ones).
 """
 
@@ -51,11 +54,13 @@ SessionKey = tuple[str | bytes, int]
 
 @mutable(repr=False)
 class SessionEntry:
-    """One partition of a fetch: its parameters, and the offsets last sent to the client (-1: none yet)."""
+    """One partition of a fetch or of a session."""
 
     key: SessionKey
     wanted: FetchPartition
+    """The parameters with which the client last named the partition."""
     high_watermark: int = -1
+    """The high watermark, and below the log start offset, that were last sent to the client; -1: none yet."""
     log_start_offset: int = -1
     rank: int = 0
     """Entries are read in the order of their ranks."""
@@ -66,10 +71,11 @@ class SessionEntry:
     copy: RemoteReplica | None = None
     """The leader's state of the follower, if one fetches."""
     version: int = 0
+    """The partition's version, and below its log end offset, when the entry became idle."""
     log_end_offset: int = 0
 
     def is_caught_up(self, partition: Partition) -> bool:
-        """Return whether reading a sole replica would tell a consumer's session nothing."""
+        """Return whether a read of a partition with a single replica would tell a consumer's session nothing new."""
         log, wanted = partition.log, self.wanted
         return (
             partition.role is None
@@ -82,7 +88,7 @@ class SessionEntry:
         )
 
     def rest(self, partition: Partition, copy: RemoteReplica | None) -> None:
-        """Become idle."""
+        """Become idle, and have the partition wake this entry when it changes."""
         assert self.session is not None
         del self.session.awake[self]
         self.idle_in, self.copy = partition, copy
@@ -100,7 +106,11 @@ class SessionEntry:
                 session.current.wait_in(partition, None)
 
     def poll(self, broker_epoch: int, now: Now | None) -> None:
-        """Wake after a change that was not reported. broker_epoch: the follower's. now: given to count its fetch."""
+        """Wake the entry if its partition or its follower has changed without reporting it.
+
+        `broker_epoch` is the follower's. If the entry stays idle and `now` is given, this counts as a fetch by the
+        follower.
+        """
         partition, copy = self.idle_in, self.copy
         if partition is None:
             return
@@ -118,6 +128,8 @@ class SessionEntry:
 
 @mutable(repr=False)
 class _Session:
+    """One cached fetch session."""
+
     session_id: int
     uses_topic_ids: bool
     partitions: dict[SessionKey, SessionEntry]
@@ -131,7 +143,7 @@ class _Session:
     """The fetch that has no response yet."""
     last_rank: int = 0
     cuts: int = 0
-    """`Outbox.cuts` when the idle entries were last polled."""
+    """The node's count of log truncations (`Outbox.cuts`) when the idle entries were last polled."""
 
     def add(self, entry: SessionEntry) -> None:
         self.last_rank += 1
@@ -174,11 +186,12 @@ class FetchContext:
     _session: _Session | None = None
     _is_incremental: bool = False
     ticket: Ticket = Ticket(0)
-    """Non-zero while it waits."""
+    """Identifies the fetch while it waits for data; 0 otherwise."""
     is_follower: bool = False
     _waits_in: list[Partition] = field(factory=list)
 
     def _shared(self) -> _Session | None:
+        """Return the session if this is its current fetch, which uses the session's entries in place of its own."""
         session = self._session
         return session if session is not None and session.current is self else None
 
@@ -199,7 +212,10 @@ class FetchContext:
         return sorted(session.awake, key=_RANK) if len(session.awake) > 1 else list(session.awake)
 
     def poll(self, cuts: int, broker_epoch: int, now: Now | None) -> None:
-        """Poll the idle entries if a log has been cut. A follower's are always polled, since its fetches count."""
+        """Poll the idle entries if a log has been truncated, which `cuts` counts.
+
+        A follower's entries are always polled, because each of its fetches shows that it is still in sync.
+        """
         session = self._shared()
         if session is not None and (self.is_follower or session.cuts != cuts):
             session.cuts = cuts
@@ -208,7 +224,9 @@ class FetchContext:
                     entry.poll(broker_epoch, now)
 
     def wait_in(self, partition: Partition, seen: tuple[int, ...] | None) -> None:
-        """Enter the ticket in a partition. seen: its visible offsets; None wakes the fetch at any change."""
+        """Wait for a change in a partition. `seen` is the visible offsets so far; with None, any change wakes the
+        fetch.
+        """
         self._waits_in.append(partition)
         (partition.copiers if self.is_follower else partition.readers)[self.ticket] = seen
 
@@ -273,18 +291,17 @@ class FetchContext:
 
 @mutable
 class FetchSessions:
-    """The fetch session cache of a broker.
-
-    slots_max: max.incremental.fetch.session.cache.slots. eviction_ms: the idle time after which a session may be
-    evicted (Kafka: min.incremental.fetch.session.eviction.ms).
-    """
+    """The fetch session cache of a broker."""
 
     entropy: Entropy
     slots_max: int = 1000
+    """max.incremental.fetch.session.cache.slots."""
     eviction_ms: int = 120_000
+    """The idle time after which a session may be evicted (Kafka: min.incremental.fetch.session.eviction.ms)."""
     _sessions: dict[int, _Session] = field(factory=dict)
     """By id, least recently used first."""
     _parties: Counter[str] = field(factory=Counter)
+    """The number of sessions of each party."""
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -292,11 +309,12 @@ class FetchSessions:
     def open(
         self, request: FetchRequest, now: Now, *, uses_topic_ids: bool, tenant: str = "", hosted: int = 0
     ) -> FetchContext | ErrorCode:
-        """Begin a fetch. uses_topic_ids: whether the request's version names topics by id (13 and later).
+        """Begin a fetch, in a new or existing session or without one.
 
-        hosted: the number of the broker's partitions.
-        Returns FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH or FETCH_SESSION_TOPIC_ID_ERROR for an
-        incremental fetch that fits no session; the session, if there is one, stays as it was.
+        `uses_topic_ids` says whether the request's version names topics by id (13 and later), and `hosted` is the
+        number of the broker's partitions. An incremental fetch that fits no session gets
+        FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH or FETCH_SESSION_TOPIC_ID_ERROR; the session, if
+        there is one, stays as it was.
         """
         session = self._sessions.get(request.session_id)
         if session is not None and session.tenant != tenant:
@@ -304,16 +322,16 @@ class FetchSessions:
         if request.session_epoch in (INITIAL_EPOCH, FINAL_EPOCH):
             if session is not None:
                 self._close(session)
-            wanted = _entries(request, uses_topic_ids=uses_topic_ids)
+            entries = _entries(request, uses_topic_ids=uses_topic_ids)
             if (
                 request.session_epoch == FINAL_EPOCH
-                or not wanted
-                or _is_too_large(request, len(wanted) - hosted)
+                or not entries
+                or _is_too_large(request, len(entries) - hosted)
             ):
-                return FetchContext(wanted, NO_SESSION)
+                return FetchContext(entries, NO_SESSION)
             is_follower = max(request.replica_id, request.replica_state.replica_id) >= 0
             party = _FOLLOWERS if is_follower else tenant
-            return self._create(wanted, tenant, party, now, uses_topic_ids=uses_topic_ids)
+            return self._create(entries, tenant, party, now, uses_topic_ids=uses_topic_ids)
         if session is None:
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
         if session.epoch != request.session_epoch:
@@ -332,7 +350,9 @@ class FetchSessions:
             assert session_id == session.session_id != NO_SESSION
             assert 1 <= session.epoch <= INT32_MAX
             assert session.partitions, "an empty session is no session"
-            assert session.awake.keys() == {one for one in session.partitions.values() if one.idle_in is None}
+            assert session.awake.keys() == {
+                entry for entry in session.partitions.values() if entry.idle_in is None
+            }
 
     def _create(
         self,
@@ -357,6 +377,7 @@ class FetchSessions:
         return context
 
     def _has_room(self, party: str, now: Now) -> bool:
+        """Return whether a party may have another session, after an eviction if the cache is full."""
         if len(self._sessions) < self.slots_max:
             return True
         oldest = next(iter(self._sessions.values()), None)
@@ -364,9 +385,10 @@ class FetchSessions:
             return False
         if now.mono - oldest.used < self.eviction_ms * MS:
             largest, count = self._parties.most_common(1)[0]
+            # An eviction must make the shares more even, or two parties would keep evicting each other's sessions.
             if count <= self._parties[party] + 1:
                 return False
-            oldest = next(one for one in self._sessions.values() if one.party == largest)
+            oldest = next(session for session in self._sessions.values() if session.party == largest)
         self._close(oldest)
         return True
 
@@ -410,6 +432,7 @@ class FetchSessions:
 
 
 def _is_too_large(request: FetchRequest, unknown: int) -> bool:
+    """Return whether a session would take too much memory. `unknown` is its partitions minus the broker's."""
     for topic in request.topics:
         if len(topic.topic) > _TOPIC_LENGTH_MAX:
             return True

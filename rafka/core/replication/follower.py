@@ -57,18 +57,18 @@ class TruncateTo:
 
 @value
 class RestartAt:
-    """Empty the log and start it at `offset`; None: at the leader's log start offset.
-
-    producers: a snapshot of their state there, without which the retry of a deleted batch would be stored again.
-    """
+    """Empty the log and start it at `offset`; None: at the leader's log start offset."""
 
     offset: int | None
     producers: bytes = b""
+    """A snapshot of the producer state at that offset, without which the retry of a deleted batch would be stored
+    again.
+    """
 
 
 @value
 class RejectResponse:
-    """Discard a fetch response that this follower cannot accept. reason: for the log output."""
+    """Discard a fetch response that this follower cannot accept, and log the reason."""
 
     reason: str
 
@@ -84,16 +84,15 @@ FollowerAction = TruncateTo | RestartAt | RejectResponse | FetchVerified | None
 
 @mutable
 class FollowerState:
-    """A follower's state for one leader epoch. leader_id: -1 while the partition has no leader.
-
-    is_unclean: a leader elected since the last divergence check may lack committed records.
-    """
+    """A follower's state for one leader epoch."""
 
     log: Log
     leader_id: int
+    """-1 while the partition has no leader."""
     leader_epoch: int
     high_watermark: int
     is_unclean: bool = False
+    """Whether a leader that was elected since the last check for divergence may lack committed records."""
     leaders_watermark: int = -1
     """The largest high watermark that the leader has sent."""
     log_start_offset: int = 0
@@ -111,8 +110,9 @@ class FollowerState:
     def is_ready(self) -> bool:
         """Whether a fetch may be sent: the whole log is durable, and no truncation is running.
 
-        A fetch at the high watermark leads into the ISR, after which the other replicas may be removed. So it waits
-        until the owners of the log's holds have what they need from them.
+        A fetch at the high watermark leads into the ISR, after which the other replicas may be removed. So that
+        fetch also waits while the log `lacks_originals`: a feature such as receipts still needs batches that only
+        they have uncompacted.
         """
         log = self.log
         return (
@@ -147,12 +147,18 @@ class FollowerState:
         return RestartAt(offset, snapshot_of(self.log.producers.durable(offset)))
 
     def _may_miss_marker(self) -> bool:
-        """Whether this empty log still has an open transaction. The leader takes it for a new log."""
-        known = self.log.transactions
-        return known is not None and bool(known.open) and self.log.config.cleanup_compact
+        """Return whether this empty, compacted log still has an open transaction.
+
+        The leader takes an empty log for a new one and lets it continue, although the transaction's marker may be
+        gone.
+        """
+        transactions = self.log.transactions
+        return transactions is not None and bool(transactions.open) and self.log.config.cleanup_compact
 
     def received_rest(self, records: memoryview, end: int, now: Now) -> FollowerAction:
-        """Append more of the same response, without waiting for the disk. end: of the batches before these."""
+        """Append more of the same response, without waiting for the disk. `end` is the end offset of the previous
+        part.
+        """
         log = self.log
         if end != log.log_end_offset or log.is_truncating or log.is_offline or self.refused is not None:
             return None
@@ -161,7 +167,7 @@ class FollowerState:
     def _append(
         self, records: memoryview, high_watermark: int, log_start_offset: int, now: Now
     ) -> FollowerAction:
-        log, asked = self.log, self.log.log_end_offset
+        log, fetch_offset = self.log, self.log.log_end_offset
         try:
             batches = whole_batches(records)
         except CorruptRecord as error:
@@ -170,16 +176,17 @@ class FollowerState:
         if not (is_regular or self.asks_to_verify):
             self.asks_to_verify = True
             return FetchVerified()
-        if batches and batches[0][1].base_offset < asked <= batches[0][1].last_offset:
+        # The first batch begins before the end of this log; the table in the module docstring has this case.
+        if batches and batches[0][1].base_offset < fetch_offset <= batches[0][1].last_offset:
             is_empty = log.log_start_offset == log.log_end_offset
             return (
                 self._restart_empty(batches[0][1].base_offset)
                 if is_empty
                 else RejectResponse("a batch that is partly here")
             )
-        wrong = None if is_regular else self._validate(batches, gap_max=RELATIVE_OFFSET_MAX)
-        if wrong is not None:
-            return RejectResponse(wrong)
+        problem = None if is_regular else self._validate(batches, gap_max=RELATIVE_OFFSET_MAX)
+        if problem is not None:
+            return RejectResponse(problem)
         if log.refuses(now) is not None:
             return None  # the disk was full a moment ago
         self.is_unclean = False
@@ -279,18 +286,18 @@ def whole_batches(records: memoryview) -> list[Batch]:
 
     Raises: CorruptRecord, if the very first batch is corrupt.
     """
-    found: list[Batch] = []
-    at, size_bytes = 0, len(records)
-    while size_bytes - at >= HEADER_BYTES:
-        size = size_at(records, at)[1]
-        if at + size > size_bytes and size >= HEADER_BYTES:
+    batches: list[Batch] = []
+    position, size_bytes = 0, len(records)
+    while size_bytes - position >= HEADER_BYTES:
+        size = size_at(records, position)[1]
+        if position + size > size_bytes and size >= HEADER_BYTES:
             break
         try:
-            header = check(records, at)
+            header = check(records, position)
         except CorruptRecord:
-            if found:
+            if batches:
                 break
             raise
-        found.append((records[at : at + size], header))
-        at += size
-    return found
+        batches.append((records[position : position + size], header))
+        position += size
+    return batches

@@ -37,14 +37,18 @@ _OUTDATED = (
 
 @value
 class IsrProposal:
-    """An ISR change that a leader requests. isr: (node id, broker epoch or -1) of each member."""
+    """An ISR change that a leader requests."""
 
     isr: tuple[tuple[int, int], ...]
+    """The node id and the broker epoch (-1: unknown) of each member."""
     leader_epoch: int
     partition_epoch: int
     """The epoch of the ISR that the proposal replaces."""
     confirms: bool = False
-    """Whether it met the minimum when it was made. A smaller ISR is confirmed anew if the minimum is lowered."""
+    """Whether the proposed ISR met the minimum size and racks when it was proposed, so that its commit confirms it.
+
+    A smaller ISR must be confirmed anew if the minimum is lowered.
+    """
 
     @property
     def members(self) -> tuple[int, ...]:
@@ -54,13 +58,14 @@ class IsrProposal:
 
 @mutable
 class Isr:
-    """The committed members and the pending change. unsent: whether the change has to be sent, or sent again."""
+    """The committed ISR of one partition, and the change that is pending."""
 
     members: tuple[int, ...]
     partition_epoch: int
     recovery: int = RECOVERED
     pending: IsrProposal | None = None
     unsent: bool = False
+    """Whether the pending change has to be sent, or sent again."""
     is_confirmed: bool = True
 
     @property

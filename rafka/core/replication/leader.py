@@ -1,18 +1,23 @@
 """The leader side of a partition: the followers' progress, ISR changes, and the high watermark.
 
 A follower's fetch at an offset acknowledges that all earlier records are durable there; the leader has no other
-source for its progress. The leader itself counts up to its durable offset. The high watermark is the minimum of these
-offsets over the maximal ISR and the replicas about to join it. It never decreases. It does not advance while the ISR
-is smaller than min.insync.replicas (KIP-966) or in fewer racks than min.insync.racks, because one failed disk or site
-could then lose acknowledged records, nor while the ISR is unconfirmed (`isr.py`).
-With too few in sync it still passes the records that every replica has: after
-a restart on full disks no follower can catch up before retention frees space, which it does only below the watermark.
+source for its progress. The leader itself counts up to its durable offset. The high watermark is the minimum of
+these offsets over the maximal ISR (the committed and the proposed members) and the replicas about to join it. It
+never decreases.
 
-A replica leaves the ISR when it has not reached the leader's end offset for replica.lag.time.max.ms. It rejoins once
-it has reached both the high watermark and the start of this leader epoch (a new leader's high watermark may be
+The high watermark does not advance while the ISR is smaller than min.insync.replicas (KIP-966) or in fewer racks
+than min.insync.racks, because one failed disk or site could then lose acknowledged records. Nor does it advance
+while the ISR is unconfirmed (`isr.py`). With too few replicas in sync it still passes the records that *every*
+replica has. That is needed after a restart on full disks: no follower can catch up before retention frees space,
+and retention deletes only below the high watermark.
+
+A replica leaves the ISR when it has not reached the leader's end offset for replica.lag.time.max.ms. It rejoins
+once it has reached both the high watermark and the start of this leader epoch (a new leader's high watermark may be
 stale). Its broker must also be unfenced, not shutting down, and of the registered broker epoch (KIP-903).
 
-A diskless partition has no followers. The object store takes their place, as `StoreCommits` describes.
+A diskless partition has no followers. Its records count as committed once they are in the object store, in a
+*bundle*: one object with the new records of many partitions. `StoreCommits` takes the followers' place.
+
 Sources: KIP-497, KIP-903, KIP-966; Kafka's `Partition`, `Replica`.
 """
 
@@ -30,27 +35,35 @@ UNKNOWN = -1
 LONG_AGO = MonoNs(-(1 << 62))
 FOREVER = MonoNs(1 << 62)
 SILENCE_NS = 1_000_000_000
-"""Twice the default replica.fetch.wait.max.ms, and well below the session timeout after which a leader is replaced."""
+"""A replica that has not fetched for this long may be following, or be, a new leader.
+
+It is twice the default replica.fetch.wait.max.ms, and well below the session timeout after which a leader is
+replaced.
+"""
 STALLED_NS = 10_000_000_000
 """A diskless partition refuses appends once it has waited so long for a bundle."""
 
 
 @mutable
 class StoreCommits:
-    """What the object store has of a diskless partition that this broker leads. on_doubt: asks for a commit.
+    """What the object store has of a diskless partition that this broker leads.
 
-    end_offset: the records below it are committed. proven_ns: when the last accepted commit was sent.
-    waiting_ns: since when it has been waiting for the next; FOREVER: it needs none.
-    is_failing: several bundles in a row have failed, the last with its records.
+    An accepted commit also proves that no other broker led the partition when the commit was sent.
     """
 
     leader_epoch: int
     end_offset: int
+    """The records below it are committed."""
     on_doubt: Callable[[Now], None]
+    """Asks for a commit, to get such a proof."""
     proven_ns: int = LONG_AGO
+    """When the last accepted commit was sent."""
     doubted_ns: int = LONG_AGO
+    """The time up to which a request wants the leadership proven."""
     waiting_ns: int = FOREVER
+    """Since when the partition has been waiting for the next commit; FOREVER: it needs none."""
     is_failing: bool = False
+    """Whether several bundles in a row have failed, the last of them with records of this partition."""
 
     @property
     def is_doubted(self) -> bool:
@@ -68,7 +81,7 @@ class StoreCommits:
 
 
 class RemoteReplica:
-    """A follower's progress, known from its fetches. end_offset: its durable end; -1 before its first fetch."""
+    """A follower's progress, as the leader knows it from the follower's fetches."""
 
     __slots__ = (
         "broker_epoch",
@@ -87,6 +100,7 @@ class RemoteReplica:
         self.node_id = node_id
         self.broker_epoch = UNKNOWN
         self.end_offset = UNKNOWN
+        """The follower's durable end offset; UNKNOWN before its first fetch."""
         self.log_start_offset = UNKNOWN
         self.caught_up_ns = caught_up_ns
         """When the follower last had the leader's whole log."""
@@ -102,9 +116,9 @@ class RemoteReplica:
 
     def verified_lookup(self, log: Log, offset: int) -> Script[BatchLocation | ErrorCode]:
         """Locate and verify the batches that this follower gets next."""
-        found = yield from log.verified_lookup(offset, self.verified)
-        self.verified = found if isinstance(found, BatchLocation) else None
-        return found
+        location = yield from log.verified_lookup(offset, self.verified)
+        self.verified = location if isinstance(location, BatchLocation) else None
+        return location
 
     def fetched(self, offset: int, log_start_offset: int, log_end_offset: int, now: Now) -> None:
         """Record a fetch. A follower that has reached `seen_end` counts as caught up as of its previous fetch."""
@@ -134,24 +148,20 @@ class RemoteReplica:
 
 @mutable
 class LiveBrokers:
-    """The state of the brokers, shared by a node's partitions. lag_max_ns: replica.lag.time.max.ms.
-
-    alive: the broker epochs of the ISR-eligible brokers, by node id. The replica manager updates it from the image.
-    """
+    """The state of the cluster's brokers, shared by a node's partitions."""
 
     node_id: int
     lag_max_ns: int
+    """replica.lag.time.max.ms."""
     alive: dict[int, int] = field(factory=dict)
+    """By node id, the broker epochs of the brokers that may join an ISR. The replica manager keeps it up to date."""
     racks: dict[int, str] = field(factory=dict)
-    """Of the registered brokers that have one. A broker leaves every ISR before its rack can change."""
+    """The racks of the registered brokers that have one. A broker leaves every ISR before its rack can change."""
 
 
 @mutable
 class LeaderState:
-    """The state of a replicated partition's leader for one leader epoch.
-
-    start_offset: the log end offset when the epoch began.
-    """
+    """The state of a replicated partition's leader for one leader epoch."""
 
     log: Log
     leader_epoch: int
@@ -159,7 +169,9 @@ class LeaderState:
     brokers: LiveBrokers
     high_watermark: int
     start_offset: int = 0
+    """The log end offset when the epoch began."""
     copies: dict[int, RemoteReplica] = field(factory=dict)
+    """The followers, by node id."""
     unfit: tuple[int, ...] = ()
     """Replicas in an offline directory. They cannot join the ISR."""
     adding: tuple[int, ...] = ()
@@ -167,6 +179,7 @@ class LeaderState:
     candidates: tuple[int, ...] = ()
     """The ISR and the eligible leader replicas in the metadata, and any replica that has joined the ISR since."""
     stored: StoreCommits | None = None
+    """None unless the partition is diskless."""
 
     def begin(self, replicas: Iterable[int], now: Now) -> None:
         """Start the epoch. ISR members have replica.lag.time.max.ms for their first fetch."""
@@ -194,15 +207,17 @@ class LeaderState:
 
     def brokers_changed(self) -> bool:
         """Stop waiting for joining replicas that are no longer eligible. Return whether there were any."""
-        gone = [copy for copy in self.copies.values() if copy.is_joining and not self._is_eligible(copy)]
-        for copy in gone:
+        ineligible = [
+            copy for copy in self.copies.values() if copy.is_joining and not self._is_eligible(copy)
+        ]
+        for copy in ineligible:
             copy.is_joining = False
-        return bool(gone)
+        return bool(ineligible)
 
     def set_adding(self, adding: Iterable[int], partition_epoch: int) -> None:
         """Set the replicas that a reassignment adds, as of a partition epoch."""
         if partition_epoch >= self.isr.partition_epoch:
-            self.adding = tuple(one for one in adding if one not in self.isr.members)
+            self.adding = tuple(node_id for node_id in adding if node_id not in self.isr.members)
 
     def set_candidates(self, candidates: tuple[int, ...], partition_epoch: int) -> None:
         """Set the replicas that a clean election can choose, as of a partition epoch."""
@@ -211,7 +226,7 @@ class LeaderState:
 
     def isr_changed(self) -> None:
         """Handle an ISR change. An added replica that has joined counts like any other from now on."""
-        self.adding = tuple(one for one in self.adding if one not in self.isr.members)
+        self.adding = tuple(node_id for node_id in self.adding if node_id not in self.isr.members)
         self.candidates = tuple(dict.fromkeys((*self.candidates, *self.isr.members)))
         self.advance()
 
@@ -241,7 +256,7 @@ class LeaderState:
     def _spans_racks(self, members: Iterable[int]) -> bool:
         needed = min(self.log.config.min_insync_racks, len(self.copies) + 1 - len(self.adding))
         racks = self.brokers.racks
-        return needed <= 1 or len({racks[one] for one in members if one in racks}) >= needed
+        return needed <= 1 or len({racks[node_id] for node_id in members if node_id in racks}) >= needed
 
     @property
     def is_caught_up(self) -> bool:
@@ -250,7 +265,10 @@ class LeaderState:
 
     @property
     def electable(self) -> tuple[int, ...]:
-        """The replicas that may succeed this leader. Those that left stay eligible until enough are confirmed."""
+        """The replicas that may succeed this leader.
+
+        Those that have left the ISR stay electable until the ISR is large enough and confirmed.
+        """
         isr = self.isr
         return isr.maximal if self.has_enough and isr.is_confirmed else (*isr.maximal, *self.candidates)
 
@@ -284,7 +302,7 @@ class LeaderState:
     # ---- fetches and the high watermark --------------------------------------------------------------
 
     def refusal(self, node_id: int, broker_epoch: int, *, names_epoch: bool) -> ErrorCode | None:
-        """Return the error for a follower's fetch, if any. names_epoch: the fetch carries this leader's epoch."""
+        """Return the error for a follower's fetch, if any. `names_epoch` says that it carries this leader's epoch."""
         copy = self.copies.get(node_id)
         if copy is None:
             return ErrorCode.UNKNOWN_LEADER_EPOCH if names_epoch else ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -324,16 +342,17 @@ class LeaderState:
             if self.isr.pending is None:
                 self._propose(self.isr.members, is_known_enough=True)
             return False
-        reached = self.log.durable_offset if self.stored is None else self.stored.end_offset
-        if reached <= self.high_watermark:
+        reached_offset = self.log.durable_offset if self.stored is None else self.stored.end_offset
+        if reached_offset <= self.high_watermark:
             return False
-        needed = self.isr.maximal if has_enough else tuple(self.copies)
+        # With too few replicas in sync, only what every replica has is committed.
+        needed_replicas = self.isr.maximal if has_enough else tuple(self.copies)
         for copy in self.copies.values():
-            if copy.end_offset < reached and (copy.node_id in needed or copy.is_joining):
-                reached = copy.end_offset
-        if reached <= self.high_watermark:
+            if copy.end_offset < reached_offset and (copy.node_id in needed_replicas or copy.is_joining):
+                reached_offset = copy.end_offset
+        if reached_offset <= self.high_watermark:
             return False
-        self.high_watermark = reached
+        self.high_watermark = reached_offset
         return True
 
     def tick(self, now: Now) -> bool:
@@ -372,6 +391,7 @@ class LeaderState:
         return copy.broker_epoch in (UNKNOWN, self.brokers.alive[copy.node_id])
 
     def _is_near(self, copy: RemoteReplica, now: Now) -> bool:
+        """Return whether a replica outside the ISR is keeping up and eligible, so that it is about to join."""
         return (
             copy.end_offset >= 0
             and not copy.lags(self.log.log_end_offset, now, self.brokers.lag_max_ns)
@@ -391,9 +411,14 @@ class LeaderState:
         return True
 
     def _propose(self, members: Sequence[int], *, is_known_enough: bool = False) -> None:
-        me, copies = self.brokers.node_id, self.copies
-        own = self.brokers.alive.get(me, UNKNOWN)
-        isr = tuple([(node, own if node == me else copies[node].broker_epoch) for node in members])
+        leader_id, copies = self.brokers.node_id, self.copies
+        leader_broker_epoch = self.brokers.alive.get(leader_id, UNKNOWN)
+        isr = tuple(
+            [
+                (node, leader_broker_epoch if node == leader_id else copies[node].broker_epoch)
+                for node in members
+            ]
+        )
         confirms = is_known_enough or (len(members) >= self.min_in_sync and self._spans_racks(members))
         self.isr.propose(isr, self.leader_epoch, confirms=confirms)
 

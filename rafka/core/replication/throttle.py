@@ -18,12 +18,13 @@ from rafka.core.types import MonoNs, Now
 
 @mutable
 class Throttle:
-    """A token bucket that counts billionths of a byte, so that even the shortest turn refills it."""
+    """A token bucket for replicated bytes. It counts billionths of a byte, so that even one nanosecond refills it."""
 
     node_id: int
     _owed: int = 0
-    """Negative: unused quota."""
+    """The debt, in billionths of a byte. A negative value is unused quota."""
     _mono: int = 0
+    """The time of the last refill."""
 
     def spent_until(self, quota: Quota | None, partition: int, now: Now) -> MonoNs | None:
         """Return when to check again if the local replica is throttled and the quota is spent; otherwise None.
@@ -35,6 +36,7 @@ class Throttle:
         self._refill(quota.rate, now)
         if self._owed <= 0:
             return None
+        # The debt divided by the rate, rounded up, is the time in ns until it is paid.
         return MonoNs(now.mono + min(-(-self._owed // max(quota.rate, 1)), SECOND))
 
     def record(self, size_bytes: int, quota: Quota | None, partition: int, now: Now) -> None:

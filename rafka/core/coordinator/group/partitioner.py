@@ -1,8 +1,10 @@
-"""Maps a group id to its shard, in the same way on every node and client.
+"""Maps a group id to its partition of __consumer_offsets, in the same way on every node and client.
 
-partition = (absolute value of the group id's hash) mod the partitions of __consumer_offsets, where the hash is Java's
-String.hashCode: s[0]*31^(n-1) + … + s[n-1] over UTF-16 code units, wrapping at 32 bits. Of -2^31, which has no
-absolute value in 32 bits, it is 0. This differs from clearing the sign bit, as producers do with record keys.
+The partition is the absolute value of the group id's hash, modulo the number of partitions. The hash is Java's
+String.hashCode: s[0]*31^(n-1) + … + s[n-1] over UTF-16 code units, wrapping at 32 bits. A hash of -2^31, which has
+no absolute value in 32 bits, counts as 0. This differs from clearing the sign bit, as producers do with record
+keys.
+
 Source: Kafka's GroupCoordinatorService.partitionFor and Utils.abs.
 """
 
@@ -23,7 +25,7 @@ def java_hash(text: str) -> int:
 
 
 def partition_for(group_id: str, count: int) -> int:
-    """Return the partition of __consumer_offsets that owns `group_id`; count: how many there are, > 0."""
+    """Return which of the `count` partitions of __consumer_offsets owns `group_id`."""
     assert count > 0
-    found = java_hash(group_id)
-    return 0 if found == -(1 << 31) else abs(found) % count
+    id_hash = java_hash(group_id)
+    return 0 if id_hash == -(1 << 31) else abs(id_hash) % count

@@ -39,20 +39,19 @@ def partition_leader(image: Image, partition: TxnPartition) -> int | None:
 
 
 class PendingMarkers:
-    """The markers that a transaction still lacks.
-
-    missing: for each partition, the broker whose response is awaited, or NO_LEADER. retry_at: the end of a backoff.
-    since: when this coordinator began to write them.
-    """
+    """The markers that one prepared transaction has yet to write, and the retries for them."""
 
     __slots__ = ("_backoff_ns", "missing", "retry_at", "since", "state", "transactional_id")
 
     def __init__(self, transactional_id: str, state: TransactionMetadata, since: MonoNs) -> None:
         self.since = since
+        """When this coordinator began to write the markers."""
         self.transactional_id = transactional_id
         self.state = state
         self.missing: dict[TxnPartition, int] = dict.fromkeys(state.partitions, NO_LEADER)
+        """For each partition without its marker, the broker whose response is awaited; NO_LEADER: none is."""
         self.retry_at: MonoNs | None = None
+        """The end of the backoff after a failure, or None."""
         self._backoff_ns = BACKOFF_NS.first
 
     def due_requests(
@@ -65,14 +64,16 @@ class PendingMarkers:
         # Without an epoch bump, a marker that is still on its way could end the next transaction.
         may_overtake = self.state.version >= BUMPING_VERSION
         by_leader: dict[int, list[TxnPartition]] = {}
-        for partition, asked in list(self.missing.items()):
+        for partition, asked_broker in list(self.missing.items()):
             leader = partition_leader(image, partition)
             if leader is None:
                 del self.missing[partition]  # its topic was deleted
-            elif leader not in (NO_LEADER, asked) and (asked == NO_LEADER or may_overtake):
+            elif leader not in (NO_LEADER, asked_broker) and (asked_broker == NO_LEADER or may_overtake):
                 self.missing[partition] = leader
                 by_leader.setdefault(leader, []).append(partition)
-        return {leader: self._request(own, coordinator_epoch) for leader, own in by_leader.items()}
+        return {
+            leader: self._request(partitions, coordinator_epoch) for leader, partitions in by_leader.items()
+        }
 
     def answered(
         self, node_id: int, request: WriteTxnMarkersRequest, response: Message | None, now: Now
@@ -80,13 +81,13 @@ class PendingMarkers:
         """Take a broker's response, or None for a failure."""
         for result in response.markers if isinstance(response, WriteTxnMarkersResponse) else ():
             for topic in result.topics:
-                for one in topic.partitions:
-                    if one.error_code in _FINAL_CODES:
-                        self.missing.pop((topic.name, one.partition_index), None)
-        for asked in request.markers[0].topics:
-            for index in asked.partition_indexes:
-                if self.missing.get((asked.name, index)) == node_id:
-                    self.missing[asked.name, index] = NO_LEADER
+                for partition_result in topic.partitions:
+                    if partition_result.error_code in _FINAL_CODES:
+                        self.missing.pop((topic.name, partition_result.partition_index), None)
+        for asked_topic in request.markers[0].topics:
+            for index in asked_topic.partition_indexes:
+                if self.missing.get((asked_topic.name, index)) == node_id:
+                    self.missing[asked_topic.name, index] = NO_LEADER
                     self._back_off(now)
 
     def _back_off(self, now: Now) -> None:

@@ -3,8 +3,11 @@
     key    int16 type 0, then TransactionLogKey
     value  int16 version, then TransactionLogValue; a tombstone removes the id
 
-Every record holds the whole state. A transaction writes two, so they are encoded by hand, at a fifth of the cost of the
-generated codec. A test holds both to the same bytes. Sources: Kafka's `TransactionMetadata` and `TransactionLog`.
+Every record holds the whole state. A transaction writes two records, so they are encoded by hand, at a fifth of the
+cost of the generated codec. A test checks that both give the same bytes. Version 0 of the value has fixed-width
+lengths; version 1 has compact lengths and tagged fields.
+
+Sources: Kafka's `TransactionMetadata` and `TransactionLog`.
 """
 
 from enum import IntEnum
@@ -31,7 +34,7 @@ _int16 = Struct(">h")
 _int32 = Struct(">i")
 _tagged_int16 = Struct(">BBh")
 _tagged_int64 = Struct(">BBq")
-"""Tag, size, value."""
+"""A tagged field: its tag, its size and its value."""
 
 TxnPartition = tuple[str, int]
 """A topic's name and a partition's index."""
@@ -57,11 +60,7 @@ COMPLETED: Final = (TransactionStatus.COMPLETE_COMMIT, TransactionStatus.COMPLET
 
 @value
 class TransactionMetadata:
-    """The producer and the latest transaction of a transactional id. -1 stands for none.
-
-    version: the protocol of the transaction, 0 or 2. previous_id, previous_epoch: identify the retry of a request that
-    changed the producer id or the epoch. next_id: replaces an exhausted producer id when the transaction completes.
-    """
+    """The producer and the latest transaction of a transactional id. In every field, -1 stands for none."""
 
     producer_id: int
     epoch: int
@@ -71,13 +70,16 @@ class TransactionMetadata:
     partitions: tuple[TxnPartition, ...] = ()
     started_ms: int = -1
     version: int = 0
+    """The protocol version of the transaction, 0 or 2 (KIP-890)."""
     previous_id: int = -1
+    """With `previous_epoch`, this identifies the retry of a request that changed the producer id or the epoch."""
     previous_epoch: int = -1
     next_id: int = -1
+    """The producer id that takes over when the transaction completes, because this one has run out of epochs."""
 
 
 def transaction_record(transactional_id: str, state: TransactionMetadata | None, level: int) -> ShardRecord:
-    """Return the record of a state, or the tombstone for None. level: the cluster's transaction.version."""
+    """Return the record of a state, or the tombstone for None. `level` is the cluster's transaction.version."""
     name = transactional_id.encode()
     key = _KEY_TYPE + _int16.pack(len(name)) + name
     if state is None:
@@ -165,7 +167,7 @@ def _state_of(stored: TransactionLogValue) -> TransactionMetadata:
         timeout_ms=stored.transaction_timeout_ms,
         updated_ms=stored.transaction_last_update_timestamp_ms,
         status=status,
-        partitions=tuple((one.topic, index) for one in topics for index in one.partition_ids),
+        partitions=tuple((topic.topic, index) for topic in topics for index in topic.partition_ids),
         started_ms=stored.transaction_start_timestamp_ms,
         version=stored.client_transaction_version,
         previous_id=stored.previous_producer_id,

@@ -1,6 +1,9 @@
-"""The four requests that change a transactional id: their validation, their rule and their response in each version.
+"""The four requests that change a transactional id: how each is validated, decided and answered in each version.
 
-An AddPartitionsToTxn has one transaction here, because the service splits those of brokers. Source: `KafkaApis`.
+They are InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn and EndTxn; the rules themselves are in
+`transitions.py`. An AddPartitionsToTxn has one transaction here, because the service splits those of brokers.
+
+Source: Kafka's `KafkaApis`.
 """
 
 from collections.abc import Mapping
@@ -40,8 +43,12 @@ from rafka.core.metadata.topics.names import is_internal
 from rafka.core.record.marker import ProducerIdAndEpoch
 
 NEEDS_OFFSETS_TOPIC: Final = ErrorCode.COORDINATOR_NOT_AVAILABLE
-"""The result of AddOffsetsToTxn before __consumer_offsets is known here: its marker would be skipped as deleted."""
+"""The result of AddOffsetsToTxn while this broker does not know __consumer_offsets.
+
+Adding the partition would be wrong then: the topic would be taken for deleted, and its marker skipped.
+"""
 _BUMPING_END_TXN: Final = 5
+"""The first version of EndTxn with which the end of a transaction bumps the epoch (KIP-890)."""
 _ID_BYTES_MAX: Final = 32767
 
 
@@ -83,10 +90,10 @@ def next_state(
     """Apply the rule of a valid request."""
     body = event.body
     if isinstance(body, InitProducerIdRequest):
-        current = (
+        current_producer = (
             None if body.producer_id == -1 else ProducerIdAndEpoch(body.producer_id, body.producer_epoch)
         )
-        return transitions.init_producer(state, current, body.transaction_timeout_ms, context)
+        return transitions.init_producer(state, current_producer, body.transaction_timeout_ms, context)
     if state is None:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
     if isinstance(body, AddPartitionsToTxnRequest):
@@ -120,8 +127,8 @@ def response_to(event: Requested, result: NextState) -> Message:
         return _added(event, _addition(body), code, {})
     if isinstance(body, AddOffsetsToTxnRequest):
         return AddOffsetsToTxnResponse(error_code=code)
-    kind = EndTxnResponse if isinstance(body, EndTxnRequest) else InitProducerIdResponse
-    return kind(error_code=code, producer_id=producer.producer_id, producer_epoch=producer.epoch)
+    response_class = EndTxnResponse if isinstance(body, EndTxnRequest) else InitProducerIdResponse
+    return response_class(error_code=code, producer_id=producer.producer_id, producer_epoch=producer.epoch)
 
 
 def with_write_error(response: object, code: ErrorCode) -> object:
@@ -148,6 +155,7 @@ def _init_error(request: InitProducerIdRequest, timeout_ms_max: int) -> ErrorCod
 
 
 def _addition(request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnTransaction:
+    """Return the one transaction of a request, whichever version it has."""
     if request.transactions:
         return request.transactions[0]
     return AddPartitionsToTxnTransaction(
@@ -177,7 +185,10 @@ def _partition_errors(
 def _verified(
     event: Requested, addition: AddPartitionsToTxnTransaction, state: TransactionMetadata | None
 ) -> Message:
-    """Report which partitions the open transaction has. A late Produce must not wait for the next transaction."""
+    """Report which of the partitions the open transaction has.
+
+    The request is answered at once and never parked, because a late Produce must not wait for the next transaction.
+    """
     if state is None:
         return response_to(event, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
     error = transitions.producer_error(
@@ -196,6 +207,7 @@ def _added(
     default: ErrorCode,
     codes: Mapping[TxnPartition, ErrorCode],
 ) -> AddPartitionsToTxnResponse:
+    """Build an AddPartitionsToTxn response, in which each partition has its entry of `codes`, or else `default`."""
     topics = [
         AddPartitionsToTxnTopicResult(
             name=topic.name,

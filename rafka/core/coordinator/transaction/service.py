@@ -1,4 +1,8 @@
-"""The transaction coordinator as its runtime sees it: its topic, its shards, and the routing of its requests."""
+"""The transaction coordinator as the coordinator runtime sees it: its topic, and the routing of its requests.
+
+The runtime keeps one *shard* (`shard.py`) for each partition of __transaction_state that this broker leads. It asks
+this service which shards a request concerns, and how to merge their responses.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -46,18 +50,20 @@ class TransactionCoordinatorService:
         body = event.body
         if isinstance(body, DescribeTransactionsRequest):
             by_index: dict[int, list[str]] = {}
-            for key in body.transactional_ids:
-                by_index.setdefault(partition_for(key, partition_count), []).append(key)
+            for transactional_id in body.transactional_ids:
+                by_index.setdefault(partition_for(transactional_id, partition_count), []).append(
+                    transactional_id
+                )
             return [
                 (index, DescribeTransactionsRequest(transactional_ids=ids)) for index, ids in by_index.items()
             ]
         if isinstance(body, AddPartitionsToTxnRequest) and requests.is_from_broker(event):
             return [
                 (
-                    partition_for(one.transactional_id, partition_count),
-                    AddPartitionsToTxnRequest(transactions=[one]),
+                    partition_for(transaction.transactional_id, partition_count),
+                    AddPartitionsToTxnRequest(transactions=[transaction]),
                 )
-                for one in body.transactions
+                for transaction in body.transactions
             ]
         return [(partition_for(requests.transactional_id_of(event), partition_count), body)]
 
@@ -66,11 +72,15 @@ class TransactionCoordinatorService:
         if isinstance(request, ListTransactionsRequest):
             return admin.merge_listings(request, responses)
         if isinstance(request, DescribeTransactionsRequest):
-            states = {one.transactional_id: one for part in responses for one in part.transaction_states}
+            states = {
+                state.transactional_id: state for part in responses for state in part.transaction_states
+            }
             return DescribeTransactionsResponse(
-                transaction_states=[states[key] for key in dict.fromkeys(request.transactional_ids)]
+                transaction_states=[
+                    states[transactional_id] for transactional_id in dict.fromkeys(request.transactional_ids)
+                ]
             )
-        results = [one for part in responses for one in part.results_by_transaction]
+        results = [result for part in responses for result in part.results_by_transaction]
         return AddPartitionsToTxnResponse(results_by_transaction=results)
 
     def needs_stable_read(self, request: object) -> bool:

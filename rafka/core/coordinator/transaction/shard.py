@@ -1,16 +1,20 @@
-"""The transactional ids of one partition of __transaction_state.
+"""A *shard* of the transaction coordinator: the transactional ids of one partition of __transaction_state.
+
+The shard does no I/O. It returns *decisions*, which consist of records to commit, replies, and *calls* (requests to
+brokers), and the coordinator runtime carries them out.
 
 An id does one thing at a time: it commits a record, writes its markers, or waits for a producer id. Requests that
-arrive meanwhile are parked, and decided in order with one record for all of them. After PARK_NS they get
-CONCURRENT_TRANSACTIONS, which Kafka returns at once. So does the shard if the markers have taken that long already:
-a parked request of a broker delays the responses for all other ids on its connection.
+arrive meanwhile are *parked*, and decided in order with one record for all of them. After PARK_NS they get
+CONCURRENT_TRANSACTIONS, which Kafka returns at once. The shard returns it at once too if the markers have taken
+that long already, because a parked request of a broker delays the responses for all other ids on its connection.
 
-A state counts once its record is committed. The exception is a completed transaction, which follows from the prepared
-one: a coordinator that misses the record only writes the markers again. That record is therefore delayed, and left out
-if the id's next record comes first. See docs/decisions/0042-park-transactional-requests.md.
+A state counts once its record is committed. The exception is a completed transaction, which follows from the
+prepared one: a coordinator that misses the record only writes the markers again. That record is therefore delayed,
+and left out if the id's next record comes first. See docs/decisions/0042-park-transactional-requests.md.
 
-After a restore from a backup, clients may hold later epochs of a producer id, or be inside a transaction whose
-beginning is lost. So an id from before the restore is overdue: it is aborted and removed before any request is decided.
+An id is *overdue* if its transaction has timed out, if it has expired, or if its tenant is gone. After a restore
+from a backup, clients may hold later epochs of a producer id, or be inside a transaction whose beginning is lost.
+So an id from before the restore is overdue too: it is aborted and removed before any request is decided.
 """
 
 from collections import deque
@@ -92,8 +96,9 @@ class _Activity:
     """The volatile state of an id that is not idle."""
 
     parked: deque[tuple[MonoNs, Requested]] = field(factory=deque)
+    """The parked requests, oldest first, each with the time at which it gets CONCURRENT_TRANSACTIONS."""
     is_waiting: bool = False
-    """For the commit of a record, or for this broker's response to a call."""
+    """Whether the id waits for the commit of a record, or for this broker's response to a call."""
     markers: PendingMarkers | None = None
     is_overdue: bool = False
     """Whether a periodic check has picked the id."""
@@ -102,12 +107,13 @@ class _Activity:
 
 @mutable
 class _DecisionBuilder:
-    """The parts of a decision. size: of its records, in bytes."""
+    """Collects the parts of one decision."""
 
     records: list[ShardRecord] = field(factory=list)
     replies: list[Reply] = field(factory=list)
     calls: list[ShardCall] = field(factory=list)
     size: int = 0
+    """The bytes of `records`."""
 
     def add(self, record: ShardRecord) -> None:
         self.records.append(record)
@@ -130,7 +136,10 @@ class TransactionShard:
     counts: TransactionCounts
     states: dict[str, TransactionMetadata] = field(factory=dict)
     unfinished: dict[str, int] = field(factory=dict)
-    """The ids with an open or prepared transaction, and when it times out even if the wall clock goes back."""
+    """The ids with an open or prepared transaction, each with its timeout on the monotonic clock.
+
+    That timeout holds even if the wall clock goes back.
+    """
     _active: dict[str, _Activity] = field(factory=dict)
     _ready: deque[str] = field(factory=deque)
     """The ids that the next tick advances."""
@@ -149,10 +158,10 @@ class TransactionShard:
     @property
     def is_committing(self) -> bool:
         """Whether a commit is under way: asked for, being recorded, or lacking markers."""
-        parked = (event.body for one in self._active.values() for _, event in one.parked)
-        states = [self.states[key] for key in self.unfinished]
+        parked = (event.body for activity in self._active.values() for _, event in activity.parked)
+        states = [self.states[transactional_id] for transactional_id in self.unfinished]
         states += [state for _, _, state in self._writes.values() if state is not None]
-        return any(one.status is TransactionStatus.PREPARE_COMMIT for one in states) or any(
+        return any(state.status is TransactionStatus.PREPARE_COMMIT for state in states) or any(
             isinstance(body, EndTxnRequest) and body.committed for body in parked
         )
 
@@ -185,7 +194,14 @@ class TransactionShard:
         """Resume the transactions that the previous coordinator left prepared."""
         self._is_loaded = True
         self._ready += self.unfinished
-        self.pick_overdue([key for key in self.unfinished if self._predates_restore(key)], now)
+        self.pick_overdue(
+            [
+                transactional_id
+                for transactional_id in self.unfinished
+                if self._predates_restore(transactional_id)
+            ],
+            now,
+        )
 
     def ended(self) -> Sequence[Reply]:
         """Refuse the parked requests."""
@@ -207,24 +223,24 @@ class TransactionShard:
         write = self._writes.get(record[0])
         if write is None or write[0][0] is not record[0]:  # a pair has no identity in compiled code
             return None  # the delayed record of a completed transaction
-        _, key, state = self._writes.pop(record[0])
-        activity = self._active[key]
+        _, transactional_id, state = self._writes.pop(record[0])
+        activity = self._active[transactional_id]
         activity.is_waiting = False
         if activity.parked or activity.is_overdue or (state is not None and state.status in PREPARED):
-            self._ready.append(key)
+            self._ready.append(transactional_id)
         else:
-            del self._active[key]
-        return key, state
+            del self._active[transactional_id]
+        return transactional_id, state
 
     def _set(self, key: str, state: TransactionMetadata | None, now: Now) -> None:
-        until = self.unfinished.pop(key, None)
+        timeout_at = self.unfinished.pop(key, None)
         if state is None:
             self.states.pop(key, None)
             return
         self.states[key] = state
         self._schedule_expiry(now)
         if state.status is TransactionStatus.ONGOING or state.status in PREPARED:
-            self.unfinished[key] = until or now.mono + state.timeout_ms * MS
+            self.unfinished[key] = timeout_at or now.mono + state.timeout_ms * MS
             self._schedule(_ABORT_CHECK, self.settings.abort_check_ms * MS, now)
 
     @property
@@ -243,12 +259,12 @@ class TransactionShard:
         elif isinstance(body, ListTransactionsRequest):
             response = admin.list_transactions(body, self.states, now.wall)
         else:
-            key = requests.transactional_id_of(event)
+            transactional_id = requests.transactional_id_of(event)
             response = requests.immediate_response(
-                event, self.states.get(key), self.image, self.settings.timeout_ms_max
+                event, self.states.get(transactional_id), self.image, self.settings.timeout_ms_max
             )
             if response is None:
-                return self._enqueue(key, event, now)
+                return self._enqueue(transactional_id, event, now)
         return ShardDecision((), [Reply(event.conn, event.correlation, response)])
 
     def answered(self, call: ShardCall, response: Message | None, now: Now) -> ShardDecision:
@@ -263,10 +279,10 @@ class TransactionShard:
     def metadata_changed(self, change: MetadataChange, now: Now) -> ShardDecision:
         """Look again for the leaders of the partitions that lack markers."""
         del change, now
-        for key, activity in self._active.items():
+        for transactional_id, activity in self._active.items():
             if activity.markers is not None:
                 activity.markers.retry_at = None
-                self._ready.append(key)
+                self._ready.append(transactional_id)
         return ShardDecision()
 
     def _enqueue(self, key: str, event: Requested, now: Now) -> ShardDecision:
@@ -299,17 +315,25 @@ class TransactionShard:
         return activity
 
     def _advance(self, key: str, out: _DecisionBuilder, now: Now, spare_id: int | None = None) -> None:
-        """Do all that an id can do now. spare_id: set after a `_call_for`; -1 if that gave no producer id."""
+        """Do all that an id can do now: write its markers, end it if it is overdue, and decide its parked requests.
+
+        `spare_id` is None unless a `_call_for` has just been answered. It is then the new producer id, or -1 if
+        there is none.
+        """
         activity, state = self._activity(key), self.states.get(key)
         parked = activity.parked
         while parked and parked[0][0] <= now.mono:
             out.reply(parked.popleft()[1], ErrorCode.CONCURRENT_TRANSACTIONS)
         if state is not None and state.status in PREPARED:
             self._write_markers(key, state, out, now)
-        is_void = bool(parked) and self._predates_restore(key)
-        if activity.markers is None and (activity.is_overdue or is_void) and not activity.is_waiting:
+        must_remove_first = bool(parked) and self._predates_restore(key)
+        if (
+            activity.markers is None
+            and (activity.is_overdue or must_remove_first)
+            and not activity.is_waiting
+        ):
             self._end_overdue(key, out, now, spare_id)
-        if activity.markers is None and parked and not activity.is_waiting and not is_void:
+        if activity.markers is None and parked and not activity.is_waiting and not must_remove_first:
             self._decide_parked(key, out, now, spare_id)
         wake_at = None if activity.markers is None else activity.markers.retry_at
         if parked and (wake_at is None or parked[0][0] < wake_at):
@@ -322,6 +346,7 @@ class TransactionShard:
             del self._active[key]
 
     def _write_markers(self, key: str, state: TransactionMetadata, out: _DecisionBuilder, now: Now) -> None:
+        """Send the markers that are due. Once none is missing, complete the transaction."""
         activity = self._active[key]
         markers = activity.markers = activity.markers or PendingMarkers(key, state, now.mono)
         for node_id, request in markers.due_requests(self.image, self.partition.leader_epoch, now).items():
@@ -359,7 +384,9 @@ class TransactionShard:
             self._write(key, state, out)
 
     def _end_overdue(self, key: str, out: _DecisionBuilder, now: Now, spare_id: int | None) -> None:
-        """Abort a transaction that has timed out, or remove an expired id. The next check repeats a failure."""
+        """Abort a transaction that has timed out, or remove an expired id. If that fails, the next check tries
+        again.
+        """
         activity, state = self._active[key], self.states.get(key)
         activity.is_overdue = False
         if state is None or not self._is_overdue(key, now):
@@ -414,10 +441,10 @@ class TransactionShard:
 
     def pick_overdue(self, keys: Sequence[str], now: Now) -> None:
         """Let the next tick end those of the ids that have timed out, expired or lost their tenant."""
-        for key in keys:
-            if self._is_overdue(key, now):
-                self._activity(key).is_overdue = True
-                self._ready.append(key)
+        for transactional_id in keys:
+            if self._is_overdue(transactional_id, now):
+                self._activity(transactional_id).is_overdue = True
+                self._ready.append(transactional_id)
 
     def _is_overdue(self, key: str, now: Now) -> bool:
         state = self.states[key]
@@ -428,13 +455,14 @@ class TransactionShard:
         return state.status not in PREPARED and state.updated_ms + self.settings.id_expiration_ms <= now.wall
 
     def _predates_restore(self, key: str) -> bool:
+        """Return whether the id's producer id was handed out before the cluster was restored from a backup."""
         state = self.states.get(key)
         return state is not None and state.producer_id < self.image.first_producer_id
 
     def _record_completions(self, out: _DecisionBuilder, now: Now) -> None:
         while self._unrecorded and out.size < BATCH_BYTES:
-            key, _ = self._unrecorded.popitem()
-            out.add(transaction_record(key, self.states[key], self._level))
+            transactional_id, _ = self._unrecorded.popitem()
+            out.add(transaction_record(transactional_id, self.states[transactional_id], self._level))
         if self._unrecorded:
             self._schedule(_COMPLETIONS, 0, now)
 

@@ -29,11 +29,13 @@ NextState = TransactionMetadata | ErrorCode
 
 @value
 class TransitionContext:
-    """The inputs of a rule beside its request. level: transaction.version. spare_id: an unused producer id, or -1."""
+    """The inputs of a rule besides its request."""
 
     now_ms: int
     level: int
+    """The cluster's transaction.version."""
     spare_id: int
+    """An unused producer id, or -1 if none is at hand."""
 
 
 def init_producer(
@@ -42,8 +44,14 @@ def init_producer(
     timeout_ms: int,
     context: TransitionContext,
 ) -> NextState:
-    """Start an epoch, or abort the open transaction first. current: given by a producer that bumps its own epoch."""
+    """Start a new epoch, or abort the open transaction first.
+
+    `current` is the id and epoch that a producer sends to bump its own epoch (KIP-360), and None for a new
+    producer.
+    """
     if state is not None and current is not None and producer_error(state, current):
+        # The producer is not the current one. It is fenced unless it is repeating a bump whose response it has
+        # missed. After the last epoch, that bump has changed the producer id too.
         is_own_id = current.producer_id == (
             state.previous_id if current.epoch >= LAST_EPOCH else state.producer_id
         )
@@ -169,12 +177,14 @@ def next_producer(state: TransactionMetadata) -> ProducerIdAndEpoch:
 
 
 def _is_repeated_end(state: TransactionMetadata, producer: ProducerIdAndEpoch, version: int) -> bool:
+    """Return whether an EndTxn is a retry of the one that ended the last transaction."""
     if state.status not in COMPLETED:
         return False
     if version < BUMPING_VERSION:
         return not producer_error(state, producer)
     if state.version < BUMPING_VERSION:
         return False  # the transaction that ended belongs to a successor
+    # That EndTxn has bumped the epoch or, if the epoch is 0 now, replaced an exhausted producer id.
     if state.epoch == 0:
         return producer.producer_id == state.previous_id != state.producer_id and producer.epoch == LAST_EPOCH
     return producer.producer_id == state.producer_id and producer.epoch == state.epoch - 1
