@@ -273,7 +273,7 @@ class FetchContext:
         if session is None or cached is None:
             return True
         if cached is not entry:
-            cached.wake()  # the client may hear something else than the later fetch has told it
+            cached.wake()  # this older response may differ from what the later fetch has told the client
         is_new = (
             records_size > 0
             or error_code != 0
@@ -356,7 +356,7 @@ class FetchSessions:
 
     def _create(
         self,
-        wanted: list[SessionEntry],
+        entries: list[SessionEntry],
         tenant: str,
         party: str,
         now: Now,
@@ -364,12 +364,12 @@ class FetchSessions:
         uses_topic_ids: bool,
     ) -> FetchContext:
         if not self._has_room(party, now):
-            return FetchContext(wanted, NO_SESSION)
+            return FetchContext(entries, NO_SESSION)
         session_id = NO_SESSION
         while session_id == NO_SESSION or session_id in self._sessions:
             session_id = 1 + self.entropy.below(INT32_MAX)
         session = _Session(session_id, uses_topic_ids, {}, now.mono, tenant=tenant, party=party)
-        for entry in wanted:
+        for entry in entries:
             session.add(entry)
         self._sessions[session_id] = session
         self._parties[party] += 1

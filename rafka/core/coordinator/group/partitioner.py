@@ -18,9 +18,10 @@ def java_hash(text: str) -> int:
     total = 0
     for index in range(len(text)):
         unit = ord(text[index])
-        if unit > 0xFFFF:  # a surrogate pair
+        if unit > 0xFFFF:  # UTF-16 has a surrogate pair here: add the high half, and go on with the low one
             total, unit = 31 * total + 0xD7C0 + (unit >> 10), 0xDC00 + (unit & 0x3FF)
-        total = ((total << 5) - total + unit) & 0xFFFFFFFF  # compiled code multiplies only 30 bits natively
+        # This is 31 * total + unit. Compiled code multiplies natively only up to 30 bits, so it uses a shift.
+        total = ((total << 5) - total + unit) & 0xFFFFFFFF
     return total - (1 << 32) if total >> 31 else total
 
 

@@ -211,17 +211,19 @@ class TransactionShard:
                 out.reply(activity.parked.popleft()[1], ErrorCode.NOT_COORDINATOR)
         return out.replies
 
-    def _write(self, key: str, state: TransactionMetadata | None, out: _DecisionBuilder) -> None:
-        record = transaction_record(key, state, self._level)
+    def _write(self, transactional_id: str, state: TransactionMetadata | None, out: _DecisionBuilder) -> None:
+        record = transaction_record(transactional_id, state, self._level)
         out.add(record)
-        self._writes[record[0]] = record, key, state
-        self._active[key].is_waiting = True
-        self._unrecorded.pop(key, None)
+        self._writes[record[0]] = record, transactional_id, state
+        self._active[transactional_id].is_waiting = True
+        self._unrecorded.pop(transactional_id, None)
 
     def _end_write(self, record: ShardRecord) -> tuple[str, TransactionMetadata | None] | None:
         """Release the id that waits for a record, and return it with the record's state."""
         write = self._writes.get(record[0])
-        if write is None or write[0][0] is not record[0]:  # a pair has no identity in compiled code
+        # The key's identity tells this write from an earlier record of the id. That of the whole pair cannot,
+        # because compiled code copies tuples.
+        if write is None or write[0][0] is not record[0]:
             return None  # the delayed record of a completed transaction
         _, transactional_id, state = self._writes.pop(record[0])
         activity = self._active[transactional_id]
@@ -232,15 +234,15 @@ class TransactionShard:
             del self._active[transactional_id]
         return transactional_id, state
 
-    def _set(self, key: str, state: TransactionMetadata | None, now: Now) -> None:
-        timeout_at = self.unfinished.pop(key, None)
+    def _set(self, transactional_id: str, state: TransactionMetadata | None, now: Now) -> None:
+        timeout_at = self.unfinished.pop(transactional_id, None)
         if state is None:
-            self.states.pop(key, None)
+            self.states.pop(transactional_id, None)
             return
-        self.states[key] = state
+        self.states[transactional_id] = state
         self._schedule_expiry(now)
         if state.status is TransactionStatus.ONGOING or state.status in PREPARED:
-            self.unfinished[key] = timeout_at or now.mono + state.timeout_ms * MS
+            self.unfinished[transactional_id] = timeout_at or now.mono + state.timeout_ms * MS
             self._schedule(_ABORT_CHECK, self.settings.abort_check_ms * MS, now)
 
     @property
@@ -285,12 +287,12 @@ class TransactionShard:
                 self._ready.append(transactional_id)
         return ShardDecision()
 
-    def _enqueue(self, key: str, event: Requested, now: Now) -> ShardDecision:
-        out, activity = _DecisionBuilder(), self._activity(key)
+    def _enqueue(self, transactional_id: str, event: Requested, now: Now) -> ShardDecision:
+        out, activity = _DecisionBuilder(), self._activity(transactional_id)
         is_stalled = activity.markers is not None and activity.markers.since + PARK_NS <= now.mono
         if len(activity.parked) < PARKED_MAX and not is_stalled:
             activity.parked.append((MonoNs(now.mono + PARK_NS), event))
-            self._advance(key, out, now)
+            self._advance(transactional_id, out, now)
         else:
             out.reply(event, ErrorCode.CONCURRENT_TRANSACTIONS)
         return out.build()
@@ -308,47 +310,51 @@ class TransactionShard:
 
     # ---- the work of one id ------------------------------------------------------------------------
 
-    def _activity(self, key: str) -> _Activity:
-        activity = self._active.get(key)
+    def _activity(self, transactional_id: str) -> _Activity:
+        activity = self._active.get(transactional_id)
         if activity is None:
-            activity = self._active[key] = _Activity()
+            activity = self._active[transactional_id] = _Activity()
         return activity
 
-    def _advance(self, key: str, out: _DecisionBuilder, now: Now, spare_id: int | None = None) -> None:
+    def _advance(
+        self, transactional_id: str, out: _DecisionBuilder, now: Now, spare_id: int | None = None
+    ) -> None:
         """Do all that an id can do now: write its markers, end it if it is overdue, and decide its parked requests.
 
         `spare_id` is None unless a `_call_for` has just been answered. It is then the new producer id, or -1 if
         there is none.
         """
-        activity, state = self._activity(key), self.states.get(key)
+        activity, state = self._activity(transactional_id), self.states.get(transactional_id)
         parked = activity.parked
         while parked and parked[0][0] <= now.mono:
             out.reply(parked.popleft()[1], ErrorCode.CONCURRENT_TRANSACTIONS)
         if state is not None and state.status in PREPARED:
-            self._write_markers(key, state, out, now)
-        must_remove_first = bool(parked) and self._predates_restore(key)
+            self._write_markers(transactional_id, state, out, now)
+        must_remove_first = bool(parked) and self._predates_restore(transactional_id)
         if (
             activity.markers is None
             and (activity.is_overdue or must_remove_first)
             and not activity.is_waiting
         ):
-            self._end_overdue(key, out, now, spare_id)
+            self._end_overdue(transactional_id, out, now, spare_id)
         if activity.markers is None and parked and not activity.is_waiting and not must_remove_first:
-            self._decide_parked(key, out, now, spare_id)
+            self._decide_parked(transactional_id, out, now, spare_id)
         wake_at = None if activity.markers is None else activity.markers.retry_at
         if parked and (wake_at is None or parked[0][0] < wake_at):
             wake_at = parked[0][0]
         if wake_at is not None:
-            self._alarms.set(key, wake_at)
+            self._alarms.set(transactional_id, wake_at)
             return
-        self._alarms.clear(key)
+        self._alarms.clear(transactional_id)
         if activity.markers is None and not activity.is_waiting:
-            del self._active[key]
+            del self._active[transactional_id]
 
-    def _write_markers(self, key: str, state: TransactionMetadata, out: _DecisionBuilder, now: Now) -> None:
+    def _write_markers(
+        self, transactional_id: str, state: TransactionMetadata, out: _DecisionBuilder, now: Now
+    ) -> None:
         """Send the markers that are due. Once none is missing, complete the transaction."""
-        activity = self._active[key]
-        markers = activity.markers = activity.markers or PendingMarkers(key, state, now.mono)
+        activity = self._active[transactional_id]
+        markers = activity.markers = activity.markers or PendingMarkers(transactional_id, state, now.mono)
         for node_id, request in markers.due_requests(self.image, self.partition.leader_epoch, now).items():
             out.calls.append(ShardCall(node_id, request, self, markers))
         if markers.missing:
@@ -359,13 +365,17 @@ class TransactionShard:
             self.counts.aborted += 1
             self.counts.timed_out += activity.has_timed_out
         activity.markers, activity.has_timed_out = None, False
-        self._set(key, transitions.complete(state, now.wall), now)
-        self._unrecorded[key] = None
+        self._set(transactional_id, transitions.complete(state, now.wall), now)
+        self._unrecorded[transactional_id] = None
         self._schedule(_COMPLETIONS, COMPLETION_DELAY_NS, now)
 
-    def _decide_parked(self, key: str, out: _DecisionBuilder, now: Now, spare_id: int | None) -> None:
+    def _decide_parked(
+        self, transactional_id: str, out: _DecisionBuilder, now: Now, spare_id: int | None
+    ) -> None:
         """Decide requests in order, each on the result of the one before, until one ends the transaction."""
-        parked, state, must_write = self._active[key].parked, self.states.get(key), False
+        parked = self._active[transactional_id].parked
+        state = self.states.get(transactional_id)
+        must_write = False
         while parked and (state is None or state.status not in PREPARED):
             event = parked[0][1]
             result = requests.next_state(event, state, self.image, self._context(now, spare_id))
@@ -377,40 +387,42 @@ class TransactionShard:
                     break  # it gets its epoch once the previous producer's transaction is aborted
             elif result in (transitions.NEEDS_PRODUCER_ID, requests.NEEDS_OFFSETS_TOPIC) and spare_id is None:
                 if not must_write:
-                    self._call_for(result, key, out)
+                    self._call_for(result, transactional_id, out)
                 break
             out.reply(parked.popleft()[1], result)
         if must_write:
-            self._write(key, state, out)
+            self._write(transactional_id, state, out)
 
-    def _end_overdue(self, key: str, out: _DecisionBuilder, now: Now, spare_id: int | None) -> None:
+    def _end_overdue(
+        self, transactional_id: str, out: _DecisionBuilder, now: Now, spare_id: int | None
+    ) -> None:
         """Abort a transaction that has timed out, or remove an expired id. If that fails, the next check tries
         again.
         """
-        activity, state = self._active[key], self.states.get(key)
+        activity, state = self._active[transactional_id], self.states.get(transactional_id)
         activity.is_overdue = False
-        if state is None or not self._is_overdue(key, now):
+        if state is None or not self._is_overdue(transactional_id, now):
             return
         if state.status is not TransactionStatus.ONGOING:
-            self._write(key, None, out)
+            self._write(transactional_id, None, out)
             return
         result = transitions.fence(state, self._context(now, spare_id))
         if not isinstance(result, ErrorCode):
             activity.has_timed_out = True
-            self._write(key, result, out)
+            self._write(transactional_id, result, out)
         elif spare_id is None:
             activity.is_overdue = True
-            self._call_for(result, key, out)
+            self._call_for(result, transactional_id, out)
 
-    def _call_for(self, need: ErrorCode, key: str, out: _DecisionBuilder) -> None:
+    def _call_for(self, need: ErrorCode, transactional_id: str, out: _DecisionBuilder) -> None:
         """Ask this broker for a producer id, or to create the offsets topic."""
         request = (
             InitProducerIdRequest(transactional_id=None)
             if need is transitions.NEEDS_PRODUCER_ID
-            else FindCoordinatorRequest(coordinator_keys=[key])
+            else FindCoordinatorRequest(coordinator_keys=[transactional_id])
         )
-        out.calls.append(ShardCall(self.image.node_id, request, self, key))
-        self._active[key].is_waiting = True
+        out.calls.append(ShardCall(self.image.node_id, request, self, transactional_id))
+        self._active[transactional_id].is_waiting = True
 
     def _context(self, now: Now, spare_id: int | None) -> TransitionContext:
         return TransitionContext(now.wall, self._level, -1 if spare_id is None else spare_id)
@@ -446,17 +458,19 @@ class TransactionShard:
                 self._activity(transactional_id).is_overdue = True
                 self._ready.append(transactional_id)
 
-    def _is_overdue(self, key: str, now: Now) -> bool:
-        state = self.states[key]
-        if self.image.tenants.is_orphan(key) or self._predates_restore(key):
+    def _is_overdue(self, transactional_id: str, now: Now) -> bool:
+        state = self.states[transactional_id]
+        if self.image.tenants.is_orphan(transactional_id) or self._predates_restore(transactional_id):
             return state.status not in PREPARED
         if state.status is TransactionStatus.ONGOING:
-            return state.started_ms + state.timeout_ms < now.wall or self.unfinished[key] < now.mono
+            return (
+                state.started_ms + state.timeout_ms < now.wall or self.unfinished[transactional_id] < now.mono
+            )
         return state.status not in PREPARED and state.updated_ms + self.settings.id_expiration_ms <= now.wall
 
-    def _predates_restore(self, key: str) -> bool:
+    def _predates_restore(self, transactional_id: str) -> bool:
         """Return whether the id's producer id was handed out before the cluster was restored from a backup."""
-        state = self.states.get(key)
+        state = self.states.get(transactional_id)
         return state is not None and state.producer_id < self.image.first_producer_id
 
     def _record_completions(self, out: _DecisionBuilder, now: Now) -> None:
