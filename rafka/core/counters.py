@@ -1,4 +1,4 @@
-"""Counters that machines increase and never read, so they affect no decision. `rafka.observe` reads them."""
+"""Counters for metrics. The core only increases them, so they affect no decision; `rafka.observe` reads them."""
 
 
 class Histogram:

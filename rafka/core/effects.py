@@ -1,6 +1,8 @@
 """Effects: the operations that the core requests, as data with imperative names.
 
-The driver (rafka.io) and the simulator (rafka.sim) perform them; `events.py` holds the answers. The laws:
+The core of the broker does no I/O. It returns effects, the I/O driver (rafka.io) or the simulator (rafka.sim)
+performs them, and the answers come back as the events of `events.py`. A *token* is the number that links an effect
+to its answer. Both performers obey these laws:
 
 1. A token is answered exactly once, or the process dies. `NO_ANSWER` (0) asks for no answer, but a failure of
    such an operation still comes back as `Failed` with token 0 and the file's name.
@@ -12,7 +14,7 @@ The driver (rafka.io) and the simulator (rafka.sim) perform them; `events.py` ho
 5. No effect waits silently for another. If B may happen only once A is durable, the core keeps B until
    the answer to A.
 6. A buffer belongs to its last receiver; the sender does not write to it after handing it over.
-   A view of received bytes holds a much larger buffer, so a machine copies what it keeps for long.
+   A view of received bytes keeps a much larger buffer alive, so the core copies what it keeps for long.
 7. A driver stops reading from a connection while more than its send limit waits unsent, so a slow reader
    costs bounded memory.
 8. Operations on the object store have no order, and always have a token. Each is tried once, and answered within a
@@ -21,9 +23,9 @@ The driver (rafka.io) and the simulator (rafka.sim) perform them; `events.py` ho
 10. A put or delete that failed as UNAVAILABLE, or whose process died or stopped, may take effect at any later time.
 11. The store may damage bytes. Whoever reads an object checks them.
 
-Paths are relative to the data directory, with forward slashes; they never begin with "/" or contain "..".
-Names of objects are relative to `remote.storage.url`. Their parts, between slashes, consist of letters, digits and
-`._-=+`, and never begin with a dot. No object has the name of another's folder, and case never tells two apart.
+Paths are relative to the data directory, with forward slashes; they never begin with "/" or contain "..". Names of
+objects are relative to `remote.storage.url`. Their parts, between slashes, consist of letters, digits and `._-=+`,
+and never begin with a dot. No object has the name of another's folder, and no two names differ only in case.
 """
 
 from collections.abc import Sequence
@@ -36,7 +38,7 @@ from rafka.core.types import NO_ANSWER, Buffer, ConnId, File, Piece, Token
 OBJECTS_MAX = 1000
 """The most names in one `DeleteObjects`, or in the answer to one `ListObjects`."""
 SECRET_FILE = File("receipts.key")
-"""A file whose name begins so is created for its owner alone."""
+"""A file whose name begins with this is created so that only its owner can read it."""
 
 # ---- files -------------------------------------------------------------------------------------
 
@@ -77,7 +79,7 @@ class Read:
 
 @value
 class HashBatches:
-    """Read like `Read`, and hash the batches there off the loop. No write to this range may be pending.
+    """Read like `Read`, and hash the batches there outside the event loop. No write to this range may be pending.
 
     Answered by Loaded, with the result of `record.hashing.hash_batches`.
     """
@@ -164,15 +166,15 @@ class ObjectSlice:
 class PutObject:
     """Store the pieces as one object, replacing any of that name. Answered by Done.
 
-    Slices must be written already, and are read at any time until the answer. is_exclusive: fail with EXISTS instead
-    of replacing; such an object must be small enough for one request. is_awaited: clients wait for it, so it does not
-    queue behind other puts.
+    Slices of files must be written already, and are read at any time until the answer.
     """
 
     name: str
     pieces: Sequence[Piece | ObjectSlice]
     is_exclusive: bool = False
+    """Whether to fail with EXISTS instead of replacing. Such an object must be small enough for one request."""
     is_awaited: bool = False
+    """Whether clients wait for it, so that it must not queue behind other puts."""
     token: Token = NO_ANSWER
 
     @property
@@ -302,10 +304,12 @@ class Close:
 
 @value
 class ForeignLogin:
-    """How to connect to another cluster. tls: a client's ssl.* properties, or None. mechanism: "" without SASL."""
+    """How to connect and log in to another cluster."""
 
     tls: tuple[tuple[str, str], ...] | None
+    """A client's ssl.* properties; None without TLS."""
     mechanism: str
+    """The SASL mechanism; "" without SASL."""
     username: str
     password: str
 
@@ -315,9 +319,10 @@ class ForeignLogin:
 
 @value
 class Dial:
-    """Connect to host and port. conn: negative, never used before. Answered by Dialled, or by Disconnected.
+    """Open an outgoing connection. Answered by Dialled, or by Disconnected.
 
-    Sends before Dialled are queued until the connection is up. A Close before Dialled aborts the attempt.
+    `conn` must be negative and never used before. Sends before Dialled are queued until the connection is up. A
+    Close before Dialled aborts the attempt.
     """
 
     conn: ConnId
@@ -331,14 +336,16 @@ class Dial:
 
 @value
 class Upgrade:
-    """Move `conn` to UCX if both drivers can. The machine notices nothing: it is the same stream of bytes.
+    """Move `conn` to the UCX transport if both drivers can. The core notices nothing: it is the same stream of
+    bytes.
 
     Both ends issue it: the acceptor with the last bytes that it sends on TCP, and the dialler when it has received
-    them. poll_us: how long an idle driver polls after the last bytes before it sleeps.
+    them.
     """
 
     conn: ConnId
     poll_us: int
+    """How long an idle driver polls after the last bytes before it sleeps."""
 
 
 # ---- the node, its sessions and its peers --------------------------------------------------------
@@ -346,29 +353,30 @@ class Upgrade:
 
 @value
 class Reply:
-    """The answer to a Requested; the session of `conn` encodes it and keeps request order. None: no bytes."""
+    """The answer to a Requested. The session of `conn` encodes it, and sends it in the order of the requests."""
 
     conn: ConnId
     correlation: int
     body: object
+    """The response; None sends no bytes, as for acks=0."""
 
 
 @value
 class Ask:
     """Send a request to another node: `rafka.net.peers` keeps the connections. Answered by Answered or Unanswered.
 
-    Requests to one address with one `lane` share a connection, keep their order, and are answered in it; lanes do not
-    wait for one another, so a long poll (a fetch) and an urgent request (a heartbeat) use different lanes. request: of
-    rafka.core.api; it is sent in the newest version that both sides support. timeout_ms: after this time the result is
-    Unanswered, even if the peer has executed the request.
+    Requests to one address with the same `lane` share a connection, and are sent and answered in order. Lanes do
+    not wait for one another, so a long poll (a fetch) and an urgent request (a heartbeat) use different lanes.
     """
 
     host: str
     port: int
     lane: str
     request: Message
+    """A request of rafka.core.api. It is sent in the newest version that both sides support."""
     token: Token
     timeout_ms: int
+    """After this time the result is Unanswered, even if the peer has executed the request."""
     listener: str = ""
     """The kind of the receiver's listener; see `Settings.peer_listener`."""
     login: ForeignLogin | None = None
@@ -377,15 +385,15 @@ class Ask:
 
 @value
 class Limit:
-    """Admit new connections by these limits; open connections stay. `rafka.net.server` takes it, not a driver.
-
-    protected_ports: controller listeners. Their limits never fall below the static ones, because undoing a limit
-    that is too low needs the quorum.
-    """
+    """Admit new connections by these limits; open connections stay. `rafka.net.server` takes it, not a driver."""
 
     connections_max: int
     connections_per_ip_max: int
     protected_ports: tuple[int, ...]
+    """The ports of the controller listeners.
+
+    Their limits never fall below the static ones, because undoing a limit that is too low needs the quorum.
+    """
 
 
 @value
@@ -401,19 +409,18 @@ class Mute:
 
 @value
 class Note:
-    """A transition worth a log line.
-
-    level: "debug", "info", "warning" or "error"; name: a short fixed phrase.
-    """
+    """Write a line to the broker's log output."""
 
     level: str
+    """"debug", "info", "warning" or "error"."""
     name: str
+    """A short, fixed phrase."""
     fields: dict[str, object]
 
 
 @value
 class Stop:
-    """Leave the loop once earlier effects are done. code: the process's exit code."""
+    """Leave the event loop once earlier effects are done, and exit with `code`."""
 
     code: int
 

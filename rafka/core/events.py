@@ -1,4 +1,7 @@
-"""Events: the input of the core, as data named by past participles. The counterpart of `effects.py`."""
+"""Events: the input of the core, as data named by past participles.
+
+Most events answer an *effect*, an operation that the core has requested (`effects.py`), and carry its token.
+"""
 
 from rafka.core.message import Message
 from rafka.core.plain_produce import PlainProduce
@@ -41,10 +44,11 @@ class Done:
 
 @value
 class Entry:
-    """One name in a directory. size: bytes; 0 for a directory."""
+    """One name in a directory."""
 
     name: str
     size: int
+    """In bytes; 0 for a directory."""
     is_dir: bool
     modified_ms: int
     """Wall-clock milliseconds of the last write."""
@@ -71,15 +75,14 @@ class Measured:
 
 @value
 class Failed:
-    """An operation failed. op: "write", "sync", "read", …; errno: the system's number (ENOSPC, EIO, …).
-
-    After a failed write or sync nothing is known about the bytes since the last Synced.
-    """
+    """An operation failed. After a failed write or sync, nothing is known about the bytes since the last Synced."""
 
     file: File
     token: Token
     op: str
+    """The operation: "write", "sync", "read" and so on."""
     errno: int
+    """The system's error number, such as ENOSPC or EIO."""
     text: str
 
 
@@ -94,11 +97,13 @@ class Listening:
 
 @value
 class Connected:
-    """A client was accepted. peer: "host:port"; local_host, local_port: the address it dialled."""
+    """A client's connection was accepted."""
 
     conn: ConnId
     peer: str
+    """The client's address, as "host:port"."""
     local_host: str
+    """With `local_port`, the address to which the client connected."""
     local_port: int
     listener: str = ""
     """The name given in Listen; empty in recordings of earlier versions."""
@@ -140,19 +145,21 @@ class Disconnected:
 
 @value
 class Requested:
-    """A session decoded a request. body: a request of rafka.core.api."""
+    """A session has decoded a client's request. The node answers with a `Reply` of the same correlation."""
 
     conn: ConnId
     correlation: int
+    """The session's own sequence number of the request, not the client's correlation id."""
     api_key: int
     api_version: int
     client_id: str | None
     body: object
+    """A request of rafka.core.api."""
 
 
 @value
 class Answered:
-    """The answer to an Ask. body: the response, of rafka.core.api; api_version: the one it came in."""
+    """The response to an Ask, with the version in which it came."""
 
     token: Token
     api_version: int
@@ -161,7 +168,7 @@ class Answered:
 
 @value
 class Unanswered:
-    """An Ask will get no response; the peer may or may not have executed it. reason: text for log output."""
+    """An Ask will get no response; the peer may or may not have executed it. `reason` is text for the log output."""
 
     token: Token
     reason: str
@@ -176,7 +183,7 @@ class Terminated:
 
 @value
 class KeysFetched:
-    """The issuer of a listener's bearer tokens has published these keys. document: a JSON Web Key Set."""
+    """The issuer of a listener's bearer tokens has published these keys, as a JSON Web Key Set."""
 
     listener: str
     document: str

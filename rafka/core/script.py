@@ -1,9 +1,11 @@
-"""Scripts: finite, linear work on files, written as generators and restartable from the start.
+"""Scripts: finite, sequential work on files, written as generators and restartable from the start.
 
-A script yields one disk or store effect (its token is filled in here), is sent the completion, and returns its result.
-Recovery, compaction and snapshots are scripts. A finished script is put into `out.moved`, and the root delivers its
-result in the same or the next tick. So the owner is never called from inside `run`. A machine whose next
-step must not wait for the root, such as a log, uses `run_inline`.
+A script yields one disk or object-store effect, is sent the event that completes it, and in the end returns its
+result. The effect's token is filled in here. Recovery, compaction and snapshots are scripts.
+
+A finished script is put into the outbox (`out.moved`), and the node delivers its result in the same or the next
+tick. So the owner is never called from inside `run`. An owner whose next step must not wait for that, such as a
+log, uses `run_inline`.
 """
 
 from collections.abc import Callable, Generator
@@ -25,11 +27,12 @@ _FIELDS_OF: Final[dict[Any, Any]] = {}
 
 @mutable
 class StartedScript(Generic[T]):
-    """A started script. on_done: the method of its owner that takes the result, if any."""
+    """A script that has been started, with the state needed to resume it."""
 
     script: Script[T]
     out: Outbox
     on_done: Callable[[T, Now], None] | None
+    """The method of its owner that takes the result, if any."""
     is_inline: bool = False
     finished: bool = False
     result: T | None = None
@@ -83,12 +86,12 @@ def until(must_stop: Callable[[], bool], script: Script[T], stopped: T | None = 
 
 def with_token(effect: E, token: Token) -> E:
     """Return a copy of an effect with a token. The script's own effect stays unchanged."""
-    kind: Any = type(effect)
-    fields_of = _FIELDS_OF.get(kind)
+    effect_class: Any = type(effect)
+    fields_of = _FIELDS_OF.get(effect_class)
     if fields_of is None:
-        assert kind.__match_args__[-1] == "token"
-        fields_of = _FIELDS_OF[kind] = attrgetter(*kind.__match_args__)
-    copy: E = kind(*fields_of(effect)[:-1], token)
+        assert effect_class.__match_args__[-1] == "token"
+        fields_of = _FIELDS_OF[effect_class] = attrgetter(*effect_class.__match_args__)
+    copy: E = effect_class(*fields_of(effect)[:-1], token)
     return copy
 
 

@@ -1,7 +1,8 @@
-"""Names for numbers and bytes: the meaning of an int is part of its type.
+"""The basic types of the core: names for numbers and bytes, so that the meaning of an int is part of its type.
 
-offset = a record's number; position = a byte in a file; index = a place in a list. NewTypes are free at
-rest and cost 36 ns a call, so they are called at the edges, never in a loop over batches.
+Throughout the code, an *offset* is a record's number, a *position* is a byte in a file, and an *index* is a place
+in a list. A NewType costs no memory, but 36 ns per call, so it is called at the edges and never in a loop over
+batches.
 """
 
 from binascii import b2a_base64
@@ -19,7 +20,7 @@ Epoch = NewType("Epoch", int)
 ConnId = NewType("ConnId", int)
 """One connection, accepted (> 0) or dialled (< 0); never used twice by one process."""
 Token = NewType("Token", int)
-"""Names one asked-for operation until it is answered; 0 asks for no answer unless it fails."""
+"""Identifies a requested operation until it is answered; 0 asks for no answer unless the operation fails."""
 File = NewType("File", str)
 """A file or directory, relative to the data directory, with forward slashes: `orders-0/0….log`."""
 Ticket = NewType("Ticket", int)
@@ -44,7 +45,7 @@ def uuid_text(uuid: Uuid) -> str:
 
 @value
 class Now:
-    """The time of one turn: the same for every event handled in it."""
+    """The time of one turn of the event loop: the same for every event handled in it."""
 
     mono: MonoNs
     """For deadlines."""
@@ -61,9 +62,10 @@ SLICE_FAILED = "a file to be sent is"
 
 
 class FileSlice:
-    """Bytes that stay on disk; the driver moves them into a socket (sendfile) without the core seeing them.
+    """A range of a file that is to be sent. The driver moves it into a socket (sendfile) without the core seeing
+    it.
 
-    file: where they are; position: the first byte; length: how many, > 0.
+    `length` is greater than 0.
     """
 
     __slots__ = ("file", "length", "position")

@@ -30,21 +30,20 @@ class RecentMaximum:
 
 
 class TlsCounters:
-    """Counters of one TLS listener.
-
-    expires_at: of its certificate; lists_due_at: of its revocation lists. Both in seconds since the epoch.
-    """
+    """The counters of one TLS listener."""
 
     __slots__ = ("expires_at", "failed_handshakes", "failed_reloads", "handshakes", "lists_due_at")
 
     def __init__(self) -> None:
         self.handshakes = self.failed_handshakes = self.failed_reloads = 0
         self.expires_at: float | None = None
+        """When its certificate expires, in seconds since the epoch."""
         self.lists_due_at: float | None = None
+        """When its revocation lists are due for renewal, in seconds since the epoch."""
 
 
 class StoreCounters:
-    """Counters of one kind of request to the object store. durations: in ns."""
+    """The counters of one kind of request to the object store. Durations are in nanoseconds."""
 
     __slots__ = ("durations", "failures", "moved_bytes")
 
@@ -57,7 +56,7 @@ class StoreCounters:
 
 
 class Tally:
-    """One driver's counters. turns, longest_turn, syncs: durations in ns."""
+    """The counters of one I/O driver. The durations of turns of the event loop and of syncs are in nanoseconds."""
 
     __slots__ = (
         "longest_turn",
@@ -87,7 +86,7 @@ class Tally:
 
 
 class CodecCounters:
-    """Counters of one codec, operation and topic. plain_bytes, packed_bytes: before and after compression."""
+    """The counters of one codec, operation and topic. Plain bytes are uncompressed, and packed bytes compressed."""
 
     __slots__ = ("cpu_ns", "packed_bytes", "plain_bytes")
 

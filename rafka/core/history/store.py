@@ -1,8 +1,10 @@
-"""The events of the partitions that a node has led, packed into one buffer for each.
+"""The history of recent records: who appended them, and when they were synced, replicated and delivered.
 
-An entry stands for a range of offsets: a client's consecutive appends in one turn, a sync, a follower's fetch, or a
-delivery. Adding one emits no effect, and only a query relates entries to records. An offset and a leader epoch name one
-record, so entries stay true when the leader changes.
+A node keeps it in memory for the partitions that it has led, packed into one buffer for each. An entry stands for a
+range of offsets: a client's consecutive appends in one turn of the event loop, a sync, a follower's fetch, or a
+delivery to a share group. Adding an entry does no I/O, and only a query relates entries to records. An offset and a
+leader epoch name one record, so entries stay true when the leader changes. An *actor* is the client behind an
+entry, which refers to it by a number.
 
 Over the limit, the longest buffers lose their oldest entries: a busy partition does not erase a quiet one.
 """
@@ -21,8 +23,9 @@ from rafka.core.types import ConnId, Now
 ACTORS_MAX: Final = 2048
 NAME_CHARS_MAX: Final = 255
 _ENTRY: Final = Struct("<Bhiqqqq")
-"""kind, count, leader epoch, offset, actor, time, other:
+"""One entry. The meaning of its fields depends on the first, its kind; the third is always the leader epoch.
 
+    kind        count           offset          actor             time            other
     APPENDED    acks            first offset    actor's number    monotonic ns    wall ms
     SYNCED      flush=fsync?    durable end     -                 monotonic ns    high watermark
     REPLICATED  -               follower's end  follower's id     monotonic ns    -
@@ -36,7 +39,7 @@ _REPLICATED: Final = int(HistoryKind.REPLICATED)
 
 
 class HistoryActor(NamedTuple):
-    """A producer's connection, or a member of a share group. name: its client id or member id."""
+    """A producer's connection, or a member of a share group. `name` is its client id or member id."""
 
     name: str = ""
     principal: str = ""
@@ -46,7 +49,10 @@ class HistoryActor(NamedTuple):
 
 
 class RememberedEvent(NamedTuple):
-    """number: the acks of an append, the id of a follower, or a delivery count."""
+    """One event in the history of a record.
+
+    `number` is the acks of an append, the id of a follower, or a delivery count.
+    """
 
     kind: HistoryKind
     time_us: int
@@ -65,16 +71,21 @@ class DeliveryChange(NamedTuple):
 
 
 class HistoryStore:
-    """The history of one node. clients: the router's table of connections."""
+    """The history of one node. `clients` is the router's table of connections."""
 
     def __init__(self, bytes_max: int = 0, clients: dict[ConnId, ClientIdentity] | None = None) -> None:
         self.bytes_max = bytes_max
         self._room = bytes_max
+        """The bytes that entries may still take."""
         self._clients: dict[ConnId, ClientIdentity] = {} if clients is None else clients
         self._entries: dict[Log, bytearray] = {}
         self._followed: dict[Log, tuple[int, list[PlainProduce], int, Now]] = {}
-        """The leader epoch, the produces, the number of them that have entries, and the time."""
+        """The lists of produces that `follow` was given in this turn.
+
+        Each has its leader epoch, the number of its produces that have entries already, and the time.
+        """
         self._numbers: OrderedDict[Hashable, int] = OrderedDict()
+        """The number of each actor, oldest first."""
         self._actors: dict[int, HistoryActor] = {}
         self._last_number = 0
 
@@ -119,7 +130,11 @@ class HistoryStore:
             self._add(log, _pack(_REPLICATED, 0, epoch, end_offset, node_id, now.mono, 0))
 
     def delivered(self, log: Log, epoch: int, group_id: str, change: DeliveryChange, now: Now) -> None:
-        """Note an event of a share group. A group's name decides who may see it, so a long one is not cut."""
+        """Note an event of a share group.
+
+        A group's name decides who may see the event. It cannot be shortened, so a group with a long name gets no
+        entries.
+        """
         if self.bytes_max and len(group_id) <= NAME_CHARS_MAX:
             kind, first, last, count, member_id = change
             name = member_id[:NAME_CHARS_MAX]
@@ -134,6 +149,7 @@ class HistoryStore:
         return [*self._storage(entries, epoch, offset), *self._deliveries(entries, epoch, offset)]
 
     def _storage(self, entries: bytes, epoch: int, offset: int) -> list[RememberedEvent]:
+        """Return the events from the append of a record to its commit."""
         # The last match counts, since offsets are used again after a failed write.
         start = -1
         for index, entry in enumerate(_ENTRY.iter_unpack(entries)):
@@ -144,8 +160,8 @@ class HistoryStore:
         _, acks, _, _, number, start_ns, wall_ms = _ENTRY.unpack_from(entries, start)
         times: dict[tuple[HistoryKind, int], int] = {}
         is_durable = False
-        for kind, is_synced, its_epoch, end, node_id, ns, watermark in _ENTRY.iter_unpack(entries[start:]):
-            if its_epoch != epoch or end <= offset:
+        for kind, is_synced, entry_epoch, end, node_id, ns, watermark in _ENTRY.iter_unpack(entries[start:]):
+            if entry_epoch != epoch or end <= offset:
                 continue
             if kind == _REPLICATED:
                 times.setdefault((HistoryKind.REPLICATED, node_id), ns)
@@ -157,15 +173,16 @@ class HistoryStore:
                     times.setdefault((HistoryKind.COMMITTED, 0), ns)
         start_us = wall_ms * 1000
         return [RememberedEvent(HistoryKind.APPENDED, start_us, acks, self._actors.get(number))] + [
-            RememberedEvent(key[0], start_us + (at - start_ns) // 1000, key[1]) for key, at in times.items()
+            RememberedEvent(key[0], start_us + (event_ns - start_ns) // 1000, key[1])
+            for key, event_ns in times.items()
         ]
 
     def _deliveries(self, entries: bytes, epoch: int, offset: int) -> Iterator[RememberedEvent]:
-        for kind, count, its_epoch, first, number, wall_ms, last in _ENTRY.iter_unpack(entries):
+        for kind, count, entry_epoch, first, number, wall_ms, last in _ENTRY.iter_unpack(entries):
             if (
                 kind > _REPLICATED
                 and first <= offset <= last
-                and its_epoch >= epoch
+                and entry_epoch >= epoch
                 and number in self._actors
             ):
                 yield RememberedEvent(HistoryKind(kind), wall_ms * 1000, count, self._actors[number])
@@ -181,11 +198,11 @@ class HistoryStore:
         mono, wall, entries = now.mono, now.wall, []
         conn: ConnId | None = None
         head: PlainHead | None = None
-        for one in produces:
-            if one.conn != conn or one.head is not head:
-                conn, head = one.conn, one.head
+        for produce in produces:
+            if produce.conn != conn or produce.head is not head:
+                conn, head = produce.conn, produce.head
                 number = self._numbers.get((conn, head.client_id)) or self._producer(conn, head.client_id)
-                entries.append(_pack(_APPENDED, head.acks, epoch, one.base_offset, number, mono, wall))
+                entries.append(_pack(_APPENDED, head.acks, epoch, produce.base_offset, number, mono, wall))
         self._add(log, b"".join(entries))
 
     def _add(self, log: Log, entry: bytes) -> None:
@@ -200,14 +217,14 @@ class HistoryStore:
 
     def _trim(self) -> None:
         """Free a quarter of the limit. A buffer keeps at most an equal share of what the shorter ones leave."""
-        left = self.bytes_max * 3 // 4 // ENTRY_BYTES
+        entries_left = self.bytes_max * 3 // 4 // ENTRY_BYTES
         self._room = self.bytes_max
         logs = sorted(self._entries, key=lambda log: len(self._entries[log]))
         for index, log in enumerate(logs):
             entries = self._entries.pop(log)
-            if kept := min(len(entries) // ENTRY_BYTES, left // (len(logs) - index)):
+            if kept := min(len(entries) // ENTRY_BYTES, entries_left // (len(logs) - index)):
                 self._entries[log] = entries[-kept * ENTRY_BYTES :]
-                left -= kept
+                entries_left -= kept
                 self._room -= kept * ENTRY_BYTES
 
     def _producer(self, conn: ConnId, client_id: str | None) -> int:

@@ -54,8 +54,8 @@ def put_uvarint(out: bytearray, value: int) -> None:
 def skip_tags(buf: Buffer, pos: int, count: int) -> int:
     """Return the position after a tagged section of which no field is known.
 
-    count: the section's first byte, which lies just before pos; not 0.
-    Raises: RemoteProtocolError, or IndexError if the buffer ends too early.
+    `count` is the section's first byte, which lies just before `pos` and is not 0. Raises RemoteProtocolError, or
+    IndexError if the buffer ends too early.
     """
     count, pos = read_tag_count(buf, pos, count)
     size = len(buf)
@@ -69,7 +69,7 @@ def skip_tags(buf: Buffer, pos: int, count: int) -> int:
 
 
 def read_tag_count(buf: Buffer, pos: int, first: int) -> tuple[int, int]:
-    """Return the number of tagged fields and the position after it; first: its first byte, just read."""
+    """Return the number of tagged fields and the position after that number. `first` is its first byte, just read."""
     if first > 0x7F:
         first, pos = read_uvarint(buf, pos - 1)
     if first > TAGS_MAX:

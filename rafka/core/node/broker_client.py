@@ -1,9 +1,10 @@
 """Sends requests to a broker by its node id, for coordinators and the parts that call them.
 
-A request for another broker leaves through the channel of its API. A request for this broker goes straight to its
-handler on a virtual connection, without encoding, and its `Reply` is taken out of the outbox. The sender sees no
-difference: it gets one Answered or Unanswered, and never during `send`. Sender and handler share the messages of a
-local request, so neither may modify them.
+A request for another broker leaves through the *channel* of its API, which has the connection and the timeout
+(`channels.py`). A request for this broker goes straight to its handler on a virtual connection, without encoding,
+and its `Reply` is taken out of the node's outgoing effects. The sender sees no difference: it gets one Answered or
+Unanswered, and never during `send`. Sender and handler share the messages of a local request, so neither may modify
+them.
 """
 
 from collections.abc import Callable
@@ -23,7 +24,7 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, Token
 
 LOCAL_CONN: Final = ConnId(-(1 << 62) - 1)
-"""Below the ids of the forwarder's virtual connections."""
+"""The virtual connection of local requests. Its id is below those of the forwarder's virtual connections."""
 LOCAL_TIMEOUT_MS: Final = 30_000
 _THIS_BROKER: Final = ClientIdentity(ClientListener("", 0), "127.0.0.1")
 _CHANNELS: Final = {
@@ -41,15 +42,14 @@ _CHANNELS: Final = {
 
 @mutable(repr=False)
 class BrokerClient:
-    """The requests of one node to brokers.
-
-    listener: the inter-broker listener. serve: passes a local request to its handler, or returns False.
-    """
+    """The client through which one node sends requests to brokers, itself included."""
 
     out: Outbox
     image: Image
     listener: str | None
+    """The name of the inter-broker listener."""
     serve: Callable[[Requested, ClientIdentity, Now], bool]
+    """Passes a local request to its handler, or returns False if this broker is not serving."""
     is_busy: bool = False
     """Whether a turn has to call `step` and `end_turn`."""
     _open: dict[Token, tuple[Asker, int]] = field(factory=dict)
@@ -62,17 +62,17 @@ class BrokerClient:
 
     def coordinator_of(self, topic: str, key: str) -> int:
         """Return the leader of the internal topic's partition for a key; -1 if there is none."""
-        found = self.image.topic(topic)
-        if found is None or not found.partitions:
+        topic_image = self.image.topic(topic)
+        if topic_image is None or not topic_image.partitions:
             return NO_LEADER
-        return found.partitions[partition_for(key, len(found.partitions))].leader
+        return topic_image.partitions[partition_for(key, len(topic_image.partitions))].leader
 
     def send(
         self, sender: Asker, node_id: int, request: Message, channel: channels.Channel | None = None
     ) -> Token:
         """Send a request. `sender` gets the response or the failure, with the returned token.
 
-        channel: instead of the usual one of its API.
+        `channel` replaces the usual channel of the request's API.
         """
         name = type(request).__name__.removesuffix("Request")
         is_local = node_id == self.image.node_id
@@ -113,14 +113,15 @@ class BrokerClient:
         self.is_busy = bool(self._open or self._unanswered)
         if self._unserved or self._results:
             self.out.alarms.set(self._expire, MonoNs(0))
-        elif self._expire not in self.out.alarms and (at := self._timeouts.next()) is not None:
-            self.out.alarms.set(self._expire, at)
+        elif self._expire not in self.out.alarms and (timeout_at := self._timeouts.next()) is not None:
+            self.out.alarms.set(self._expire, timeout_at)
 
     def _expire(self, now: Now) -> None:
         for ticket in self._timeouts.pop_due(now.mono):
             self._results.append(Unanswered(Token(ticket), f"no answer within {LOCAL_TIMEOUT_MS} ms"))
 
     def _take_replies(self) -> None:
+        """Turn the replies to local requests into results, and remove them from the outgoing effects."""
         others: list[Effect] = []
         for effect in self.out.effects:
             if not isinstance(effect, Reply) or effect.conn != LOCAL_CONN:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class LogEvents:
-    """The parts of a node that wait for logs. member: None on a single node."""
+    """The parts of a node that wait for logs. `member` is None on a single node."""
 
     def __init__(
         self,
@@ -52,6 +52,7 @@ class LogEvents:
             partitions.history.advanced(log, partition.leader_epoch, partition.high_watermark, now)
         for waiter in released:
             waiter.committed(now)
+        # Produces that wait for proof that this broker still leads the partition.
         if partition.doubts:
             self._produces.leadership_proven(partition)
         if log.failed is not None:
@@ -62,8 +63,10 @@ class LogEvents:
             self._member.offline_replicas.failed(partition, now)
         if partition.role is not None:
             self._replicas.moved(partition, now)
+        # DeleteRecords requests that wait for the log start offset to move.
         if partition.purges:
             self._queries.moved(partition)
+        # Parked fetches of consumers, and of followers.
         if partition.readers or partition.copiers:
             self._fetches.moved(partition)
         if self._hooks.on_log_moved:

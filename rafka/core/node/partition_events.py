@@ -1,4 +1,4 @@
-"""Tells the requests and shards that wait on a partition of a change of its leader, or of its deletion."""
+"""Tells the requests and coordinators that wait on a partition when its leader changes, or when it is deleted."""
 
 from rafka.core.errors import ErrorCode
 from rafka.core.node.coordinators.table import Coordinators

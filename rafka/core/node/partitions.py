@@ -47,10 +47,12 @@ class Partitions:
     codecs: Codecs | None = None
     """For the erasures of their logs."""
     _dirty: list[Partition] = field(factory=list)
+    """The partitions to flush at the end of this turn."""
     _by_name: dict[str, dict[int, Partition]] = field(factory=dict)
     _by_id: dict[Uuid, dict[int, Partition]] = field(factory=dict)
     _by_log: dict[Log, Partition] = field(factory=dict)
     _restored: IndexCache = field(factory=IndexCache)
+    """The cache of index entries that all logs share."""
     _traffic: dict[Uuid, Traffic] = field(factory=dict)
     """The counters of each topic."""
 

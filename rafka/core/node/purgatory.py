@@ -12,7 +12,7 @@ RECHECK_MS = 1000
 
 
 class ParkedRequest(Protocol):
-    """One or more unanswered requests. ticket: set by `park`."""
+    """One or more unanswered requests that wait together. `park` sets the ticket that identifies them."""
 
     ticket: Ticket
 
@@ -54,7 +54,9 @@ class Purgatory:
     def tick(self, now: Now) -> None:
         """Hand every request whose timeout has passed back to its owner."""
         if now.mono >= self._timeouts.earliest:
-            for request, on_timeout in [self._parked.pop(one) for one in self._timeouts.pop_due(now.mono)]:
+            for request, on_timeout in [
+                self._parked.pop(ticket) for ticket in self._timeouts.pop_due(now.mono)
+            ]:
                 on_timeout(request, now)
 
     def deadline(self) -> MonoNs | None:

@@ -1,8 +1,11 @@
-"""Reads a log's batches for its tree: their leaves, and the hashes of their records.
+"""Reads a log's batches for its hash tree: their leaves, and the hashes of their records.
 
-A leaf is the hash of a batch as it was appended, without the encryption on disk, which a new key changes. Compaction
-leaves a trace in every batch that it changes. So a replica can tell from its own bytes whether a batch `is_intact`, and
-all replicas that have it intact compute the same leaf.
+A *receipt* proves that a record is in a partition. It rests on a Merkle tree with one leaf per batch, and on a
+second tree of the records within that batch.
+
+A leaf is the hash of a batch as it was appended, without the encryption on disk, which a new key changes.
+Compaction leaves a trace in every batch that it changes. So a replica can tell from its own bytes whether a batch
+`is_intact`, and all replicas that have it intact compute the same leaf.
 """
 
 from collections.abc import Iterator
@@ -27,7 +30,7 @@ _KEPT_ROWS_BYTES: Final = 1 << 20
 
 
 class ProofRefusal(RafkaError):
-    """A document cannot be given, or a tree cannot go on. The message is for the client or the operator."""
+    """A proof cannot be given, or a tree cannot grow. The message is for the client or the operator."""
 
     def __init__(self, code: ErrorCode, message: str) -> None:
         super().__init__(message)
@@ -36,10 +39,11 @@ class ProofRefusal(RafkaError):
 
 @mutable
 class RecordHashes:
-    """The hashes of the records that a batch has now, by offset. rows: the records, or some of a large batch."""
+    """The hashes of the records that a batch has now, by offset."""
 
     hashes: dict[int, bytes] = field(factory=dict)
     rows: dict[int, RecordRow] = field(factory=dict)
+    """The records themselves; of a large batch, only some."""
 
 
 def read_batches(log: Log, offset: int, size_bytes: int = ON_LOOP_BYTES) -> Script[list[Batch]]:
@@ -65,7 +69,7 @@ def first_intact_offset(log: Log, at_least: int = 0) -> Script[int]:
 
 def hash_records(batch: Batch, codecs: Codecs, wanted: int = -1) -> CpuSteps[RecordHashes]:
     """Hash the records of a batch, and keep the one at offset `wanted` in any case. Raises ProofRefusal."""
-    header, found, size_bytes = batch[1], RecordHashes(), 0
+    header, record_hashes, size_bytes = batch[1], RecordHashes(), 0
     if header.last_offset_delta >= RECORDS_MAX:
         why = f"The records of a batch of more than {RECORDS_MAX} have no receipts: send smaller batches."
         raise ProofRefusal(ErrorCode.INVALID_RECORD, why)
@@ -73,19 +77,20 @@ def hash_records(batch: Batch, codecs: Codecs, wanted: int = -1) -> CpuSteps[Rec
     try:
         for rows, run_bytes, cost in _runs(batch, codecs):
             size_bytes += run_bytes
-            some = [row[4] for row in rows]
-            offsets += some
-            found.hashes.update(zip(some, row_hashes(rows), strict=True))
+            run_offsets = [row[4] for row in rows]
+            offsets += run_offsets
+            record_hashes.hashes.update(zip(run_offsets, row_hashes(rows), strict=True))
             if size_bytes <= _KEPT_ROWS_BYTES:
-                found.rows.update(zip(some, rows, strict=True))
-            elif wanted in some:
-                found.rows[wanted] = rows[some.index(wanted)]
+                record_hashes.rows.update(zip(run_offsets, rows, strict=True))
+            elif wanted in run_offsets:
+                record_hashes.rows[wanted] = rows[run_offsets.index(wanted)]
             yield 3 * cost + run_bytes
     except CorruptRecord as error:
         raise _unreadable(error.reason) from None
+    # The offsets must increase strictly, and lie within the range that the header states.
     if not all(map(lt, [header.base_offset - 1, *offsets], [*offsets, header.last_offset + 1])):
         raise _unreadable("their offsets are out of order")
-    return found
+    return record_hashes
 
 
 def _runs(batch: Batch, codecs: Codecs) -> Iterator[tuple[list[RecordRow], int, int]]:
@@ -110,10 +115,10 @@ def tree_levels(hashes: list[bytes]) -> CpuSteps[list[list[bytes]]]:
     levels = [hashes]
     while len(below := levels[-1]) > 1:
         levels.append([])
-        for at in range(0, len(below), RUN_ITEMS):
-            some = below[at : at + RUN_ITEMS]
-            levels[-1] += parents(some)
-            yield len(some) * ITEM_NS // 2
+        for start in range(0, len(below), RUN_ITEMS):
+            hashes_of_step = below[start : start + RUN_ITEMS]
+            levels[-1] += parents(hashes_of_step)
+            yield len(hashes_of_step) * ITEM_NS // 2
     return levels
 
 

@@ -1,7 +1,8 @@
 """Merkle trees as in RFC 9162, section 2.1: roots, the shapes of proofs, and their verification.
 
-A proof is a list of the roots of spans of leaves. The spans depend only on the sizes, so a tree on disk reads just the
-perfect subtrees that `perfect_parts` names, and a tree in memory slices its leaves.
+A proof is a list of the roots of spans of leaves. The spans depend only on the sizes, so a tree on disk reads just
+the *perfect* subtrees (those whose size is a power of two) that `perfect_parts` names, and a tree in memory slices
+its leaves.
 """
 
 from collections.abc import Sequence
@@ -21,7 +22,7 @@ def node_hash(left: bytes, right: bytes) -> bytes:
 
 def parents(level: Sequence[bytes]) -> list[bytes]:
     """Return the next level of a tree. A last node without a sibling moves up unchanged."""
-    above = [sha256(b"\1" + level[at - 1] + level[at]).digest() for at in range(1, len(level), 2)]
+    above = [sha256(b"\1" + level[right - 1] + level[right]).digest() for right in range(1, len(level), 2)]
     return [*above, level[-1]] if len(level) % 2 else above
 
 
@@ -118,4 +119,5 @@ def is_consistent(earlier: int, earlier_root: bytes, size: int, root: bytes, pat
 
 
 def _middle(start: int, end: int) -> int:
+    """Return where RFC 9162 splits a span: after the largest power of two that is smaller than its size."""
     return start + (1 << (end - start - 1).bit_length() - 1)

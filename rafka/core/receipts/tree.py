@@ -1,14 +1,19 @@
-"""A partition's hash tree, stored in tiles. Memory holds its right edge, and the tiles that are not saved yet.
+"""A partition's Merkle tree, with one leaf per batch, stored in tiles.
 
-A tile has 16 entries. Those of tier 0 are leaves, and each entry of the next tier stands for a full tile:
+A *tile* has 16 entries, and so spans four levels of the binary tree. The entries of *tier* 0 are leaves, and each
+entry of the next tier stands for a full tile of the tier below:
 
     end_offset   int64     after the last batch below the entry
     epoch        int32     that batch's leader epoch
     hash         32 bytes
 
-The end offsets make the tiles a B-tree as well, so the tiles that find a batch also hold its path: one for each tier.
-A full tile never changes. Tiles are stored in the order in which they fill, each with a CRC, in files of a fixed number
-of tiles. A tile fills after all tiles below it, so old files can be deleted without harm to the later leaves.
+Memory holds the tree's right *edge*, which is the unfilled tile of each tier, and the full tiles that are not saved
+yet.
+
+The end offsets make the tiles a B-tree as well, so the tiles that find a batch also hold its path: one for each
+tier. A full tile never changes. Tiles are numbered and stored in the order in which they fill, each with a CRC, in
+files of a fixed number of tiles. A tile fills after all tiles below it, so old files can be deleted without harm to
+the later leaves.
 """
 
 from bisect import bisect_right
@@ -25,6 +30,7 @@ from rafka.core.shape import field, mutable, value
 from rafka.core.types import File, Uuid
 
 HEIGHT: Final = 4
+"""The levels of the binary tree in one tile."""
 WIDTH: Final = 1 << HEIGHT
 ENTRY: Final = Struct(">qi32s")
 STORED_TILE_BYTES: Final = WIDTH * ENTRY.size + 4
@@ -39,36 +45,39 @@ TreeEntry = tuple[int, int, bytes]
 
 @value
 class TreeLayout:
-    """Where a tree's files are. start: its first offset. file_tiles: the number of tiles in a file."""
+    """Where and how a tree's files are stored."""
 
     directory: File
     topic_id: Uuid
     start: int
+    """The tree's first offset."""
     file_tiles: int
+    """The number of tiles in a file."""
 
     def file(self, number: int, suffix: str = ".tiles") -> File:
         """Return the path of one of the tree's numbered files."""
         return File(f"{self.directory}/receipts-{self.start}-{number}{suffix}")
 
     def crc(self, number: int, data: bytes) -> bytes:
-        """Return the checksum of an item, which also covers its place."""
+        """Return the checksum of a stored item. It also covers the topic id and the item's number."""
         return crc32(data, crc32(self.topic_id + number.to_bytes(8))).to_bytes(4)
 
 
 @mutable
 class HashTree:
-    """A tree that only grows; one that must lose leaves is replaced.
-
-    edge: the unfilled tile of each tier. first: the smallest size that can be proved, a multiple of WIDTH; the tiles of
-    earlier leaves are deleted. first_offset: the end offset at that size. unsaved: full tiles, by number.
-    """
+    """A Merkle tree that only grows; one that must lose leaves is replaced."""
 
     layout: TreeLayout
     size: int = 0
+    """The number of leaves."""
     edge: list[bytes] = field(factory=list)
+    """The unfilled tile of each tier."""
     first: int = 0
+    """The smallest size that can be proved, a multiple of WIDTH. The tiles of earlier leaves are deleted."""
     first_offset: int = 0
+    """The end offset at that size."""
     unsaved: dict[int, bytes] = field(factory=dict)
+    """The full tiles that are not in a file yet, by number."""
     _tiles: dict[int, bytes] = field(factory=dict)
     _roots: dict[LeafSpan, bytes] = field(factory=dict)
 
@@ -90,6 +99,7 @@ class HashTree:
             tile = edge[tier] = edge[tier] + ENTRY.pack(end_offset, epoch, leaf)
             if len(tile) < WIDTH * ENTRY.size:
                 return
+            # The tile is full. Its root becomes the next entry of the tier above.
             self.unsaved[full_tiles(self.size - 1) + tier] = tile
             edge[tier], leaf, tier = b"", _root_in(tile, 0, WIDTH), tier + 1
 
@@ -101,22 +111,23 @@ class HashTree:
 
     def roots(self, spans: list[LeafSpan]) -> Script[list[bytes]]:
         """Return the root of each subtree."""
-        found, known = [], self._roots
+        roots, cache = [], self._roots
         for span in spans:
-            if span not in known:
+            if span not in cache:
                 parts = []
                 for part in perfect_parts(span):
-                    parts += [known.get(part) or (yield from self._perfect_root(part))]
-                known[span] = joined(parts)
-            found.append(known[span])
-        if len(known) > _CACHED_ROOTS:
+                    parts += [cache.get(part) or (yield from self._perfect_root(part))]
+                cache[span] = joined(parts)
+            roots.append(cache[span])
+        if len(cache) > _CACHED_ROOTS:
             self._roots = {}
-        return found
+        return roots
 
     def path(self, index: int, size: int) -> Script[list[bytes]]:
         """Return the roots of a leaf's `inclusion_spans`. Each tile that was full at that size gives four at once."""
         path: list[bytes] = []
         tier, slot = 0, index
+        # Climb while the tile that holds the entry was full at this size.
         while slot // WIDTH + 1 << HEIGHT * (tier + 1) <= size:
             tile = yield from self._tile(tier, slot // WIDTH)
             for height in range(HEIGHT):
@@ -133,6 +144,7 @@ class HashTree:
         """Return the end offset and the leader epoch that the tree had at a size."""
         if size == 0:
             return self.layout.start, NO_EPOCH
+        # The last leaves of that size may be in deleted tiles, so use the highest tier whose entry ends there.
         tier = ((size & -size).bit_length() - 1) // HEIGHT
         index = (size >> HEIGHT * tier) - 1
         tile = yield from self._tile(tier, index // WIDTH)
@@ -153,10 +165,10 @@ class HashTree:
 
     def leaves(self, start: int, end: int) -> Script[list[TreeEntry]]:
         """Return the entries of the leaves from index `start` to before `end`."""
-        found: list[TreeEntry] = []
+        entries: list[TreeEntry] = []
         for index in range(start // WIDTH, -(-end // WIDTH)):
-            found += ENTRY.iter_unpack((yield from self._tile(0, index)))
-        return found[start % WIDTH :][: end - start]
+            entries += ENTRY.iter_unpack((yield from self._tile(0, index)))
+        return entries[start % WIDTH :][: end - start]
 
     def edge_at(self, size: int) -> Script[list[bytes]]:
         """Return the edge that the tree had at a size."""
@@ -183,10 +195,11 @@ class HashTree:
         return root
 
     def _tile(self, tier: int, index: int) -> Script[bytes]:
-        full_at = index + 1 << HEIGHT * (tier + 1)
-        if self.size < full_at:
+        """Return the tile with this index in its tier: from the edge, from memory, or else from its file."""
+        size_when_full = index + 1 << HEIGHT * (tier + 1)
+        if self.size < size_when_full:
             return self.edge[tier]
-        number = full_tiles(full_at - 1) + tier
+        number = full_tiles(size_when_full - 1) + tier
         if tile := self.unsaved.get(number):
             return tile
         if tile := self._tiles.pop(number, None):
@@ -230,5 +243,6 @@ def edge_in(data: bytes, size: int) -> list[bytes]:
 
 
 def _root_in(tile: bytes, slot: int, count: int) -> bytes:
-    places = range(slot * ENTRY.size, (slot + count) * ENTRY.size, ENTRY.size)
-    return root_of([tile[at + _HASH_AT : at + ENTRY.size] for at in places])
+    """Return the root over `count` entries of a tile, from the entry `slot` on."""
+    positions = range(slot * ENTRY.size, (slot + count) * ENTRY.size, ENTRY.size)
+    return root_of([tile[position + _HASH_AT : position + ENTRY.size] for position in positions])

@@ -1,13 +1,17 @@
 """Keeps the hash tree of one replica in step with its log.
 
-The tree is a function of its start and of the committed, synced batches from there on. So replicas agree without a
-vote, and a head needs no sync of its own: after a crash or a fail-over the same leaves are computed again. Two things
-make that true. Retention and compaction never pass the saved tree (`RECEIPTS_HOLD`). And a replica that
-lacks a batch, or got it compacted, does not guess: it `is_blocked` until `copier.py` brings the leaves from another,
-and stays out of the ISR for that long (`LogState.lacks_originals`).
+The tree is a Merkle tree with one leaf per batch (`core/receipts/tree.py`). Receipts, the proofs that a record is
+in the partition, refer to a *head*: the tree's signed size and root.
 
-Two scripts run side by side. One reads the log: it checks the tree after a truncation, and adds leaves. The other
-changes the files: it loads, cuts, extends by copied leaves, keeps record hashes for compaction, and saves.
+The tree is a function of its start offset and of the committed, synced batches from there on. So replicas agree
+without a vote, and a head needs no sync of its own: after a crash or a fail-over the same leaves are computed
+again. Two things make that true. First, retention and compaction never pass the saved tree (`RECEIPTS_HOLD`).
+Second, a replica that lacks a batch, or got it compacted, does not guess: it `is_blocked` until `copier.py` brings
+the leaves from another replica, and stays out of the ISR for that long (`LogState.lacks_originals`).
+
+Two scripts (generators of disk operations) run side by side. One reads the log: it checks the tree after a
+truncation, and adds leaves. The other changes the files: it loads the tree, cuts it, extends it by copied leaves,
+stores the hashes of records before compaction removes them, and saves.
 """
 
 from bisect import bisect_right
@@ -58,31 +62,35 @@ class ReceiptCounts:
 
 @value
 class CopiedLeaves:
-    """Leaves from another replica that continue `onto` at `size`. base: a tree to continue instead."""
+    """Leaves from another replica, which continue the tree `onto` as it was at `size`."""
 
     onto: HashTree
     size: int
     base: HashTree | None
+    """A tree to continue in place of `onto`, or None."""
     leaves: list[TreeEntry]
     hashes: bytes
 
 
 @mutable(repr=False)
 class TreeKeeper:
-    """The tree of one replica. on_change: called when a script has ended."""
+    """The owner of one replica's hash tree."""
 
     out: Outbox
     partition: Partition
     codecs: Codecs
     counts: ReceiptCounts
     on_change: Callable[[Partition, Now], None]
+    """Called when a script has ended."""
     start: int | None = None
     """From the metadata; None while receipts are off, or the start is not decided."""
     proposal: int | None = None
     """The start that this replica would propose as leader."""
     tree: HashTree | None = None
     kept: KeptHashes = field(factory=KeptHashes)
+    """The stored hashes of single records, which outlast the compaction of their batches."""
     is_blocked: bool = False
+    """Whether the tree cannot grow from this log, and needs leaves from another replica."""
     copy_until: int = 0
     """Leaves before this offset come from the leader, because those of this log differ."""
     save_until: int = 0
@@ -95,13 +103,17 @@ class TreeKeeper:
     _saved_incidents: list[TreeIncident] = field(factory=list)
     _is_loaded: bool = False
     _checked_generation: int = -1
+    """The generation of the log with which the tree was last found to agree."""
     _cut_size: int | None = None
+    """The size to which the tree is about to be cut, if it is."""
     _copied: CopiedLeaves | None = None
     _has_copied: bool = False
     _recent: list[Batch] = field(factory=list)
+    """The batches that were hashed last, kept while clients are asking for receipts."""
     _is_reading: bool = False
     _is_writing: bool = False
     _read_at: int = 0
+    """When reading may be tried again after a failure; `_write_at` is the same for the files."""
     _write_at: int = 0
     _save_at: int = 0
     _survey_at: int = 0
@@ -184,7 +196,7 @@ class TreeKeeper:
 
     def recent_batch(self, offset: int) -> Batch | None:
         """Return the batch with an offset, if it has just been hashed."""
-        index = bisect_right(self._recent, offset, key=lambda one: one[1].base_offset) - 1
+        index = bisect_right(self._recent, offset, key=lambda batch: batch[1].base_offset) - 1
         is_here = index >= 0 and offset <= self._recent[index][1].last_offset
         return self._recent[index] if is_here else None
 
@@ -228,6 +240,7 @@ class TreeKeeper:
     # ---- reading the log -----------------------------------------------------------------------------
 
     def _next_reading(self, may_grow: bool) -> Script[None] | None:
+        """Return the script that has to read the log next, if any."""
         log, tree = self.log, self.tree
         if self.start is None:
             is_due = log.config.receipts and self.proposal is None and self.partition.following is None
@@ -247,6 +260,7 @@ class TreeKeeper:
         return self._grow(tree, self.limit) if is_due else None
 
     def _propose(self) -> Script[None]:
+        """Find the offset at which a new tree could start: the one from which every batch is intact."""
         log = self.log
         before = log.generation, log.log_start_offset
         start = yield from first_intact_offset(log)
@@ -261,6 +275,7 @@ class TreeKeeper:
             self.need_no_leaves(offset if offset > start else 0)
 
     def _grow(self, tree: HashTree, target: int) -> Script[None]:
+        """Add leaves up to the offset `target`. If the log cannot give the next one, the keeper is blocked."""
         log = self.log
         while tree.end < target and len(tree.unsaved) < UNSAVED_TILES_MAX:
             size, offset = tree.size, max(tree.end, log.log_start_offset)
@@ -290,6 +305,7 @@ class TreeKeeper:
             tree.append(end := last + 1, header.leader_epoch, leaf)
             if batch is not None and self.is_asked:
                 self._recent.append((batch, header))
+        # Keep only about ON_LOOP_BYTES of the newest batches.
         size_bytes = 0
         for index in reversed(range(len(self._recent))):
             size_bytes += len(self._recent[index][0])
@@ -302,6 +318,7 @@ class TreeKeeper:
         log, self._recent = self.log, []
         generation, low, high = log.generation, tree.first - 1, tree.size
         if not (yield from self._is_in_log(tree, high)):
+            # Search by bisection for the largest size that still agrees with the log.
             while high - low > 1:
                 middle = (low + high) // 2
                 low, high = (middle, high) if (yield from self._is_in_log(tree, middle)) else (low, middle)
@@ -329,6 +346,7 @@ class TreeKeeper:
     # ---- changing the files --------------------------------------------------------------------------
 
     def _next_change(self, now: Now) -> Script[None] | None:
+        """Return the script that has to change the tree's files next, if any."""
         log = self.log
         if not self._is_loaded:
             return self._load(self.start, now)
@@ -346,9 +364,9 @@ class TreeKeeper:
         if self.hold.compact_to < log.erasure.wanted_offset <= tree.end:
             return self._keep_hashes(tree, log.erasure.wanted_offset)
         if log.config.cleanup_compact:
-            found = survey(log, min(self.partition.last_stable_offset, tree.end), now.wall)
-            if found.is_due and found.end_offset > self.hold.compact_to:
-                return self._keep_hashes(tree, found.end_offset)
+            compaction = survey(log, min(self.partition.last_stable_offset, tree.end), now.wall)
+            if compaction.is_due and compaction.end_offset > self.hold.compact_to:
+                return self._keep_hashes(tree, compaction.end_offset)
         if self._is_save_due(tree, now):
             self._save_at = now.mono + SAVE_NS
             return self._save(tree, self.kept)
@@ -365,16 +383,16 @@ class TreeKeeper:
         return self.hold.keep_from < wanted <= tree.end
 
     def _load(self, start: int | None, now: Now) -> Script[None]:
-        log, found = self.log, None
+        log, loaded = self.log, None
         try:
-            found = None if start is None else (yield from checkpoint.load(log, start))
+            loaded = None if start is None else (yield from checkpoint.load(log, start))
         except CorruptRecord as error:
             self.out.note("error", "hash tree begun anew", log=log.directory, reason=error.reason)
-        yield from checkpoint.remove(log) if found is None else checkpoint.sweep(log, *found[:2])
+        yield from checkpoint.remove(log) if loaded is None else checkpoint.sweep(log, *loaded[:2])
         if start == self.start:
             self._is_loaded, self._checked_generation, self._save_at = True, -1, now.mono + SAVE_NS
             if start is not None:
-                tree, kept, stored = found or (checkpoint.empty_tree(log, start), KeptHashes(), [])
+                tree, kept, stored = loaded or (checkpoint.empty_tree(log, start), KeptHashes(), [])
                 self._incidents, self._saved_incidents = lasting(stored + self._incidents, 0), stored
                 self._saved(tree, kept, tree.end)
 
@@ -435,7 +453,10 @@ class TreeKeeper:
 
 
 def guarded(log: Log, script: Script[T]) -> Script[T | RafkaError]:
-    """Run a script, and return its failure as a result. It ends with its log, whose files may become another's."""
+    """Run a script, and return its failure as a result.
+
+    The script is ended when its log goes offline, because the log's files may then become those of another log.
+    """
     offline = ProofRefusal(ErrorCode.KAFKA_STORAGE_ERROR, "The log is offline.")
     try:
         return cast("T | RafkaError", (yield from until(lambda: log.is_offline, script, offline)))

@@ -1,8 +1,12 @@
 """Makes the heads, receipts and consistency proofs of one partition at its leader.
 
+All three are documents about the partition's Merkle tree, which has one leaf per batch. A *head* is the tree's
+signed size and root. A *receipt* is the path from one record to a head. A *consistency proof* shows that a later
+head extends an earlier one (RFC 9162).
+
 A request waits until the tree covers what it asks for, and a transaction's record until the transaction has ended.
-Requests are then proved one after the other, so those for one batch share its tree, and those for one size share the
-head and its signature.
+Requests are then proved one after the other, so those for one batch share the tree of its records, and those for
+one size share the head and its signature.
 """
 
 from binascii import b2a_base64
@@ -46,13 +50,15 @@ NOT_LEADER: Final = "This broker does not lead the partition."
 
 @mutable
 class ProofRequest:
-    """An open request. topic: as its client knows it. committed: no earlier head has gone beyond this offset."""
+    """An unanswered request for a document."""
 
     event: Requested
     body: DescribeProducersRequest
     topic: str
+    """The topic's name as the client knows it."""
     leader_epoch: int
     committed: int
+    """No head from before the request can have gone beyond this offset."""
     deadline: int
     is_transactional: bool = False
 
@@ -71,12 +77,13 @@ class _ProvedBatch:
 
 @mutable(repr=False)
 class Prover:
-    """The open requests of one partition. reply: sends a document, or the reason why there is none."""
+    """The prover of one partition, with its open requests."""
 
     keeper: TreeKeeper
     publisher: FactPublisher
     cluster_id: str
     reply: Callable[[Requested, ProofDocument | RafkaError], None]
+    """Sends a document, or the reason why there is none."""
     _waiting: list[ProofRequest] = field(factory=list)
     _ready: deque[ProofRequest] = field(factory=deque)
     _is_proving: bool = False
@@ -279,6 +286,7 @@ class Prover:
         if with_record and _is_erased(self.keeper.log, header, batch.records.rows[offset][0]):
             raise _removed(offset)
         index = offset - header.base_offset
+        # At each level, the sibling's index differs from the node's in the lowest bit.
         siblings = [(level, index >> height ^ 1) for height, level in enumerate(levels)]
         receipt: ProofDocument = {
             "type": "receipt",
@@ -286,7 +294,7 @@ class Prover:
             "offset": offset,
             "hash": levels[0][index].hex(),
             "index": index,
-            "path": [level[at].hex() for level, at in siblings if at < len(level)],
+            "path": [level[sibling].hex() for level, sibling in siblings if sibling < len(level)],
             "batch": {
                 "index": batch.index,
                 "leaf": batch.leaf.hex(),
@@ -323,7 +331,8 @@ class Prover:
             # Without hashes: another replica has dropped the batch.
             raise _removed(offset)
         if not header.is_intact and any(
-            hashes[at - header.base_offset] != one for at, one in records.hashes.items()
+            hashes[record_offset - header.base_offset] != record_hash
+            for record_offset, record_hash in records.hashes.items()
         ):
             raise self._changed(header)
         levels = yield from budget.run(tree_levels(hashes), log.pause)
@@ -386,12 +395,16 @@ def _because(trouble: str) -> str:
 
 
 def _in_hex(hashes: list[bytes]) -> list[str]:
-    return [one.hex() for one in hashes]
+    return [digest.hex() for digest in hashes]
 
 
 def _record(row: RecordRow, header: Header) -> ProofDocument:
     key, value, headers, timestamp, _ = row
-    size = len(key or b"") + len(value or b"") + sum(2 + len(name) + len(one or b"") for name, one in headers)
+    size = (
+        len(key or b"")
+        + len(value or b"")
+        + sum(2 + len(name) + len(header_value or b"") for name, header_value in headers)
+    )
     if size > max(ENCLOSED_BYTES_MAX, header.size_bytes):
         why = f"The record unpacks to {size} bytes, too many to enclose: ask for its receipt without it."
         raise ProofRefusal(ErrorCode.INVALID_RECORD, why)

@@ -1,4 +1,8 @@
-"""The messages of a Produce, built slot by slot at half the cost of their interpreted constructors."""
+"""Fast constructors for the messages of a Produce.
+
+The generated classes are not compiled, so setting their slots from here costs half as much as their own
+constructors.
+"""
 
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.produce_response import (

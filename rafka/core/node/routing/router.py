@@ -1,8 +1,14 @@
-"""The way of a request to its handler: identify the client, run the stages and the checks, call the handler.
+"""Routes a request to its handler: identify the client, run the stages and the checks, call the handler.
 
-`core/api_rules.py` says which family an API belongs to. Each check names the APIs that it applies to, so the chain of
-an API is computed once and a request pays for no other check. A cluster node listens before it can serve; until then
-it holds all requests but those that the cluster needs to form. Source: Kafka's `KafkaApis`, `ControllerApis`.
+A *stage* is an optional feature that sees every request and may change or refuse it, such as quotas, tenants or
+ACLs. A *check* applies only to the APIs that it names, so the chain of an API is computed once and a request pays
+for no other check. `core/api_rules.py` says which *family* an API belongs to; each family has one handler. A
+*plain* produce has one batch for one partition, and takes a fast path.
+
+A cluster node listens before it can serve; until then it holds all requests but those that the cluster needs to
+form.
+
+Source: Kafka's `KafkaApis`, `ControllerApis`.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -33,7 +39,7 @@ CheckChain = Sequence[tuple[RequestCheck, Callable[[ApiRule], bool]]]
 
 
 class Router:
-    """Routes the requests of one node. try_plain: serves a plain produce, or returns False."""
+    """Routes the requests of one node. `try_plain` serves a plain produce on the fast path, or returns False."""
 
     def __init__(
         self,
@@ -48,6 +54,7 @@ class Router:
         self.stages = stages
         self.try_plain = try_plain
         self.is_holding = is_holding
+        """Whether the node cannot serve yet, so that requests are held until `open`."""
         self.clients = clients
         self.routes: dict[int, tuple[tuple[RequestCheck, ...], RequestHandler]] = {}
         self.bulk: BulkRequests | None = None
@@ -112,6 +119,7 @@ class Router:
             self.dispatch(request, client, now)
 
     def _divides(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
+        """Offer a request to `BulkRequests`, which serves very large ones in parts; return whether it took it."""
         if self.bulk is None:
             from rafka.core.node.routing.bulk import BulkRequests
 
@@ -161,6 +169,7 @@ class Router:
         )
 
     def _try_staged(self, produce: PlainProduce, now: Now) -> bool:
+        """Serve a plain produce on the fast path if every stage allows that; return whether it was served."""
         client = self.clients.get(produce.conn)
         if client is None or produce.conn in self._on_controller_listener:
             return False
@@ -185,6 +194,7 @@ class Router:
 
 
 def _is_early(request: Requested, client: ClientIdentity) -> bool:
+    """Return whether a request may be served while the node is still starting."""
     if client.principal != ANONYMOUS and not client.listener.is_controller:
         return isinstance(request.body, ApiVersionsRequest)  # the user may turn out to belong to a tenant
     rule = RULES[request.api_key]

@@ -30,11 +30,13 @@ from rafka.core.shape import mutable
 from rafka.core.types import Now, Ticket
 
 MARKER_TIMEOUT_MS: Final = 5_000
-"""The coordinator's later requests wait behind a slow one, on the same connection."""
+"""How long a response waits for its markers. It is short, because the coordinator's later requests wait behind it."""
 
 
 @mutable
 class _DelayedMarkers:
+    """A WriteTxnMarkers request whose response waits for `missing` markers to be committed."""
+
     reply: Reply
     missing: int = 0
     ticket: Ticket = Ticket(0)
@@ -74,18 +76,18 @@ class MarkerHandler:
         assert isinstance(event.body, WriteTxnMarkersRequest)
         response = WriteTxnMarkersResponse()
         delayed = _DelayedMarkers(Reply(event.conn, event.correlation, response))
-        for asked in event.body.markers:
+        for marker in event.body.markers:
             topics = [
                 WritableTxnMarkerTopicResult(
                     name=topic.name,
                     partitions=[
-                        self._append(asked, topic.name, index, delayed, now)
+                        self._append(marker, topic.name, index, delayed, now)
                         for index in dict.fromkeys(topic.partition_indexes)
                     ],
                 )
-                for topic in asked.topics
+                for topic in marker.topics
             ]
-            response.markers.append(WritableTxnMarkerResult(producer_id=asked.producer_id, topics=topics))
+            response.markers.append(WritableTxnMarkerResult(producer_id=marker.producer_id, topics=topics))
         if delayed.missing:
             self.purgatory.park(delayed, self.respond, now, MARKER_TIMEOUT_MS)
         else:
@@ -143,6 +145,7 @@ class MarkerHandler:
 
 
 def _fencing_error(log: Log, marker: WritableTxnMarker) -> ErrorCode | None:
+    """Return the error for a marker from an outdated producer epoch or coordinator, if it is one."""
     producer_id, epoch = marker.producer_id, log.producers.epoch_of(marker.producer_id)
     # A marker of version 2 has the epoch of the next transaction, and must not end that one.
     is_next_open = marker.transaction_version >= BUMPING_VERSION and log.has_open_transaction(producer_id)

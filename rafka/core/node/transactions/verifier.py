@@ -54,12 +54,13 @@ class VerificationWaiter(Protocol):
 
 @mutable
 class Verification:
-    """One write to verify. adds: whether the producer uses protocol version 2."""
+    """One transactional write that is to be verified."""
 
     transactional_id: str
     producer: ProducerIdAndEpoch
     partitions: list[Partition]
     adds: bool
+    """Whether the producer uses protocol version 2, so that the coordinator is to add the partitions."""
     waiter: VerificationWaiter
     asked: dict[Partition, int] = field(factory=dict)
     """The partitions for which the coordinator's answer will count, with their leader epochs."""
@@ -90,26 +91,32 @@ class TransactionVerifier:
         return verdict is ErrorCode.NONE and transactional_id not in self._queues
 
     def transaction_ended(self, partition: Partition, producer_id: int) -> None:
-        """Void the answers that are on their way, after a marker that may have left the producer's epoch as it was."""
+        """Disregard the coordinator's answers that are on their way for this producer and partition.
+
+        They may be about the transaction that a marker has just ended, and the producer's epoch may not show that.
+        """
         for write in self._asked.values():
             if write.producer.producer_id == producer_id:
                 write.asked.pop(partition, None)
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Finish a write with its coordinator's answer."""
-        key = self._asked.pop(event.token).transactional_id
-        queue, verdicts = self._queues[key], _verdicts_in(event)
+        transactional_id = self._asked.pop(event.token).transactional_id
+        queue, verdicts = self._queues[transactional_id], _verdicts_in(event)
         self._finish(queue.popleft(), verdicts, now)
         while queue and not verdicts:  # each would wait as long again, while its client retries
             self._finish(queue.popleft(), verdicts, now)
-        self._continue(key, now)
+        self._continue(transactional_id, now)
 
     def _continue(self, key: str, now: Now) -> None:
+        """Finish the queued writes of an id, up to the first one for which the coordinator must be asked."""
         queue = self._queues[key]
         while queue:
             write = queue[0]
             write.asked = {
-                one: one.leader_epoch for one in write.partitions if self._known(one, write.producer) is None
+                partition: partition.leader_epoch
+                for partition in write.partitions
+                if self._known(partition, write.producer) is None
             }
             if write.asked:
                 coordinator = self.brokers.coordinator_of(TRANSACTION_STATE, key)
@@ -130,7 +137,9 @@ class TransactionVerifier:
 
     def _is_open(self, write: Verification) -> bool:
         producer_id, epoch = write.producer.producer_id, write.producer.epoch
-        return all(_verdict_of_log(one, producer_id, epoch) is ErrorCode.NONE for one in write.partitions)
+        return all(
+            _verdict_of_log(partition, producer_id, epoch) is ErrorCode.NONE for partition in write.partitions
+        )
 
     def _known(self, partition: Partition, producer: ProducerIdAndEpoch) -> ErrorCode | None:
         """Return the verdict that needs no coordinator, if there is one."""
@@ -152,7 +161,7 @@ def _verdict_of_log(partition: Partition, producer_id: int, producer_epoch: int)
 
 
 def _request_for(write: Verification) -> AddPartitionsToTxnRequest:
-    topics = grouped([(one.topic, one.index) for one in write.asked])
+    topics = grouped([(partition.topic, partition.index) for partition in write.asked])
     transaction = AddPartitionsToTxnTransaction(
         transactional_id=write.transactional_id,
         producer_id=write.producer.producer_id,
@@ -168,9 +177,9 @@ def _verdicts_in(event: PeerEvent) -> dict[TxnPartition, ErrorCode]:
         return {}
     assert isinstance(event.body, AddPartitionsToTxnResponse)
     return {
-        (topic.name, one.partition_index): _VERDICTS[one.partition_error_code]
+        (topic.name, partition_result.partition_index): _VERDICTS[partition_result.partition_error_code]
         for result in event.body.results_by_transaction
         for topic in result.topic_results
-        for one in topic.results_by_partition
-        if one.partition_error_code in _VERDICTS
+        for partition_result in topic.results_by_partition
+        if partition_result.partition_error_code in _VERDICTS
     }

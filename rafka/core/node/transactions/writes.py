@@ -1,4 +1,8 @@
-"""The two requests that write transactional records, Produce and TxnOffsetCommit, while they are verified."""
+"""The two requests that write transactional records, Produce and TxnOffsetCommit, while they are verified.
+
+Before either is served, `verifier.py` makes sure that its partitions belong to the producer's transaction
+(KIP-890).
+"""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
@@ -27,9 +31,13 @@ if TYPE_CHECKING:
     from rafka.core.node.security.authorization.stage import AuthorizationStage
 
 _ABORTABLE_PRODUCE: Final = 11
+"""The first version of Produce whose clients know TRANSACTION_ABORTABLE."""
 _ADDING_PRODUCE: Final = 12
+"""The first version of Produce that adds its partitions to the transaction by itself."""
 _ADDING_COMMIT: Final = 5
+"""The same for TxnOffsetCommit."""
 _IDS_IN_COMMIT: Final = 6
+"""The first version of TxnOffsetCommit with topic ids."""
 
 
 class TransactionalWrites:
@@ -82,14 +90,15 @@ class TransactionalWrites:
     def _names_a_partition(self, event: Requested) -> bool:
         assert isinstance(event.body, TxnOffsetCommitRequest)
         image = self._coordinators.image
-        for asked in event.body.topics:
+        for requested_topic in event.body.topics:
             topic = (
-                image.topic_by_id(asked.topic_id)
+                image.topic_by_id(requested_topic.topic_id)
                 if event.api_version >= _IDS_IN_COMMIT
-                else image.topic(asked.name)
+                else image.topic(requested_topic.name)
             )
             if topic is not None and any(
-                0 <= one.partition_index < len(topic.partitions) for one in asked.partitions
+                0 <= partition.partition_index < len(topic.partitions)
+                for partition in requested_topic.partitions
             ):
                 return True
         return False
@@ -97,6 +106,8 @@ class TransactionalWrites:
 
 @mutable
 class _WaitingProduce:
+    """A Produce that waits for its verification."""
+
     handler: ProduceHandler
     event: Requested
     validated: list[Validated]
@@ -143,6 +154,8 @@ class _WaitingProduce:
 
 @mutable
 class _WaitingCommit:
+    """A TxnOffsetCommit that waits for its verification."""
+
     coordinators: Coordinators
     event: Requested
     client: ClientIdentity

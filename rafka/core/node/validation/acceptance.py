@@ -1,4 +1,8 @@
-"""The rules for a batch that depend on the moment of its append, which may be some turns after its validation."""
+"""The rules for a batch that depend on the moment of its append, which may be some turns after its validation.
+
+A refusal that a retry may overcome is recorded with `producers.refused`, so that the producer's next batch cannot
+overtake the refused one.
+"""
 
 from rafka.core.config.log import SEGMENT_BYTES_MIN, LogConfig
 from rafka.core.errors import ErrorCode
@@ -31,9 +35,11 @@ def accept(
         and not _is_repeat(partition, header)
     ):
         partition.log.producers.refused(header, now.wall)
-        why = "follows another cluster" if partition.log.config.is_mirrored else "has read.only=true"
-        return BatchRejection(ErrorCode.POLICY_VIOLATION, f"the topic is read-only: it {why}")
+        reason = "follows another cluster" if partition.log.config.is_mirrored else "has read.only=true"
+        return BatchRejection(ErrorCode.POLICY_VIOLATION, f"the topic is read-only: it {reason}")
     refusal = partition.append_refusal(acks=acks, now=now)
+    # The partition object differs if the replica was replaced since the validation, which used the old one's
+    # settings.
     if refusal is not None or validated_for is not partition:
         partition.log.producers.refused(header, now.wall)
         return BatchRejection(refusal or ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
@@ -48,8 +54,8 @@ def accept(
         partition.log.producers.refused(header, now.wall)
         return BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, "the broker lacks the topic's encryption key")
     if len(view) > SEGMENT_BYTES_MIN and len(view) > config.segment_bytes:
-        why = f"the batch has {len(view)} bytes, but segment.bytes is {config.segment_bytes}"
-        return BatchRejection(ErrorCode.RECORD_LIST_TOO_LARGE, why)
+        reason = f"the batch has {len(view)} bytes, but segment.bytes is {config.segment_bytes}"
+        return BatchRejection(ErrorCode.RECORD_LIST_TOO_LARGE, reason)
     return timed(batch, config, now)
 
 

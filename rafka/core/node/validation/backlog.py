@@ -33,15 +33,17 @@ CLOSED_BYTES_MAX = 128 << 20
 
 @mutable
 class _Queue:
-    """The requests of one connection. steps, results: the validation of the first one, once it has started."""
+    """The Produce requests of one connection that wait for validation."""
 
     requests: deque[Requested]
     steps: CpuSteps[None] | None
+    """The validation of the first request, once it has started."""
     results: list[Validated]
+    """The results of that validation so far."""
     is_closed: bool = False
 
     def bodies(self) -> Iterator[ProduceRequest]:
-        return (one.body for one in self.requests if isinstance(one.body, ProduceRequest))
+        return (request.body for request in self.requests if isinstance(request.body, ProduceRequest))
 
 
 @mutable
@@ -56,6 +58,7 @@ class Backlog:
     waiting: dict[ConnId, None] = field(factory=dict)
     """The queues whose validation has yielded WAIT. They hold no decompressed data."""
     spent: dict[ConnId, int] = field(factory=dict)
+    """The estimated CPU time in ns that each connection has used in this turn."""
     divided: DividedProduces = field(factory=DividedProduces)
 
     def submit(self, event: Requested, now: Now) -> list[Validated] | None:
@@ -89,8 +92,8 @@ class Backlog:
 
     def resume(self, now: Now) -> Iterator[tuple[Requested, list[Validated]]]:
         """Do one turn's work, and yield the requests whose validation is complete."""
-        first = islice(self.queues.items(), ACTIVE_MAX + len(self.waiting))
-        for conn, queue in [one for one in first if one[0] not in self.waiting][:ACTIVE_MAX]:
+        front = islice(self.queues.items(), ACTIVE_MAX + len(self.waiting))
+        for conn, queue in [entry for entry in front if entry[0] not in self.waiting][:ACTIVE_MAX]:
             while queue.requests and self.spent.get(conn, 0) <= TURN_NS:
                 if queue.steps is None:
                     queue.results = []
@@ -102,6 +105,7 @@ class Backlog:
                 if self._runnable() > ACTIVE_MAX:
                     self.queues[conn] = self.queues.pop(conn)  # a waiting connection takes its place
                     break
+                # A full part of a divided request is enough work for this turn.
                 if len(queue.results) == PART_PARTITIONS:
                     break
             if not queue.requests:
@@ -129,15 +133,21 @@ class Backlog:
             self.validator.sampler.forget(conn)
 
     def _may_keep(self, queue: _Queue) -> bool:
+        """Return whether the queue of a closed connection is to be kept: it has acks=0 requests, and there is room."""
         kept = [queue, *(other for other in self.queues.values() if other.is_closed)]
-        topics = (topic for one in kept for body in one.bodies() for topic in body.topic_data)
+        topics = (topic for kept_queue in kept for body in kept_queue.bodies() for topic in body.topic_data)
         size_bytes = sum(len(data.records or b"") for topic in topics for data in topic.partition_data)
         has_room = len(kept) <= CLOSED_MAX and size_bytes <= CLOSED_BYTES_MAX
         return has_room and any(body.acks == 0 for body in queue.bodies())
 
     def clear(self) -> list[tuple[Requested, list[Validated]]]:
         """Drop all requests for a shutdown. Return the parts of divided ones, with a refusal for each batch."""
-        parts = [one for queue in self.queues.values() for one in queue.requests if self.divided.has(one)]
+        parts = [
+            request
+            for queue in self.queues.values()
+            for request in queue.requests
+            if self.divided.has(request)
+        ]
         self.queues.clear()
         self.waiting.clear()
         refusal: Validated = None, None, BatchRejection(ErrorCode.NOT_LEADER_OR_FOLLOWER, "")

@@ -18,10 +18,12 @@ PART_PARTITIONS = 100
 
 @mutable
 class _DividedProduce:
-    """response: shared by the parts, which add their topics in order. missing: the parts that have not ended."""
+    """A Produce request that was divided into parts."""
 
     response: ProduceResponse
+    """Shared by the parts, which add their topics in order."""
     missing: int
+    """The number of parts that have not ended."""
 
 
 @mutable
@@ -88,14 +90,14 @@ def _cut(topics: list[TopicProduceData]) -> list[list[TopicProduceData]]:
     parts: list[list[TopicProduceData]] = [[]]
     room = PART_PARTITIONS
     for topic in topics:
-        partitions, at = topic.partition_data, 0
-        while len(partitions) - at > room:
+        partitions, start = topic.partition_data, 0
+        while len(partitions) - start > room:
             if room:
-                parts[-1].append(topic_data(topic.name, topic.topic_id, partitions[at : at + room]))
+                parts[-1].append(topic_data(topic.name, topic.topic_id, partitions[start : start + room]))
             parts.append([])
-            at, room = at + room, PART_PARTITIONS
-        parts[-1].append(topic_data(topic.name, topic.topic_id, partitions[at:]))
-        room -= len(partitions) - at
+            start, room = start + room, PART_PARTITIONS
+        parts[-1].append(topic_data(topic.name, topic.topic_id, partitions[start:]))
+        room -= len(partitions) - start
     return parts
 
 

@@ -1,8 +1,9 @@
 """Chooses the batches whose records are read under `record.validation=auto`.
 
 Reading records may take a fixed share of the broker's time. A broker with little traffic therefore reads every
-batch, and a busy one reads samples. A reserve is kept for connections without a recent sample, so that a busy producer
-does not hide a quiet one. After one faulty sample, every batch of that connection is read.
+batch, and a busy one reads samples. A reserve is kept for connections without a recent sample, so that a busy
+producer does not hide a quiet one. After one faulty sample the connection is a *suspect*, and all its batches are
+read.
 
 The budget is a token bucket, kept as the time at which it is full again. See docs/decisions/0031.
 """
@@ -15,10 +16,13 @@ from rafka.core.types import ConnId
 SHARE = 33
 """Samples take one part in this many of the time."""
 BURST_NS = SECOND
+"""The size of the bucket: samples are taken while it will be full again within this time."""
 RESERVE_NS = SECOND
+"""The additional allowance of a connection that has had no sample for RECENT_NS."""
 DEBT_NS_MAX = 10 * SECOND
 RECENT_NS = 10 * SECOND
 PAUSE_NS = SECOND // 10
+"""How long a connection is not considered again after the budget was found empty."""
 SAMPLE_BOUNDS = Bounds(batch_bytes=16 << 20, record_bytes=16 << 20)
 SAMPLE_RECORDS_MAX = 100_000
 

@@ -1,7 +1,8 @@
-"""Validates the batches of a Produce request, in steps, before any of them is appended.
+"""Validates the batches of a Produce request before any of them is appended.
 
-The rules are in `core/record/validate.py`. Validation changes neither the request nor a log, so it can be abandoned
-and started again.
+The rules are in `core/record/validate.py`. Validation is a generator that yields the estimated CPU time of each
+*step*, so that `backlog.py` can spread it over several turns of the event loop. It changes neither the request nor
+a log, so it can be abandoned and started again.
 """
 
 from collections.abc import Callable
@@ -41,7 +42,7 @@ SMALL_BYTES = 16 << 10
 """Up to this size a batch may be validated without steps."""
 _WARNING_NS = 60_000_000_000
 _OUTGROWN = f"compression.type has grown the request's earlier batches by {UNPACK_LIMIT}: send this one again"
-"""Goes with an error that every producer retries."""
+"""The message for a batch that is refused to bound the memory of its request. Every producer retries its error."""
 
 Validated = tuple[Partition | None, Header | None, Batch | BatchRejection]
 """The partition whose settings were applied, the header as sent (None: unreadable), and the batch to store."""
@@ -68,9 +69,9 @@ class Validator:
         may_sample = now.mono >= self.sampler.paused_until.get(event.conn, 0)
         grown_bytes = 0  # the results stay in memory until the last one is ready
         for topic in request.topic_data:
-            found = self.partitions.by_id(topic.topic_id) if by_id else self.partitions.by_name(topic.name)
+            hosted = self.partitions.by_id(topic.topic_id) if by_id else self.partitions.by_name(topic.name)
             for data in topic.partition_data:
-                partition = None if found is None else found.get(data.index)
+                partition = None if hosted is None else hosted.get(data.index)
                 records = data.records
                 if not isinstance(records, memoryview) or records.readonly:
                     records = memoryview(bytearray(records or b""))  # the log writes the offset in place
@@ -80,6 +81,7 @@ class Validator:
                     continue
                 header = batch[1]
                 if partition is not None:
+                    # A batch without attributes is neither transactional nor compressed.
                     refused = _unsupported(header, request, event.api_version) if header.attributes else None
                     if self.takeovers is not None and refused is None:
                         refused = yield from self.takeovers.wait(
@@ -104,9 +106,11 @@ class Validator:
     def validate_at_once(
         self, conn: ConnId, partition: Partition, batch: Batch, now: Now, spare_ns: int
     ) -> tuple[Batch | None, int]:
-        """Like `validate`, without steps, for one batch with a valid header. Return the batch to store and the cost.
+        """Like `validate`, without steps, for one batch with a valid header. Return the batch to store and the
+        cost.
 
-        None, at no cost: it needs `validate`, because it is faulty or may cost more than `spare_ns`.
+        The result is (None, 0) if the batch needs `validate`, because it is faulty or may cost more than
+        `spare_ns`.
         """
         view, header = batch
         config = partition.log.config
@@ -128,6 +132,7 @@ class Validator:
         return result, cost
 
     def _check_usual(self, partition: Partition, batch: Batch, now: Now) -> int:
+        """Try the cheap check of the usual batch, and return its cost; 0 if the full check is needed."""
         config = partition.log.config
         return (
             0
@@ -161,7 +166,10 @@ class Validator:
         return result
 
     def _warn_of_limit(self, topic: str, rejection: BatchRejection, now: Now) -> None:
-        """Tell the operator, since most producers show only the code, which suggests max.message.bytes."""
+        """Log a batch that is too large, at most once a minute.
+
+        Most producers show only the error code, which wrongly suggests that max.message.bytes is the limit.
+        """
         if now.mono >= self._warn_at:
             self._warn_at = now.mono + _WARNING_NS
             why = f"{rejection.message}; what the broker unpacks follows its {UNPACK_LIMIT}"
@@ -198,7 +206,7 @@ def _checks_schemas(config: LogConfig) -> bool:
 
 
 def _is_unchanged(result: Batch | BatchRejection, batch: Batch) -> bool:
-    """Compare the parts, because a pair has no identity in compiled code."""
+    """Return whether `result` is the batch itself. A tuple has no identity in compiled code, so compare its parts."""
     return not isinstance(result, BatchRejection) and result[0] is batch[0] and result[1] is batch[1]
 
 
