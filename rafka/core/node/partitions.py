@@ -149,7 +149,8 @@ class Partitions:
         if not partition.is_dirty:
             self.mark(partition)
         offset = partition.append(batches, now)
-        if batches[0][1].is_control:  # a marker is not the previous writer's
+        # The history attributes an offset to the last recorded writer, and a marker is not that client's.
+        if batches[0][1].is_control:
             self.history.appended(partition.log, partition.leader_epoch, offset, ConnId(0), None, -1, now)
         return offset
 

@@ -98,12 +98,14 @@ class MarkerHandler:
         self.coordinators.out.effects.append(delayed.reply)
 
     def _append(
-        self, asked: WritableTxnMarker, topic: str, index: int, delayed: _DelayedMarkers, now: Now
+        self, requested_marker: WritableTxnMarker, topic: str, index: int, delayed: _DelayedMarkers, now: Now
     ) -> WritableTxnMarkerPartitionResult:
         partitions = self.coordinators.partitions
         partition = partitions.find(topic, index)
         refusal = (
-            self.hints.refusal(topic, index) if partition is None else self._refusal(partition, asked, now)
+            self.hints.refusal(topic, index)
+            if partition is None
+            else self._refusal(partition, requested_marker, now)
         )
         result = WritableTxnMarkerPartitionResult(
             partition_index=index, error_code=refusal or ErrorCode.REQUEST_TIMED_OUT
@@ -111,29 +113,33 @@ class MarkerHandler:
         if partition is None or refusal:
             return result
         log = partition.log
-        if log.config.is_read_only and not log.has_open_transaction(asked.producer_id):
-            # Its end must stand still for a mirror's promotion. An earlier marker may be uncommitted yet.
-            self.verifier.transaction_ended(partition, asked.producer_id)
+        if log.config.is_read_only and not log.has_open_transaction(requested_marker.producer_id):
+            # The end of a read-only log must not move, because a mirror's promotion depends on it, so no marker is
+            # appended. Success must still wait until an earlier marker is committed.
+            self.verifier.transaction_ended(partition, requested_marker.producer_id)
             is_committed = partition.high_watermark == log.log_end_offset
             result.error_code = ErrorCode.NONE if is_committed else ErrorCode.NOT_ENOUGH_REPLICAS
             return result
-        producer = ProducerIdAndEpoch(asked.producer_id, asked.producer_epoch)
-        marker = TransactionMarker(producer, asked.transaction_result, asked.coordinator_epoch)
+        producer = ProducerIdAndEpoch(requested_marker.producer_id, requested_marker.producer_epoch)
+        marker = TransactionMarker(
+            producer, requested_marker.transaction_result, requested_marker.coordinator_epoch
+        )
         batch = memoryview(build_marker(marker, now.wall))
         partitions.append(partition, [(batch, Header(batch))], now)
-        if asked.transaction_version < BUMPING_VERSION:
-            self.verifier.transaction_ended(partition, asked.producer_id)
+        if requested_marker.transaction_version < BUMPING_VERSION:
+            self.verifier.transaction_ended(partition, requested_marker.producer_id)
         self.coordinators.marker_appended(partition, marker)
         partition.acks.wait(partition.log.log_end_offset, _MarkerAppend(self, delayed, result))
         delayed.missing += 1
         return result
 
-    def _refusal(self, partition: Partition, asked: WritableTxnMarker, now: Now) -> ErrorCode | None:
-        if asked.producer_id < 0 or asked.producer_epoch < 0:
+    def _refusal(self, partition: Partition, marker: WritableTxnMarker, now: Now) -> ErrorCode | None:
+        if marker.producer_id < 0 or marker.producer_epoch < 0:
             return ErrorCode.INVALID_REQUEST
         if partition.topic == AUDIT_TOPIC:
-            return ErrorCode.INVALID_TOPIC_EXCEPTION  # a marker would break its chain
-        if partition.log.config.is_mirrored:  # its transactions are the source's; this code ends the retries
+            return ErrorCode.INVALID_TOPIC_EXCEPTION  # a marker would break the audit log's hash chain
+        # A mirrored log has only its source's transactions. This error code ends the coordinator's retries.
+        if partition.log.config.is_mirrored:
             return ErrorCode.INVALID_PRODUCER_EPOCH
         if partition.log.transactions is None and not has_coordinator(
             TRANSACTION_STATE, self.coordinators.image
@@ -141,7 +147,7 @@ class MarkerHandler:
             return ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT  # an older follower would stop at the marker
         partition.log.end_pause()
         refusal = partition.append_refusal(acks=-1, now=now) or self.coordinators.marker_refusal(partition)
-        return refusal or _fencing_error(partition.log, asked)
+        return refusal or _fencing_error(partition.log, marker)
 
 
 def _fencing_error(log: Log, marker: WritableTxnMarker) -> ErrorCode | None:

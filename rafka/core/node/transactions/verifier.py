@@ -104,13 +104,14 @@ class TransactionVerifier:
         transactional_id = self._asked.pop(event.token).transactional_id
         queue, verdicts = self._queues[transactional_id], _verdicts_in(event)
         self._finish(queue.popleft(), verdicts, now)
-        while queue and not verdicts:  # each would wait as long again, while its client retries
+        # If the coordinator gave no verdict, fail the queued writes too: each would wait as long again.
+        while queue and not verdicts:
             self._finish(queue.popleft(), verdicts, now)
         self._continue(transactional_id, now)
 
-    def _continue(self, key: str, now: Now) -> None:
+    def _continue(self, transactional_id: str, now: Now) -> None:
         """Finish the queued writes of an id, up to the first one for which the coordinator must be asked."""
-        queue = self._queues[key]
+        queue = self._queues[transactional_id]
         while queue:
             write = queue[0]
             write.asked = {
@@ -119,11 +120,11 @@ class TransactionVerifier:
                 if self._known(partition, write.producer) is None
             }
             if write.asked:
-                coordinator = self.brokers.coordinator_of(TRANSACTION_STATE, key)
+                coordinator = self.brokers.coordinator_of(TRANSACTION_STATE, transactional_id)
                 self._asked[self.brokers.send(self, coordinator, _request_for(write))] = write
                 return
             self._finish(queue.popleft(), {}, now)
-        del self._queues[key]
+        del self._queues[transactional_id]
 
     def _finish(self, write: Verification, verdicts: Mapping[TxnPartition, ErrorCode], now: Now) -> None:
         errors = {}

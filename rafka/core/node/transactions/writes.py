@@ -59,8 +59,8 @@ class TransactionalWrites:
                 and header is not None
                 and header.is_transactional
                 and not isinstance(batch, BatchRejection)
-                and partition.topic
-                != AUDIT_TOPIC  # it refuses the batch, and would refuse the marker for ever
+                # The audit topic refuses the batch, and would refuse the transaction's marker for ever.
+                and partition.topic != AUDIT_TOPIC
             ):
                 producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
                 partitions.append(partition)

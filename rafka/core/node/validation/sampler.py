@@ -64,7 +64,7 @@ class Sampler:
 
     def exempt(self, conn: ConnId) -> None:
         """Take no samples of a connection whose batches the broker builds itself."""
-        self.paused_until[conn] = 1 << 61
+        self.paused_until[conn] = 1 << 61  # for ever
 
     def forget(self, conn: ConnId) -> None:
         """Drop the state of a closed connection."""
