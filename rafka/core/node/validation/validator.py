@@ -147,6 +147,7 @@ class Validator:
     def _read(
         self, conn: ConnId, partition: Partition, batch: Batch, now: Now
     ) -> CpuSteps[Batch | BatchRejection]:
+        """Read and check every record of a batch, including its schema if the topic validates schemas."""
         config = partition.log.config
         result = yield from check_records(
             batch, config, self.codecs, now.wall, bounds_of(config), partition.topic
@@ -178,6 +179,7 @@ class Validator:
     def _sample(
         self, conn: ConnId, partition: Partition, batch: Batch, now: Now
     ) -> CpuSteps[Batch | BatchRejection]:
+        """Check a batch as a sample, and charge the work to the budget of the sampler."""
         if cost := self._check_usual(partition, batch, now):
             self.sampler.charge(conn, cost, now.mono)
             yield cost
