@@ -92,6 +92,13 @@ OURS: dict[str, list[Json]] = {
     "ListOffsetsPartitionResponse": [
         {"name": "ProducerSnapshot", "type": "bytes", "tag": 10_000, "versions": "6+", "ignorable": True}
     ],
+    "MetadataRequest": [
+        {"name": "WithHistory", "type": "bool", "tag": 10_000, "versions": "10+", "ignorable": True}
+    ],
+    "MetadataResponseTopic": [
+        {"name": "EarlierIds", "type": "[]uuid", "tag": 10_000, "versions": "10+", "ignorable": True},
+        {"name": "IsMirrored", "type": "bool", "tag": 10_001, "versions": "10+", "ignorable": True},
+    ],
     "OffsetCommitRequestPartition": [
         {
             "name": "ExpectedOffset",

@@ -112,10 +112,17 @@ class Consumer(AsyncClient[ConsumerMachine]):
         self.machine.resume(partitions)
         self._driver.schedule_turn()
 
-    def seek(self, place: TopicPartition, offset: int) -> None:
-        """Set the offset of the next record to read."""
-        self.machine.seek(place, offset)
+    def seek(self, place: TopicPartition, offset: int, leader_epoch: int = -1) -> None:
+        """Set the offset of the next record to read.
+
+        With the `leader_epoch` of the record before it, the consumer notices a truncation below that offset.
+        """
+        self.machine.seek(place, offset, leader_epoch)
         self._driver.schedule_turn()
+
+    def leader_epoch_before(self, place: TopicPartition, offset: int) -> int:
+        """Return the leader epoch of the record before an offset that was read since the last seek; else -1."""
+        return self.machine.leader_epoch_before(place, offset)
 
     def seek_to_beginning(self, *partitions: TopicPartition) -> None:
         """Seek to the first offset of these partitions, by default of all assigned ones."""

@@ -10,7 +10,7 @@ from rafka.client.consumer.callbacks import Callback, Notice, callbacks_of
 from rafka.client.consumer.machine import CommitArgument, ConsumerMachine
 from rafka.client.drivers.factory import make_consumer, make_share_consumer
 from rafka.client.drivers.system import SYSTEM, ClientEnvironment, seconds_left
-from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
+from rafka.client.offsets import OffsetAndTimestamp, Position, TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.settings import (
     EARLIEST,
@@ -117,9 +117,16 @@ class Consumer(BlockingClient[ConsumerMachine]):
         """Resume paused partitions."""
         self._do(lambda: self.machine.resume(partitions))
 
-    def seek(self, place: TopicPartition, offset: int) -> None:
-        """Set the offset of the next record to read."""
-        self._do(lambda: self.machine.seek(place, offset))
+    def seek(self, place: TopicPartition, offset: int, leader_epoch: int = -1) -> None:
+        """Set the offset of the next record to read.
+
+        With the `leader_epoch` of the record before it, the consumer notices a truncation below that offset.
+        """
+        self._do(lambda: self.machine.seek(place, offset, leader_epoch))
+
+    def leader_epoch_before(self, place: TopicPartition, offset: int) -> int:
+        """Return the leader epoch of the record before an offset that was read since the last seek; else -1."""
+        return self._do(lambda: self.machine.leader_epoch_before(place, offset))
 
     def seek_to_beginning(self, *partitions: TopicPartition) -> None:
         """Seek to the first offset of these partitions, by default of all assigned ones."""
@@ -140,6 +147,10 @@ class Consumer(BlockingClient[ConsumerMachine]):
     def committed(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return the group's committed offsets. Partitions without one are left out."""
         return self._wait(lambda: self.machine.committed(partitions, self._now()))
+
+    def committed_positions(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, Position]:
+        """Like `committed`, with the leader epoch that was committed with each offset."""
+        return self._wait(lambda: self.machine.committed_positions(partitions, self._now()))
 
     def offsets_for_times(
         self, times: Mapping[TopicPartition, int]

@@ -158,10 +158,18 @@ class ConsumerMachine(ClientMachine):
         for partition in partitions:
             self._state_of(partition).is_paused = False
 
-    def seek(self, place: TopicPartition, offset: int) -> None:
-        """Set the offset of the next record to read. Raises ClientError if the partition is not assigned."""
-        self._state_of(place).seek(offset)
+    def seek(self, place: TopicPartition, offset: int, leader_epoch: int = -1) -> None:
+        """Set the offset of the next record to read. Raises ClientError if the partition is not assigned.
+
+        With the `leader_epoch` of the record before it, the consumer notices a truncation below that offset.
+        """
+        self._state_of(place).seek(offset, leader_epoch)
         self._forget_offset_error()
+
+    def leader_epoch_before(self, place: TopicPartition, offset: int) -> int:
+        """Return the leader epoch of the record before an offset that was read since the last seek; else -1."""
+        state = self._assigned.get(place)
+        return -1 if state is None else state.at(offset).leader_epoch
 
     def seek_to(self, partitions: Iterable[TopicPartition], timestamp: int) -> None:
         """Seek to the start (EARLIEST), the end (LATEST) or the first record at a timestamp."""
@@ -278,6 +286,11 @@ class ConsumerMachine(ClientMachine):
         """Return the group's committed offsets. Partitions without one are left out."""
         topic_partitions = [TopicPartition(*partition) for partition in partitions]
         return self.run(_committed(self._with_group(), topic_partitions), now, "the committed offsets")
+
+    def committed_positions(self, partitions: Iterable[TopicPartition], now: Now) -> Pending[Positions]:
+        """Like `committed`, with the leader epoch that was committed with each offset."""
+        topic_partitions = [TopicPartition(*partition) for partition in partitions]
+        return self.run(self._with_group().committed(topic_partitions), now, "the committed offsets")
 
     def offsets_for(
         self, times: Mapping[TopicPartition, int], now: Now

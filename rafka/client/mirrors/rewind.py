@@ -37,6 +37,7 @@ from rafka.client.mirrors.verify import unconfirmed_offsets
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, Position, TopicPartition
+from rafka.client.positions import look_up_histories
 from rafka.client.script import Steps, call
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
@@ -68,6 +69,7 @@ from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, LENGTH_MAX
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import evolve, field, value
+from rafka.core.types import Uuid
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
 SAVED_HEADER: Final = "rafka.unmirrored.from"
@@ -166,9 +168,13 @@ def reverse(
     if stopped:
         yield from freeze(TARGET, [stopped_topic.name for stopped_topic in stopped], [])
     yield from _lower_cuts(cuts, stopped)
+    names = [stopped_topic.name for stopped_topic in stopped]
+    histories = (yield from at(SOURCE, look_up_histories, names)) if names else {}
+    earlier_ids = {topic: list(map(Uuid, history.earlier_ids)) for topic, history in histories.items()}
     rewound = [
         AlteredMirrorTopic(
             name=stopped_topic.name,
+            earlier_ids=earlier_ids.get(stopped_topic.name, []),
             source_topic_id=stopped_topic.topic_id,
             origins=[source_id],
             source_epoch=stopped_topic.failover_epoch,

@@ -28,7 +28,7 @@ class MirrorSettingChange(Message):
 
 
 class AlteredMirrorTopic(Message):
-    __slots__ = ("name", "source_topic_id", "origins", "offsets", "source_epoch")
+    __slots__ = ("name", "source_topic_id", "origins", "offsets", "source_epoch", "earlier_ids")
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
@@ -37,6 +37,7 @@ class AlteredMirrorTopic(Message):
         ("origins", "[]string", None, "0+", "", "", (), False),
         ("offsets", "[]int64", None, "0+", "", "", (), False),
         ("source_epoch", "int32", None, "0+", "", "", 0, False),
+        ("earlier_ids", "[]uuid", None, "0+", "", "0:0+", (), False),
     )
 
     def __init__(
@@ -47,12 +48,14 @@ class AlteredMirrorTopic(Message):
         origins: list[str] | None = None,
         offsets: list[int] | None = None,
         source_epoch: int = 0,
+        earlier_ids: list[Uuid] | None = None,
     ) -> None:
         self.name: str = name
         self.source_topic_id: Uuid = source_topic_id
         self.origins: list[str] = [] if origins is None else origins
         self.offsets: list[int] = [] if offsets is None else offsets
         self.source_epoch: int = source_epoch
+        self.earlier_ids: list[Uuid] = [] if earlier_ids is None else earlier_ids
 
 
 class AlterMirrorRequest(Message):

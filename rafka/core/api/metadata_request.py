@@ -33,6 +33,7 @@ class MetadataRequest(Message):
         "allow_auto_topic_creation",
         "include_cluster_authorized_operations",
         "include_topic_authorized_operations",
+        "with_history",
     )
     API_KEY: ClassVar[int] = 3
     VERSIONS = range(0, 14)
@@ -42,6 +43,7 @@ class MetadataRequest(Message):
         ("allow_auto_topic_creation", "bool", None, "4+", "", "", True, False),
         ("include_cluster_authorized_operations", "bool", None, "8-10", "", "", False, False),
         ("include_topic_authorized_operations", "bool", None, "8+", "", "", False, False),
+        ("with_history", "bool", None, "10+", "", "10000:10+", False, True),
     )
 
     def __init__(
@@ -51,8 +53,10 @@ class MetadataRequest(Message):
         allow_auto_topic_creation: bool = True,
         include_cluster_authorized_operations: bool = False,
         include_topic_authorized_operations: bool = False,
+        with_history: bool = False,
     ) -> None:
         self.topics: list[MetadataRequestTopic] | None = [] if isinstance(topics, Unset) else topics
         self.allow_auto_topic_creation: bool = allow_auto_topic_creation
         self.include_cluster_authorized_operations: bool = include_cluster_authorized_operations
         self.include_topic_authorized_operations: bool = include_topic_authorized_operations
+        self.with_history: bool = with_history

@@ -83,6 +83,8 @@ class MetadataResponseTopic(Message):
         "is_internal",
         "partitions",
         "topic_authorized_operations",
+        "earlier_ids",
+        "is_mirrored",
     )
     VERSIONS = range(0, 14)
     FLEXIBLE_FROM = 9
@@ -93,6 +95,8 @@ class MetadataResponseTopic(Message):
         ("is_internal", "bool", None, "1+", "", "", False, True),
         ("partitions", "[]struct", MetadataResponsePartition, "0+", "", "", (), False),
         ("topic_authorized_operations", "int32", None, "8+", "", "", -2147483648, False),
+        ("earlier_ids", "[]uuid", None, "10+", "", "10000:10+", (), True),
+        ("is_mirrored", "bool", None, "10+", "", "10001:10+", False, True),
     )
 
     def __init__(
@@ -104,6 +108,8 @@ class MetadataResponseTopic(Message):
         is_internal: bool = False,
         partitions: list[MetadataResponsePartition] | None = None,
         topic_authorized_operations: int = -2147483648,
+        earlier_ids: list[Uuid] | None = None,
+        is_mirrored: bool = False,
     ) -> None:
         self.error_code: int = error_code
         self.name: str | None = name
@@ -111,6 +117,8 @@ class MetadataResponseTopic(Message):
         self.is_internal: bool = is_internal
         self.partitions: list[MetadataResponsePartition] = [] if partitions is None else partitions
         self.topic_authorized_operations: int = topic_authorized_operations
+        self.earlier_ids: list[Uuid] = [] if earlier_ids is None else earlier_ids
+        self.is_mirrored: bool = is_mirrored
 
 
 class MetadataResponse(Message):

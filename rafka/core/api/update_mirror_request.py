@@ -28,7 +28,15 @@ class SourceTopicSetting(Message):
 
 
 class SourceTopic(Message):
-    __slots__ = ("name", "topic_id", "origins", "replication_factor", "leader_epochs", "settings")
+    __slots__ = (
+        "name",
+        "topic_id",
+        "origins",
+        "replication_factor",
+        "leader_epochs",
+        "settings",
+        "earlier_ids",
+    )
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
@@ -38,6 +46,7 @@ class SourceTopic(Message):
         ("replication_factor", "int16", None, "0+", "", "", 0, False),
         ("leader_epochs", "[]int32", None, "0+", "", "", (), False),
         ("settings", "[]struct", SourceTopicSetting, "0+", "0+", "", None, False),
+        ("earlier_ids", "[]uuid", None, "0+", "", "0:0+", (), False),
     )
 
     def __init__(
@@ -49,6 +58,7 @@ class SourceTopic(Message):
         replication_factor: int = 0,
         leader_epochs: list[int] | None = None,
         settings: list[SourceTopicSetting] | None = None,
+        earlier_ids: list[Uuid] | None = None,
     ) -> None:
         self.name: str = name
         self.topic_id: Uuid = topic_id
@@ -56,6 +66,7 @@ class SourceTopic(Message):
         self.replication_factor: int = replication_factor
         self.leader_epochs: list[int] = [] if leader_epochs is None else leader_epochs
         self.settings: list[SourceTopicSetting] | None = settings
+        self.earlier_ids: list[Uuid] = [] if earlier_ids is None else earlier_ids
 
 
 class SourceAcl(Message):

@@ -22,6 +22,7 @@ from rafka.core.metadata.image import BROKER, MIRROR, NO_BROKER, NO_LEADER, RECE
 from rafka.core.metadata.opaque_records import ERASURE
 from rafka.core.metadata.records import decode, encode
 from rafka.core.metadata.snapshot import records_of_image
+from rafka.core.metadata.topics.histories import earlier_ids, history_record
 from rafka.core.metadata.topics.names import AUDIT_TOPIC, INTERNAL_TOPICS, REMOTE_EXTENTS, TRANSACTION_STATE
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_record import PartitionRecord
@@ -143,6 +144,11 @@ def _restored_records(
             yield replaced(record, name=IS_TIERED)
         elif _is_restored(record, old):
             yield record
+    for name in old.topics:
+        if ids := earlier_ids(
+            old, name
+        ):  # the mirror's marks, which are not restored, may be their only source
+            yield history_record(name, ids)
     yield ProducerIdsRecord(broker_id=NO_BROKER, next_producer_id=old.next_producer_id)
 
 

@@ -15,13 +15,17 @@ from collections.abc import Hashable
 from typing import Any
 
 from rafka.core.api import APIS
+from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 from rafka.core.api.broker_registration_response import BrokerRegistrationResponse
 from rafka.core.api.fetch_request import FetchPartition
+from rafka.core.api.metadata_request import MetadataRequest
+from rafka.core.api.metadata_response import MetadataResponseTopic
 from rafka.core.api.produce_request import ProduceRequest
+from rafka.core.api.update_mirror_request import SourceTopic
 from rafka.core.append import AppendOptions, AppendResult
 from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.config.broker import AUTO_UPGRADE
@@ -88,6 +92,10 @@ MIGRATED_SOURCES = (RELEASED_SOURCE, SECOND_SOURCE, THIRD_SOURCE)
 
 ADDED: AddedFields = {
     ApiVersionsRequest: lambda: {"transport": ""},
+    MetadataRequest: lambda: {"with_history": False},
+    MetadataResponseTopic: lambda: {"earlier_ids": [], "is_mirrored": False},
+    AlteredMirrorTopic: lambda: {"earlier_ids": []},
+    SourceTopic: lambda: {"earlier_ids": []},
     NativeSession: lambda: {"_has_input_ended": False},
     Feed: lambda: {"hint": b""},
     ApiVersionsResponse: lambda: {"transport": ""},

@@ -55,6 +55,7 @@ from rafka.core.metadata.mirrors.model import (
     topics_of,
 )
 from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch, without_facts
+from rafka.core.metadata.topics.histories import earlier_ids, history_record
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.core.stored.remove_topic_record import RemoveTopicRecord
@@ -282,6 +283,7 @@ def _adopt(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Messag
     if wanted.source_topic_id == ZERO_UUID or min(wanted.offsets) < 0 or not is_named:
         raise _Refused(f"{name} needs a source, and an offset for every partition.")
     after = {key: text for key, text in overrides.items() if key != READ_ONLY}
-    return config_changes(
-        TOPIC, name, overrides, after | topic_marks(mirror, wanted.source_topic_id, wanted.origins)
-    )
+    after |= topic_marks(mirror, wanted.source_topic_id, wanted.origins)
+    own_ids = earlier_ids(image, name) or [image.topics[name].topic_id]
+    history = history_record(name, [*wanted.earlier_ids, *own_ids, wanted.source_topic_id])
+    return [*config_changes(TOPIC, name, overrides, after), history]

@@ -46,6 +46,7 @@ from rafka.core.metadata.topics.creation import (
     partition_record,
     plan_topic,
 )
+from rafka.core.metadata.topics.histories import history_record
 from rafka.core.metadata.topics.placement import place
 from rafka.core.security.acl.wire import acl_of
 from rafka.core.shape import evolve
@@ -155,9 +156,11 @@ def _create(
     if isinstance(plan, Refusal):
         return plan
     image = TopicImage(name, plan.topic.topic_id, _ahead(plan.topic.partitions, wanted))
-    return TopicPlan(
-        image, {**plan.configs, **topic_marks(mirror.name, wanted.topic_id, wanted.origins)}
-    ).records()
+    marks = topic_marks(mirror.name, wanted.topic_id, wanted.origins)
+    records = TopicPlan(image, {**plan.configs, **marks}).records()
+    if wanted.earlier_ids:
+        records.append(history_record(name, [*wanted.earlier_ids, wanted.topic_id]))
+    return records
 
 
 def _followed(mirror: Mirror, wanted: SourceTopic) -> dict[str, str]:

@@ -16,6 +16,7 @@ from rafka.core.api.metadata_response import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
+from rafka.core.config.topic import MIRROR_STATE, STOPPED
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.authorized_operations import ON_CLUSTER, ON_TOPIC
@@ -25,6 +26,7 @@ from rafka.core.metadata.nodes.addresses import addresses, controller_id, endpoi
 from rafka.core.metadata.nodes.directories import is_online
 from rafka.core.metadata.topics.auto_creation import absent, plan_automatic
 from rafka.core.metadata.topics.creation import PARTITIONS_MAX, TopicPlan, check_collision
+from rafka.core.metadata.topics.histories import earlier_ids
 from rafka.core.metadata.topics.names import is_internal
 from rafka.core.types import ZERO_UUID, Uuid
 
@@ -47,6 +49,11 @@ def metadata(request: MetadataRequest, context: ControllerContext) -> Controller
         for topic in topics:
             if topic.error_code == ErrorCode.NONE:
                 topic.topic_authorized_operations = ON_TOPIC
+    if request.with_history:
+        for topic in topics:
+            if topic.name and topic.error_code == ErrorCode.NONE:
+                topic.earlier_ids = earlier_ids(context.image, topic.name)
+                topic.is_mirrored = context.image.own_config(topic.name).get(MIRROR_STATE, STOPPED) != STOPPED
     brokers = [
         MetadataResponseBroker(node_id=node.node_id, host=node.host, port=node.port, rack=node.rack)
         for node in addresses(context)

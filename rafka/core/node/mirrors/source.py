@@ -33,7 +33,7 @@ IF_RESTORED: Final = (
 
 def all_topics() -> MetadataRequest:
     """Return the request for the source's brokers and topics."""
-    return MetadataRequest(topics=None, allow_auto_topic_creation=False)
+    return MetadataRequest(topics=None, allow_auto_topic_creation=False, with_history=True)
 
 
 def login_of(given: Mapping[str, str]) -> ForeignLogin:

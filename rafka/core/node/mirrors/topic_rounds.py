@@ -214,6 +214,7 @@ class TopicRounds(Rounds):
             return None
         described = _described(name, topic)
         described.origins = [*origins, source.cluster_id]
+        described.earlier_ids = topic.earlier_ids
         described.settings = [SourceTopicSetting(name=key, value=text) for key, text in settings.items()]
         return described
 

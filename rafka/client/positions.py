@@ -1,0 +1,229 @@
+"""Positions that stay meaningful after a restore or a failover, and the function by which a consumer resumes from one.
+
+An offset alone does not say which log it points into. A topic id does not either: a mirror's copy has the same records
+under another id, and a restored topic has the same id although it has lost its newest records. So a position has:
+
+- The *history id* of its topic. All copies that mirrors make of a topic share it. A topic that is deleted and created
+  again gets a new one. Rafka reports it in Metadata; on other brokers the topic id serves.
+- The leader epoch of the last record that was processed. Mirrors keep the epochs of their source, and restores and
+  failovers skip to new ones. So OffsetForLeaderEpoch shows where the log was cut, even after producers have written
+  past the old offset (KIP-320).
+
+`resume_from` is the decision, and `look_up_resumptions` is the script that collects the facts for it. Pipelines and
+stream applications store ids in a shortened form, so ids are compared as `Identity` values.
+"""
+
+from collections.abc import Callable, Hashable, Iterable, Mapping
+from enum import Enum, auto
+from typing import NamedTuple, TypeAlias
+
+from rafka.client.batches.reader import EpochQuery, epoch_request
+from rafka.client.errors import BrokerError, ClientError, Unanswered, Unsupported, check
+from rafka.client.network.topology import Topology, metadata_request
+from rafka.client.offsets import LATEST, Position, TopicPartition, ask_leaders
+from rafka.client.script import RequestStep, Steps, call
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.api.offset_for_leader_epoch_response import OffsetForLeaderEpochResponse
+from rafka.core.errors import ErrorCode
+
+Identity: TypeAlias = Hashable
+"""A topic id in the form in which a consumer stores it. A false value, such as 0 or "", stands for an unknown id."""
+
+
+class TopicHistory(NamedTuple):
+    """A topic's id, and the ids of the topics in other clusters whose records it continues."""
+
+    topic_id: bytes
+    """All zeros on a cluster that has no topic ids."""
+    earlier_ids: tuple[bytes, ...] = ()
+    """Empty unless a mirror has written the topic. The first is the history id."""
+    is_mirrored: bool = False
+    """Whether a mirror is still writing the topic, so that missing records may yet arrive."""
+
+    @property
+    def history_id(self) -> bytes:
+        """The id that all copies of the topic share."""
+        return self.earlier_ids[0] if self.earlier_ids else self.topic_id
+
+    def identities(self, shorten: Callable[[bytes], Identity]) -> set[Identity]:
+        """Return all ids under which the topic's records are known, in a consumer's stored form."""
+        return {shorten(topic_id) for topic_id in (self.topic_id, *self.earlier_ids)}
+
+
+class StoredPosition(NamedTuple):
+    """How far a consumer has processed a partition. Positions of earlier versions lack all but the first fields."""
+
+    offset: int
+    """The next offset to read."""
+    topic: Identity = None
+    """The id of the topic from which the consumer read. Earlier versions compare it, so it is still stored."""
+    history: Identity = None
+    """That topic's history id."""
+    leader_epoch: int = -1
+    """The leader epoch of the record before `offset`, or a later epoch in which that record existed; -1 if unknown."""
+
+
+class Continuity(Enum):
+    """How a partition's log relates to the log that a position was taken from."""
+
+    INTACT = auto()
+    """It has the records up to the position."""
+    CUT = auto()
+    """It diverges below the position: records that were processed no longer exist."""
+    REPLACED = auto()
+    """It belongs to another topic of the same name."""
+    BEHIND = auto()
+    """It has not reached the position yet, so nothing tells whether or where the two diverge.
+
+    A mirror is lagging, or the broker's metadata is stale, or this is the cluster that a failover has left behind.
+    """
+    UNVERIFIED = auto()
+    """It is of the same history as far as is known, but without leader epochs a cut would not show."""
+
+
+class Resumption(NamedTuple):
+    """Where a consumer goes on, and why there."""
+
+    continuity: Continuity
+    position: Position | None
+    """None if the stored position is of no use: the topic was REPLACED, or its log is BEHIND."""
+    lost: range = range(0)
+    """The offsets that the consumer had processed and that no longer exist. Other records may have them now."""
+    has_moved: bool = False
+    """Whether the position was taken from another cluster's copy of the topic."""
+
+
+class PartitionFacts(NamedTuple):
+    """What a cluster says about the partition into which a position points."""
+
+    history: TopicHistory
+    leader_epoch: int
+    """The epoch of the current leader; -1 if the cluster does not tell."""
+    epoch_end: Position | None = None
+    """The largest epoch in the log up to the position's, and its end offset. None if unknown or not asked for."""
+    mirrored_end: int | None = None
+    """The offset up to which a mirror has copied the partition, if a mirror is still writing it."""
+
+
+def resume_from(
+    stored: StoredPosition, facts: PartitionFacts, shorten: Callable[[bytes], Identity]
+) -> Resumption:
+    """Decide where a consumer goes on. `shorten` turns a topic id into the form that the position has.
+
+    The caller still compares the result with the partition's first and last offsets.
+    """
+    own_identity = shorten(facts.history.topic_id)
+    has_moved = bool(stored.topic) and any(facts.history.topic_id) and stored.topic != own_identity
+    if has_moved and facts.history.identities(shorten).isdisjoint((stored.topic, stored.history)):
+        return Resumption(Continuity.REPLACED, None)
+    if stored.offset == 0:
+        return Resumption(Continuity.INTACT, Position(0), has_moved=has_moved)
+    if 0 <= facts.leader_epoch < stored.leader_epoch:
+        return Resumption(Continuity.BEHIND, None, has_moved=has_moved)
+    end = facts.epoch_end
+    if end is not None and end.offset < stored.offset:
+        if facts.mirrored_end is not None and facts.mirrored_end <= end.offset:
+            # No later epoch has begun in the copy, so the rest of this one may still come.
+            return Resumption(Continuity.BEHIND, None, has_moved=has_moved)
+        return Resumption(Continuity.CUT, end, range(end.offset, stored.offset), has_moved)
+    # A leader never truncates its own epoch. But the epoch of a mirror's leader is not that of the records.
+    is_current_epoch = 0 <= stored.leader_epoch == facts.leader_epoch and not facts.history.is_mirrored
+    if end is not None or is_current_epoch:
+        return Resumption(
+            Continuity.INTACT, Position(stored.offset, stored.leader_epoch), has_moved=has_moved
+        )
+    return Resumption(Continuity.UNVERIFIED, Position(stored.offset), has_moved=has_moved)
+
+
+def loss_message(partition: TopicPartition, lost: range) -> str:
+    """Return the sentence by which a consumer reports that a cut has removed offsets which it had processed."""
+    return (
+        f"offsets {lost.start} to {lost.stop - 1} of {partition} were processed, but no longer exist after a restore,"
+        f" a failover or an unclean election: going on at offset {lost.start}"
+    )
+
+
+def behind_message(partition: TopicPartition, stored: StoredPosition) -> str:
+    """Return the sentence that explains why a consumer cannot go on in a log that is BEHIND."""
+    return (
+        f"{partition} was read up to offset {stored.offset} in leader epoch {stored.leader_epoch}, which this cluster"
+        " has not reached: wait for its mirror, or, if the topic has failed over, use the other cluster"
+    )
+
+
+def histories_in(response: MetadataResponse) -> dict[str, TopicHistory]:
+    """Return the history of each existing topic in the response to a request with `with_history`."""
+    return {
+        topic.name: TopicHistory(
+            bytes(topic.topic_id), tuple(map(bytes, topic.earlier_ids)), topic.is_mirrored
+        )
+        for topic in response.topics
+        if topic.name and not topic.error_code
+    }
+
+
+def look_up_histories(topology: Topology, names: Iterable[str]) -> Steps[dict[str, TopicHistory]]:
+    """Return the histories of those topics that exist and may be described, and update the topology."""
+    request = metadata_request(names)
+    request.with_history = True
+    response = yield from call(request, MetadataResponse)
+    check(response.error_code, "the metadata")
+    topology.learn(response)
+    return histories_in(response)
+
+
+def look_up_resumptions(
+    topology: Topology,
+    histories: Mapping[str, TopicHistory],
+    positions: Mapping[TopicPartition, StoredPosition],
+    shorten: Callable[[bytes], Identity],
+) -> Steps[dict[TopicPartition, Resumption]]:
+    """Make one attempt to find where each position goes on. The topology must know the topics. Raises ClientError."""
+    facts = {
+        partition: PartitionFacts(histories[partition.topic], topology.epoch(*partition))
+        for partition in positions
+    }
+    queries = [
+        EpochQuery(partition, Position(stored.offset, stored.leader_epoch), facts[partition].leader_epoch)
+        for partition, stored in positions.items()
+        if stored.leader_epoch >= 0
+        and resume_from(stored, facts[partition], shorten).continuity is Continuity.UNVERIFIED
+    ]
+    # The ends of mirrored logs are read first. Read later, they could have grown past the end of the same epoch.
+    mirrored = {query.place: LATEST for query in queries if histories[query.place.topic].is_mirrored}
+    mirrored_ends, errors = yield from ask_leaders(topology, mirrored)
+    if errors:
+        raise errors[0]
+    for partition, listed in mirrored_ends.items():
+        facts[partition] = facts[partition]._replace(mirrored_end=listed.offset)
+    for partition, end in (yield from _epoch_ends(topology, queries)).items():
+        facts[partition] = facts[partition]._replace(epoch_end=end)
+    return {
+        partition: resume_from(stored, facts[partition], shorten) for partition, stored in positions.items()
+    }
+
+
+def _epoch_ends(topology: Topology, queries: list[EpochQuery]) -> Steps[dict[TopicPartition, Position]]:
+    """Ask the leaders where epochs end. A partition whose leader cannot tell is left out."""
+    by_leader: dict[int, list[EpochQuery]] = {}
+    for query in queries:
+        if (leader := topology.leader(*query.place)) < 0:
+            raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(query.place))
+        by_leader.setdefault(leader, []).append(query)
+    requests = [RequestStep(epoch_request(asked), leader) for leader, asked in by_leader.items()]
+    replies = (yield requests) if requests else []
+    ends = {}
+    for asked, reply in zip(by_leader.values(), replies, strict=True):
+        if isinstance(reply, Unsupported):
+            continue
+        if isinstance(reply, ClientError):
+            raise reply
+        assert isinstance(reply, OffsetForLeaderEpochResponse)
+        results = {(topic.topic, end.partition): end for topic in reply.topics for end in topic.partitions}
+        for query in asked:
+            if (result := results.get(query.place)) is None:
+                raise Unanswered(f"the leader of {query.place} did not say where its epochs end")
+            check(result.error_code, str(query.place), resource=query.place.topic)
+            if result.end_offset >= 0:
+                ends[query.place] = Position(result.end_offset, result.leader_epoch)
+    return ends

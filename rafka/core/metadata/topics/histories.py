@@ -1,0 +1,40 @@
+"""The ids that a topic's records have had in other clusters.
+
+A mirror copies a topic with its offsets and leader epochs, but the copy has a topic id of its own. So the copy
+remembers the ids of the topics that it continues, and a client can tell it from a topic that was deleted and created
+again (`client/positions.py`). The first of these ids is the *history id*, which all copies of a topic share.
+
+The ids are stored in a ConfigRecord that is not a topic setting. Nodes of every version preserve such a record, it is
+deleted with its topic, and neither a fork nor a tool that copies settings passes it on to another topic.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from rafka.core.config.topic import MIRROR_SOURCE
+from rafka.core.metadata.image import TOPIC, Image
+from rafka.core.metadata.opaque_records import config_key
+from rafka.core.stored.config_record import ConfigRecord
+from rafka.core.types import Uuid
+
+EARLIER_IDS: Final = "rafka.history.ids"
+EARLIER_IDS_MAX: Final = 32
+"""The most ids that a topic remembers: the history id, and the most recent of the others."""
+
+
+def earlier_ids(image: Image, topic: str) -> list[Uuid]:
+    """Return the ids of the topics that a topic continues, with the history id first. Most topics have none."""
+    record = image.carried.get(config_key(TOPIC, topic, EARLIER_IDS))
+    texts = record.value.split(",") if isinstance(record, ConfigRecord) and record.value else []
+    # The copy of an original needs no record, and a controller of version 0.2.0 writes none.
+    source = image.own_config(topic).get(MIRROR_SOURCE)
+    if source is not None and source not in texts:
+        texts.append(source)
+    return [Uuid(bytes.fromhex(text)) for text in texts]
+
+
+def history_record(topic: str, ids: Iterable[Uuid]) -> ConfigRecord:
+    """Return the record that stores a topic's earlier ids, of which the first is the history id."""
+    history_id, *others = dict.fromkeys(topic_id.hex() for topic_id in ids)
+    text = ",".join([history_id, *others[1 - EARLIER_IDS_MAX :]])
+    return ConfigRecord(resource_type=TOPIC, resource_name=topic, name=EARLIER_IDS, value=text)
