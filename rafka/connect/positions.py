@@ -2,17 +2,32 @@
 
 A table, stream or topic can be deleted and recreated under the same name. A plain offset from the old one would
 then skip records of the new one. So a source stores `position_in(identity, at)`, and resumes with `resumed`. A sink
-that keeps its own offsets stores what the `ledger` of its context returns.
+that keeps its own offsets stores what the `ledger` of its context returns, which `client/positions.py` can follow
+through a restore or a failover.
 
 A position without an identity is trusted, and gets an identity when it next advances.
 """
 
 from collections.abc import Callable
 from hashlib import sha256
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
+from zlib import crc32
 
 from rafka.client.offsets import TopicPartition
+from rafka.client.positions import (
+    Continuity,
+    PartitionFacts,
+    Resumption,
+    StoredPosition,
+    TopicHistory,
+    behind_message,
+    loss_message,
+    resume_from,
+)
 from rafka.connect.errors import FatalError, RetriableError
+
+_CHECKSUM_MASK: Final = (1 << 32) - 1
+_EPOCH_MAX: Final = (1 << 31) - 1
 
 
 def position_in(identity: Any, at: Any) -> dict[str, Any]:
@@ -49,42 +64,118 @@ def resumed(
     return None
 
 
-class SinkOffset(NamedTuple):
-    """An offset that a sink stores in its own system, together with the records."""
+def topic_tag(topic_id: bytes) -> int:
+    """Return the 63-bit hash by which a sink stores a topic id; 0 for the id of a cluster that has none."""
+    return int.from_bytes(sha256(topic_id).digest()[:8]) >> 1 if any(topic_id) else 0
 
+
+class _OffsetAndTag(NamedTuple):
     next: int
     """The next offset to read."""
     topic_tag: int = 0
     """A 63-bit hash of the topic's id, or 0 if the id is unknown."""
 
 
+class SinkOffset(_OffsetAndTag):
+    """A position that a sink stores in its own system, together with the records.
+
+    It is a pair of the next offset and a topic tag. `history` has two more numbers, by which a restore or a failover
+    is noticed. They are not part of the tuple, because sinks that store only the pair unpack it.
+    """
+
+    history: tuple[int, int] = (0, 0)
+    """Two numbers of 63 bits, to be stored as they are and passed to `with_history`. Zeros if they are unknown.
+
+    The first is the tag of the topic's history id. The second holds the leader epoch and a checksum of the pair.
+    """
+
+    def with_history(self, history_tag: int, sealed_epoch: int) -> "SinkOffset":
+        """Return this offset with the `history` that was stored beside it.
+
+        A history that was stored with another offset is left out. That happens when an earlier version of Rafka has
+        advanced the pair, and the old epoch would then look like a cut.
+        """
+        offset = SinkOffset(*self)
+        if sealed_epoch & _CHECKSUM_MASK == self._checksum():
+            offset.history = history_tag, sealed_epoch
+        return offset
+
+    def at_epoch(self, history_tag: int, leader_epoch: int) -> "SinkOffset":
+        """For the ledger: return this offset with a new `history`."""
+        return self.with_history(history_tag, (min(leader_epoch + 1, _EPOCH_MAX) << 32) | self._checksum())
+
+    @property
+    def position(self) -> StoredPosition:
+        """The offset in the form that all of Rafka's consumers resume from."""
+        history_tag, sealed_epoch = self.history
+        return StoredPosition(self.next, self.topic_tag, history_tag, (sealed_epoch >> 32) - 1)
+
+    def _checksum(self) -> int:
+        return crc32(f"{self.next}:{self.topic_tag}".encode())
+
+
+def position_of(stored: SinkOffset | int) -> StoredPosition:
+    """Return the position that a sink's `stored_offsets` stands for."""
+    return StoredPosition(stored) if isinstance(stored, int) else stored.position
+
+
 class OffsetLedger:
-    """Checks a sink's stored offsets against the ids of the topics that the worker reads, and computes new ones."""
+    """Checks a sink's stored offsets against the topics that the worker reads, and computes new ones."""
 
     def __init__(self) -> None:
-        self._tags: dict[str, int] = {}
-        self._stale: dict[TopicPartition, SinkOffset] = {}
-        """The stored offsets that belong to a deleted topic of the same name, and so may be overwritten."""
+        self._histories: dict[str, TopicHistory] = {}
+        self._superseded: dict[TopicPartition, StoredPosition] = {}
+        """The stored positions that may be overwritten although the worker does not go on from them as they are.
 
-    def identify(self, topic: str, topic_id: bytes) -> None:
-        """For the worker: note a topic's id, which is all zeros on a cluster that has none."""
-        self._tags[topic] = int.from_bytes(sha256(topic_id).digest()[:8]) >> 1 if any(topic_id) else 0
+        They belong to a deleted topic of the same name, to another cluster's copy, or to records that were cut off.
+        """
+        self.epoch_before: Callable[[TopicPartition, int], int] = lambda _partition, _offset: -1
+        """Set by the worker: returns the leader epoch of the record that it has read before an offset."""
+
+    def identify(self, topic: str, topic_id: bytes, earlier_ids: tuple[bytes, ...] = ()) -> None:
+        """For the worker: note a topic's id, which is all zeros on a cluster that has none, and its earlier ids."""
+        self._histories[topic] = TopicHistory(topic_id, earlier_ids)
 
     def tag_of(self, topic: str) -> int:
         """Return the `topic_tag` of a topic as the worker reads it now."""
-        return self._tags.get(topic, 0)
+        return topic_tag(self._history_of(topic).topic_id)
+
+    def is_same_history(self, topic: str, stored: SinkOffset) -> bool:
+        """Return whether an offset was taken from a topic as the worker reads it now, or from a copy of it."""
+        facts = PartitionFacts(self._history_of(topic), leader_epoch=-1)
+        return resume_from(stored.position, facts, topic_tag).continuity is not Continuity.REPLACED
 
     def resume(
         self, place: TopicPartition, stored: SinkOffset | int, report_gap: Callable[[str], None]
     ) -> int | None:
-        """For the worker: return the offset at which to go on; None if it belongs to an earlier topic."""
-        if isinstance(stored, int):
-            return stored
-        if self._is_current(place, stored):
-            return stored.next
-        self._stale[place] = stored
-        report_gap(f"{place} was made anew, and is read from its beginning")
-        return None
+        """For a worker without a cluster: return the offset at which to go on; None if the topic was replaced."""
+        position = position_of(stored)
+        facts = PartitionFacts(self._history_of(place.topic), leader_epoch=-1)
+        resumption = resume_from(position, facts, topic_tag)
+        self.accept(place, position, resumption, report_gap)
+        return None if resumption.position is None else resumption.position.offset
+
+    def accept(
+        self,
+        place: TopicPartition,
+        stored: StoredPosition,
+        resumption: Resumption,
+        report_gap: Callable[[str], None],
+    ) -> None:
+        """For the worker: note how it goes on from a stored position, and report what that position has lost.
+
+        Raises RetriableError if the log has not reached the position.
+        """
+        if resumption.continuity is Continuity.BEHIND:
+            raise RetriableError(behind_message(place, stored))
+        if resumption.continuity is Continuity.REPLACED:
+            report_gap(f"{place} was made anew, and is read from its beginning")
+        elif resumption.continuity is Continuity.CUT:
+            report_gap(loss_message(place, resumption.lost))
+        elif not resumption.has_moved:
+            self._superseded.pop(place, None)
+            return
+        self._superseded[place] = stored
 
     def advanced(self, place: TopicPartition, covered: range, stored: SinkOffset | None) -> SinkOffset:
         """Return the offset to store with a batch that covers the offsets `covered` of a partition.
@@ -92,12 +183,15 @@ class OffsetLedger:
         `stored` is the current entry, which the sink must have read under its lock. Raises RetriableError if
         another worker has already written part of the batch.
         """
-        if stored == self._stale.get(place):
-            stored = None
-        if stored is not None and (stored.next > covered.start or not self._is_current(place, stored)):
-            raise RetriableError(f"another worker has written offset {covered.start} of {place}")
-        return SinkOffset(covered.stop, self.tag_of(place.topic))
+        tag, leader_epoch = self.tag_of(place.topic), self.epoch_before(place, covered.stop)
+        if stored is not None and stored.position != self._superseded.get(place):
+            is_of_other_topic = bool(tag) and stored.topic_tag not in (0, tag)
+            # A worker at the restored cluster has gone back to the cut, and this one still reads the old cluster.
+            is_of_later_epoch = 0 <= leader_epoch < stored.position.leader_epoch
+            if stored.next > covered.start or is_of_other_topic or is_of_later_epoch:
+                raise RetriableError(f"another worker has written offset {covered.start} of {place}")
+        history_tag = topic_tag(self._history_of(place.topic).history_id)
+        return SinkOffset(covered.stop, tag).at_epoch(history_tag, leader_epoch)
 
-    def _is_current(self, partition: TopicPartition, stored: SinkOffset) -> bool:
-        tag = self.tag_of(partition.topic)
-        return not tag or stored.topic_tag in (0, tag)
+    def _history_of(self, topic: str) -> TopicHistory:
+        return self._histories.get(topic, TopicHistory(b""))

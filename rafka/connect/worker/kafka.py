@@ -7,7 +7,7 @@ member of the group `connect-<pipeline>`, so a restarted worker takes over at on
 
 import json
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from itertools import groupby
 from math import inf
@@ -17,13 +17,27 @@ from typing import NamedTuple
 from rafka.client.batches.reader import ConsumerBatch
 from rafka.client.blocking import Admin, Consumer, Producer
 from rafka.client.errors import ClientError, NotAuthorized, NotThere
-from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.network.network_client import NetworkClient
+from rafka.client.offsets import LATEST, Position, TopicPartition
+from rafka.client.positions import (
+    Continuity,
+    Identity,
+    Resumption,
+    StoredPosition,
+    TopicHistory,
+    behind_message,
+    look_up_histories,
+    look_up_resumptions,
+    loss_message,
+)
 from rafka.client.producer.batches import BatchDelivery
+from rafka.client.script import Steps
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic, ensure_topic
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import FatalError, RetriableError
-from rafka.connect.positions import SinkOffset, position_in, resumed
+from rafka.connect.positions import SinkOffset, position_of, topic_tag
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions, to_bytes
+from rafka.connect.worker.late_starts import start_entries, stored_starts
 from rafka.connect.worker.ports import OffsetLookup, size_of
 from rafka.connect.worker.retention import RetentionGuard, time_bounds, with_own_time
 from rafka.connect.worker.task import LETTER_BYTES_MAX, ConnectTask
@@ -227,7 +241,7 @@ class KafkaInput:
     def __init__(self, cluster: ConnectCluster, task: ConnectTask, instance: str) -> None:
         assert task.reads is not None
         self._cluster, self._task, self._reads, self._instance = cluster, task, task.reads, instance
-        self._topic_ids: dict[str, bytes] = {}
+        self._histories: dict[str, TopicHistory] = {}
         self._assignments = 0
         """Counts the rebalance callbacks, so that `poll` can discard records from before a rebalance."""
         self._record_bytes = CHUNK_BYTES
@@ -246,10 +260,16 @@ class KafkaInput:
             if self._task.is_linked:
                 ensure_topic(self._writer.admin, topic, 1, {})
             try:
-                self._topic_ids[topic] = self._writer.admin.describe_topic(topic).topic_id
+                self._writer.admin.describe_topic(topic)  # raises the reason if it may not be described
             except NotThere:
                 raise RetriableError(f"the topic {topic} does not exist yet") from None
-            context.ledger.identify(topic, self._topic_ids[topic])
+        self._histories = self._writer.admin.perform(
+            lambda cluster: look_up_histories(cluster.topology, self._reads.topic), "describing the topics"
+        )
+        for topic in self._reads.topic:
+            if (history := self._histories.get(topic)) is None:
+                raise RetriableError(f"the topic {topic} does not exist yet")
+            context.ledger.identify(topic, history.topic_id, history.earlier_ids)
         if self._task.writes:
             self._writer.fence()
         self._starts = self._late_starts() if self._reads.start == "latest" else {}
@@ -258,7 +278,7 @@ class KafkaInput:
             self._assignments += 1
             # A static member first gets its old share, of a topic that may since have been made anew, and smaller.
             existing = {
-                partition for topic in self._topic_ids for partition in consumer.partitions_for(topic)
+                partition for topic in self._histories for partition in consumer.partitions_for(topic)
             }
             for partition in set(partitions) - existing:
                 consumer.seek(partition, 0)
@@ -286,8 +306,9 @@ class KafkaInput:
             on_lost=withdrawn,
         )
         self._stack.callback(self._leave)
+        context.ledger.epoch_before = self._consumer.leader_epoch_before
 
-    def _late_starts(self) -> dict[TopicPartition, int]:
+    def _late_starts(self) -> dict[TopicPartition, Position]:
         """For `start = "latest"`, return the end offsets from when the pipeline first saw each topic.
 
         They are stored in the positions topic. The group's offsets cannot serve: they are deleted with a topic, and
@@ -295,29 +316,62 @@ class KafkaInput:
         """
         admin, context = self._writer.admin, self._context
         ensure_state_topic(admin, _positions_place(context.pipeline).topic, POSITIONS_TOPIC)
-        stored, moved = stored_positions(self._cluster, admin, context), {}
-        starts: dict[TopicPartition, int] = {}
-        for topic, topic_id in self._topic_ids.items():
-            stream = f"start of {topic}"
-            if stream in stored:
-                ends = (
-                    resumed(stored[stream], topic_id.hex().__eq__, f"the topic {topic}", context.report_gap)
-                    or []
-                )
+        stored, changed = stored_positions(self._cluster, admin, context), {}
+        starts: dict[TopicPartition, Position] = {}
+        for topic, history in self._histories.items():
+            if (recorded := stored_starts(stored, topic)) is None:
+                positions = self._end_positions(topic)
             else:
-                partitions = [
-                    TopicPartition(topic, n) for n in range(len(admin.describe_topic(topic).partitions))
-                ]
-                with self._cluster.consumer() as consumer:
-                    ends = [offset for _, offset in sorted(consumer.end_offsets(partitions).items())]
-            if (position := position_in(topic_id.hex(), ends)) != stored.get(stream):
-                moved[stream] = position
-            starts |= {TopicPartition(topic, index): end for index, end in enumerate(ends)}
-        if moved:
+                positions = self._resumed_starts(topic, recorded)
+            entries = start_entries(topic, history, positions)
+            changed |= {stream: entry for stream, entry in entries.items() if entry != stored.get(stream)}
+            starts |= {TopicPartition(topic, index): position for index, position in enumerate(positions)}
+        if changed:
             with self._cluster.producer() as producer:
-                for record in _position_records(context.pipeline, moved):
+                for record in _position_records(context.pipeline, changed):
                     producer.send(record.topic, record.value, key=record.key, partition=0)
         return starts
+
+    def _end_positions(self, topic: str) -> list[Position]:
+        """Return the end of each partition, with the current leader epoch. No record before the end has a later one."""
+        with self._cluster.consumer() as consumer:
+            ends = sorted(consumer.end_offsets(consumer.partitions_for(topic)).items())
+            topology = consumer.machine.cluster.topology
+        if self._histories[topic].is_mirrored:  # its leaders' epochs run ahead of those of the source
+            return [Position(offset) for _, offset in ends]
+        return [Position(offset, topology.epoch(*partition)) for partition, offset in ends]
+
+    def _resumed_starts(self, topic: str, recorded: list[StoredPosition]) -> list[Position]:
+        """Return the recorded starts of a topic's partitions, moved back to any cut; none if it was replaced."""
+        by_partition = {TopicPartition(topic, index): start for index, start in enumerate(recorded)}
+        positions = []
+        for partition, resumption in self._resumptions(by_partition, bytes.hex).items():
+            if resumption.continuity is Continuity.REPLACED:
+                self._context.report_gap(f"the topic {topic} was made anew, and is read from its beginning")
+                return []
+            if resumption.position is None:
+                raise RetriableError(behind_message(partition, by_partition[partition]))
+            positions.append(resumption.position)
+        return positions
+
+    def _resumptions(
+        self, positions: Mapping[TopicPartition, StoredPosition], shorten: Callable[[bytes], Identity]
+    ) -> dict[TopicPartition, Resumption]:
+        """Ask the cluster where positions go on. Raises RetriableError if a topic is not the one that was joined."""
+
+        def attempt(cluster: NetworkClient) -> Steps[dict[TopicPartition, Resumption]]:
+            histories = yield from look_up_histories(cluster.topology, self._histories)
+            for topic, joined in self._histories.items():
+                if topic not in histories or histories[topic].topic_id != joined.topic_id:
+                    return {}
+            return (yield from look_up_resumptions(cluster.topology, histories, positions, shorten))
+
+        resumptions = (
+            self._writer.admin.perform(attempt, "checking the stored positions") if positions else {}
+        )
+        if len(resumptions) < len(positions):
+            raise RetriableError("a topic that the pipeline reads was made anew")
+        return resumptions
 
     def _leave(self) -> None:
         with suppress(ClientError):  # as after an error, so that no callback reaches the closed sink
@@ -334,41 +388,82 @@ class KafkaInput:
             return
         firsts = consumer.beginning_offsets(partitions)
         ends = self._ends(partitions)
-        is_late = self._reads.start == "latest"
-        group_offsets = consumer.committed(partitions)
-        context, stored = self._context, dict(group_offsets) if sink_offsets is None or is_late else {}
-        for partition, sink_offset in (sink_offsets or {}).items():
-            if partition in firsts:
-                offset = context.ledger.resume(partition, sink_offset, context.report_gap)
-                stored[partition] = firsts[partition] if offset is None else offset
-                if (
-                    offset
-                    and partition not in group_offsets
-                    and (isinstance(sink_offset, int) or not sink_offset.topic_tag)
-                ):
-                    context.log(
-                        f"the sink has offset {offset} of {partition}, and the group has none:"
-                        " if the topic was made anew, its first records are being skipped"
-                    )
-        stored = self._starts | stored
+        context, group_positions = self._context, self._group_positions(partitions)
+        stored = dict(group_positions) if sink_offsets is None or self._reads.start == "latest" else {}
+        own = {
+            partition: position_of(offset)
+            for partition, offset in (sink_offsets or {}).items()
+            if partition in firsts
+        }
+        stored |= own
+        for partition, position in own.items():
+            group_position = group_positions.get(partition)
+            if position.leader_epoch < 0 and group_position and group_position.offset == position.offset:
+                # The group's offset is committed after each write, and has the epoch that the sink does not store.
+                stored[partition] = position._replace(leader_epoch=group_position.leader_epoch)
+        starts = {partition: Position(start.offset) for partition, start in self._starts.items()}
+        for partition, resumption in self._resumptions(stored, topic_tag).items():
+            if partition in own:
+                context.ledger.accept(partition, own[partition], resumption, context.report_gap)
+                self._warn_if_unverified(
+                    partition, own[partition], resumption, group_positions.get(partition)
+                )
+                starts[partition] = resumption.position or Position(firsts[partition])
+                continue
+            if resumption.lost:
+                context.report_gap(loss_message(partition, resumption.lost))
+            # A tool that copies offsets from another cluster may have copied an epoch that means nothing here.
+            starts[partition] = resumption.position or Position(stored[partition].offset)
         for partition in partitions:
-            offset = stored.get(partition, firsts[partition])
+            offset, leader_epoch = starts.get(partition, Position(firsts[partition]))
             if offset > ends[partition]:
                 self._check_id(partition.topic)
                 raise FatalError(
                     f"the sink has reached offset {offset} of {partition}, which ends at {ends[partition]}:"
-                    " if the topic was made anew, give the pipeline a new name"
+                    " if the topic was made anew, restored or failed over, give the pipeline a new name"
                 )
             if offset < firsts[partition]:
                 context.report_gap(
                     f"offsets {offset} to {firsts[partition] - 1} of {partition} were deleted before they were read"
                 )
-            consumer.seek(partition, max(offset, firsts[partition]))
+                offset, leader_epoch = firsts[partition], -1
+            consumer.seek(partition, offset, leader_epoch)
+
+    def _group_positions(self, partitions: list[TopicPartition]) -> dict[TopicPartition, StoredPosition]:
+        """Return the group's offsets with their leader epochs. They need no topic id: they are deleted with a topic."""
+        committed = self._consumer.committed_positions(partitions)
+        return {
+            partition: StoredPosition(offset, leader_epoch=leader_epoch)
+            for partition, (offset, leader_epoch) in committed.items()
+        }
+
+    def _warn_if_unverified(
+        self,
+        partition: TopicPartition,
+        stored: StoredPosition,
+        resumption: Resumption,
+        group: StoredPosition | None,
+    ) -> None:
+        """Say that records may be skipped, if a sink's offset has no leader epoch and the group does not confirm it."""
+        if resumption.continuity is not Continuity.UNVERIFIED:
+            return
+        if group is None and not stored.topic:
+            self._context.log(
+                f"the sink has offset {stored.offset} of {partition}, and the group has none:"
+                " if the topic was made anew, its first records are being skipped"
+            )
+        elif (confirmed := group.offset if group else 0) < stored.offset:
+            # A crash between a write and the group's commit looks the same, so on one cluster this is no gap.
+            report = self._context.report_gap if resumption.has_moved else self._context.log
+            report(
+                f"the sink has offset {stored.offset} of {partition} without a leader epoch, and the group has only"
+                f" {confirmed}: if a restore or a failover has cut the log between them, new records are being skipped"
+            )
 
     def _check_id(self, topic: str) -> None:
         """Raise RetriableError if a topic is no longer the one that this worker has joined."""
         with suppress(NotThere):
-            if self._writer.admin.describe_topic(topic).topic_id == self._topic_ids[topic]:
+            if self._writer.admin.describe_topic(topic).topic_id == self._histories[topic].topic_id:
                 return
         raise RetriableError(f"the topic {topic} was made anew")
 
@@ -394,8 +489,8 @@ class KafkaInput:
     def _check_topics(self) -> None:
         """Raise RetriableError if the consumer has gone over to a new topic of the same name, at its old offsets."""
         topology = self._consumer.machine.cluster.topology
-        for topic, joined_id in self._topic_ids.items():
-            if any(current_id := topology.topic_id(topic)) and current_id != joined_id:
+        for topic, joined in self._histories.items():
+            if any(current_id := topology.topic_id(topic)) and current_id != joined.topic_id:
                 raise RetriableError(f"the topic {topic} was made anew")
 
     def set_aside(self, letters: Sequence[EncodedRecord]) -> None:
@@ -439,7 +534,8 @@ class KafkaInput:
     ) -> None:
         """Like `forward`, for encoded records. The partitions in `unread` are first rewound to the given offsets."""
         for topic_partition, offset in unread.items():
-            self._consumer.seek(topic_partition, offset)
+            leader_epoch = self._consumer.leader_epoch_before(topic_partition, offset)
+            self._consumer.seek(topic_partition, offset, leader_epoch)
         self._writer.prepare(letters)
         self._guard.kept([EncodedRecord(run.place.topic, None, None, timestamp=run.times[0]) for run in runs])
         with self._writer.producer.transaction(self._consumer):

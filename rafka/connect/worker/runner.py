@@ -10,6 +10,7 @@ from rafka.client.errors import (
     BrokerError,
     ClientError,
     Fenced,
+    LogTruncated,
     TransactionAborted,
     Unsupported,
     is_retriable,
@@ -68,6 +69,11 @@ def _live(run: TaskRun, instance: str) -> None:
                     run_batches(run, topics, step)
                 else:
                     (run_sink if task.writes is None else run_copy)(run, topics)
+    except LogTruncated as error:
+        partition = f"{error.topic}-{error.partition}"
+        raise RetriableError(
+            f"{partition} was cut at offset {error.offset}, below what had been read"
+        ) from error
     except ClientError as error:
         _check_passing(error)
         is_unexplained = (

@@ -10,7 +10,7 @@ import attrs
 
 from rafka.client.blocking import Admin, Producer
 from rafka.client.errors import BrokerError, NotThere
-from rafka.client.network.discovery import fetch_metadata
+from rafka.client.positions import TopicHistory, look_up_histories
 from rafka.client.views import (
     VIEWS_TOPIC,
     ViewDefinition,
@@ -96,10 +96,13 @@ class ViewCatalog:
         self._ensure(view.failed_topic, 1, "")
         topics = {source.topic for source in view.sources.values()} | ({view.name} if view.is_view else set())
         deadline = time.monotonic() + STOP_S
-        while len(ids := self._ids(topics)) < len(topics):  # a broker may not know of the new one yet
+        while len(histories := self._histories(topics)) < len(
+            topics
+        ):  # a broker may not know of the new one yet
             if time.monotonic() > deadline:
-                raise RafkaError(f"there is no topic {min(topics - ids.keys())}")
+                raise RafkaError(f"there is no topic {min(topics - histories.keys())}")
             time.sleep(0.2)
+        ids = {topic: history.topic_id.hex() for topic, history in histories.items()}
         self._write(view.name, attrs.evolve(view, topic_ids=ids).encode())
 
     def drop(self, view: ViewDefinition) -> None:
@@ -134,12 +137,12 @@ class ViewCatalog:
 
     def broken(self, views: Collection[ViewDefinition]) -> dict[str, str]:
         """Return the reason for each query that cannot go on, because one of its topics has been replaced."""
-        ids = self._ids({topic for view in views for topic in view.topic_ids})
+        histories = self._histories({topic for view in views for topic in view.topic_ids})
         return {
             view.name: f"the topic {topic} was deleted and created again: drop the query, and create it again"
             for view in views
             for topic, recorded_id in view.topic_ids.items()
-            if ids.get(topic, recorded_id) != recorded_id
+            if topic in histories and recorded_id not in histories[topic].identities(bytes.hex)
         }
 
     def widen(self, followers: Mapping[str, Collection[str]]) -> None:
@@ -155,18 +158,13 @@ class ViewCatalog:
                 if (needed := max(map(count, sources))) > count(topic):
                     self._admin.create_partitions(topic, needed)
 
-    def _ids(self, topics: Collection[str]) -> dict[str, str]:
-        """Return the ids of the topics that exist and may be seen."""
+    def _histories(self, topics: Collection[str]) -> dict[str, TopicHistory]:
+        """Return the present and earlier ids of the topics that exist and may be seen."""
         if not topics:
             return {}
-        metadata = self._admin.perform(
-            lambda cluster: fetch_metadata(sorted(topics), cluster.topology), "topic ids"
+        return self._admin.perform(
+            lambda cluster: look_up_histories(cluster.topology, sorted(topics)), "topic ids"
         )
-        return {
-            topic.name: topic.topic_id.hex()
-            for topic in metadata.topics
-            if topic.name and not topic.error_code
-        }
 
     def _delete_group(self, name: str) -> bool:
         try:

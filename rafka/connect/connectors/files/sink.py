@@ -113,7 +113,8 @@ class FileSink(SinkConnector):
     def _offset(self, ledger: Mapping[str, Any], topic_partition: TopicPartition) -> SinkOffset | None:
         if (name := self._name(topic_partition)) not in ledger["offsets"]:
             return None
-        return SinkOffset(ledger["offsets"][name], ledger.get("topic_tags", {}).get(name, 0))
+        offset = SinkOffset(ledger["offsets"][name], ledger.get("topic_tags", {}).get(name, 0))
+        return offset.with_history(*ledger.get("histories", {}).get(name, (0, 0)))
 
     def stored_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, SinkOffset]:
         with self._locked() as (_, ledger):
@@ -126,11 +127,14 @@ class FileSink(SinkConnector):
     def write(self, batch: SinkBatch) -> None:
         with self._locked() as (file, ledger):
             offsets, tags = dict(ledger["offsets"]), dict(ledger.get("topic_tags", {}))
+            histories = dict(ledger.get("histories", {}))
             for topic_partition, covered in batch.offsets.items():
                 new = self.context.ledger.advanced(
                     topic_partition, covered, self._offset(ledger, topic_partition)
                 )
-                offsets[self._name(topic_partition)], tags[self._name(topic_partition)] = new
+                name = self._name(topic_partition)
+                offsets[name], tags[name] = new
+                histories[name] = new.history
             size = file.seek(0, os.SEEK_END)
             if data := b"".join(self._lines(batch, os.pread(file.fileno(), HEADER_BYTES_MAX, 0))):
                 self._store(ledger | {"undo": {"inode": os.fstat(file.fileno()).st_ino, "size": size}})
@@ -138,7 +142,7 @@ class FileSink(SinkConnector):
                 file.write(b"\n" + data if is_open_line else data)
                 file.flush()
                 os.fsync(file.fileno())
-            self._store({"offsets": offsets, "topic_tags": tags})
+            self._store({"offsets": offsets, "topic_tags": tags, "histories": histories})
 
     def _lines(self, batch: SinkBatch, head: bytes) -> Iterator[bytes]:
         records = [record for record in batch.records if record.value is not None]

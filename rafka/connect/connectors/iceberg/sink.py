@@ -24,6 +24,8 @@ OFFSETS = re.compile(r"\d+:\d+(?: \d+:\d+)*", re.ASCII)
 
 There is one pair for each topic that has had this name. See SinkOffset for the two numbers.
 """
+HISTORY = re.compile(r"\d+:\d+", re.ASCII)
+"""The format of one `SinkOffset.history`. A second property has one for each pair of the offset property."""
 TOPIC_IDS_KEPT = 8
 MANY_FILES = 100
 
@@ -82,11 +84,11 @@ class IcebergSink(SinkConnector):
             if (offsets := self._offsets_of(topic_partition))
         }
 
-    def _property(self, topic_partition: TopicPartition) -> str:
-        return f"rafka.offset.{self.context.pipeline}/{topic_partition.topic}/{topic_partition.partition}"
+    def _property(self, topic_partition: TopicPartition, kind: str = "offset") -> str:
+        return f"rafka.{kind}.{self.context.pipeline}/{topic_partition.topic}/{topic_partition.partition}"
 
     def _offsets_of(self, topic_partition: TopicPartition) -> list[SinkOffset]:
-        """Return a partition's stored offsets, with that of the current topic first.
+        """Return a partition's stored offsets, with the latest one of the current topic or its copies first.
 
         Offsets of other topics of the same name are kept, so nothing is repeated if the pipeline returns to one.
         """
@@ -95,9 +97,13 @@ class IcebergSink(SinkConnector):
         if not OFFSETS.fullmatch(text):
             raise FatalError(f"the table's property {name} is not TAG:OFFSET")
         offsets = [SinkOffset(*map(int, reversed(pair.split(":")))) for pair in text.split()]
-        return sorted(
-            offsets, key=lambda offset: offset.topic_tag != self.context.ledger.tag_of(topic_partition.topic)
+        histories = HISTORY.findall(
+            self._table.properties.get(self._property(topic_partition, "history"), "")
         )
+        for index, history in enumerate(histories[: len(offsets)]):
+            offsets[index] = offsets[index].with_history(*map(int, history.split(":")))
+        ledger = self.context.ledger
+        return sorted(offsets, key=lambda offset: not ledger.is_same_history(topic_partition.topic, offset))
 
     def _advanced(self, batch: SinkBatch) -> dict[str, str]:
         """Return the properties to commit with a batch. Raises RetriableError if the table has some of it."""
@@ -105,11 +111,17 @@ class IcebergSink(SinkConnector):
         for topic_partition, covered in batch.offsets.items():
             stored = self._offsets_of(topic_partition)
             new = self.context.ledger.advanced(topic_partition, covered, stored[0] if stored else None)
-            kept = [new, *(offset for offset in stored if offset.topic_tag not in (0, new.topic_tag))][
-                :TOPIC_IDS_KEPT
+            of_other_topics = [
+                offset
+                for offset in stored
+                if not self.context.ledger.is_same_history(topic_partition.topic, offset)
             ]
+            kept = [new, *of_other_topics][:TOPIC_IDS_KEPT]
             properties[self._property(topic_partition)] = " ".join(
                 f"{offset.topic_tag}:{offset.next}" for offset in kept
+            )
+            properties[self._property(topic_partition, "history")] = " ".join(
+                ":".join(map(str, offset.history)) for offset in kept
             )
         return properties
 

@@ -55,6 +55,7 @@ from rafka.connect.positions import split_position
 from rafka.connect.settings import check_range
 
 STREAM_RULE = AddressRule(r"^$|^rafka:offsets:", "", 1024)
+HISTORY_ENDING = ":history"
 TAG_ENDING = ":topic"
 LASTING = re.compile(
     r"WRONGTYPE|unknown command|DB index|CROSSSLOT|not allowed in cluster mode|^\d+ \S+:\d+$"
@@ -445,12 +446,16 @@ class RedisSink(SinkConnector):
         keys = [
             self._offset_key(topic_partition) + ending
             for topic_partition in partitions
-            for ending in ("", TAG_ENDING)
+            for ending in ("", TAG_ENDING, HISTORY_ENDING)
         ]
         values = client.mget(keys) if keys else []
         return {
-            topic_partition: SinkOffset(int(offset), int(tag or 0))
-            for topic_partition, offset, tag in zip(partitions, values[::2], values[1::2], strict=True)
+            topic_partition: SinkOffset(int(offset), int(tag or 0)).with_history(
+                *map(int, (history or b"0 0").split())
+            )
+            for topic_partition, offset, tag, history in zip(
+                partitions, values[::3], values[1::3], values[2::3], strict=True
+            )
             if offset is not None
         }
 
@@ -503,12 +508,16 @@ class RedisSink(SinkConnector):
                 if topic_partition in stored:
                     self._store(transaction, topic_partition, stored[topic_partition])
                 else:
-                    transaction.delete(key := self._offset_key(topic_partition), key + TAG_ENDING)
+                    key = self._offset_key(topic_partition)
+                    transaction.delete(key, key + TAG_ENDING, key + HISTORY_ENDING)
             transaction.execute()
 
     def _store(self, transaction: Any, topic_partition: TopicPartition, offset: SinkOffset) -> None:
         key = self._offset_key(topic_partition)
-        transaction.mset({key: offset.next, key + TAG_ENDING: offset.topic_tag})
+        history = " ".join(map(str, offset.history))
+        transaction.mset(
+            {key: offset.next, key + TAG_ENDING: offset.topic_tag, key + HISTORY_ENDING: history}
+        )
 
     def _fields(self, record: ConnectRecord) -> dict[bytes | None, bytes | None]:
         field, key_field = self.settings.field, self.settings.key_field

@@ -36,10 +36,17 @@ class PartitionManifest:
         self.offset: SinkOffset | None = None
         """The committed offset; None before the first commit."""
 
-    def generation_of(self, offset: SinkOffset) -> int:
-        """Return how often the topic has been recreated. File names include this, since the offsets start again."""
-        is_new = self.offset is not None and self.offset.topic_tag not in (0, offset.topic_tag)
-        return self._generation + 1 if is_new else self._generation
+    def generation_of(self, offset: SinkOffset, first_offset: int | None = None) -> int:
+        """Return the generation of the files that are committed with an offset. File names include it.
+
+        A new generation begins with another topic id, and when a cut makes the sink write the same offsets again.
+        New files would otherwise replace old ones. `first_offset` is the offset at which the files begin.
+        """
+        if self.offset is None:
+            return self._generation
+        is_other_topic = self.offset.topic_tag not in (0, offset.topic_tag)
+        has_gone_back = first_offset is not None and first_offset < self.offset.next
+        return self._generation + 1 if is_other_topic or has_gone_back else self._generation
 
     def take_over(self) -> None:
         """Fence the worker before, publish what it has committed, and delete what it has not."""
@@ -52,11 +59,12 @@ class PartitionManifest:
                 self._epoch, files = content["epoch"], content["files"]
                 self._generation = content.get("generation", 0)
                 if content["next_offset"] is not None:
-                    self.offset = SinkOffset(content["next_offset"], content.get("topic_tag", 0))
+                    offset = SinkOffset(content["next_offset"], content.get("topic_tag", 0))
+                    self.offset = offset.with_history(*content.get("history", (0, 0)))
             except (ValueError, LookupError, TypeError):
                 raise FatalError(f"{self._path} in the bucket is not a manifest: restore it") from None
         self._epoch += 1
-        self._replace(self.offset, files)
+        self._replace(self.offset, files, self._generation)
         for staged, name in files.items():
             self._publish(staged, name)
         for listed in self._store.list(f"{self._folder}/staged").collect():
@@ -64,14 +72,16 @@ class PartitionManifest:
             if epoch.isdecimal() and int(epoch) < self._epoch:
                 self._delete(listed["path"])
 
-    def commit(self, contents: Iterable[tuple[str, bytes]], offset: SinkOffset) -> None:
+    def commit(
+        self, contents: Iterable[tuple[str, bytes]], offset: SinkOffset, first_offset: int | None = None
+    ) -> None:
         """Store files under their names, all or none."""
         files = {}
         for name, data in contents:
             staged = f"{self._folder}/staged/{self._epoch}-{uuid4().hex}"
             self._store.put(staged, data, use_multipart=False)
             files[staged] = name
-        self._replace(offset, files)
+        self._replace(offset, files, self.generation_of(offset, first_offset))
         for staged, name in files.items():
             self._publish(staged, name)
 
@@ -95,10 +105,15 @@ class PartitionManifest:
         with suppress(FileNotFoundError):
             self._store.delete(path)
 
-    def _replace(self, offset: SinkOffset | None, files: dict[str, str]) -> None:
+    def _replace(self, offset: SinkOffset | None, files: dict[str, str], generation: int) -> None:
         next_offset, topic_tag = offset or (None, 0)
-        generation = self.generation_of(offset) if offset else 0
-        fields = {"next_offset": next_offset, "topic_tag": topic_tag, "generation": generation}
+        history = offset.history if offset else (0, 0)
+        fields = {
+            "next_offset": next_offset,
+            "topic_tag": topic_tag,
+            "history": history,
+            "generation": generation,
+        }
         content = json.dumps({"epoch": self._epoch, **fields, "files": files}).encode()
         mode: Any = "create" if self._tag is None else {"e_tag": self._tag}
         try:

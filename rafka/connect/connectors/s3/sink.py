@@ -125,7 +125,7 @@ class S3Sink(SinkConnector):
         for topic_partition, covered in batch.offsets.items():
             manifest = self._manifests[topic_partition]
             offset = self.context.ledger.advanced(topic_partition, covered, manifest.offset)
-            generation = manifest.generation_of(offset)
+            generation = manifest.generation_of(offset, covered.start)
             stem = f"{self.context.pipeline}+{topic_partition.topic}+{topic_partition.partition}+{covered.start:020}"
             stem += f"+{generation}" if generation else ""
             files = (
@@ -133,7 +133,7 @@ class S3Sink(SinkConnector):
                 for folder, folder_rows in rows[topic_partition].items()
             )
             with connector_errors():
-                manifest.commit(files, offset)
+                manifest.commit(files, offset, covered.start)
 
     def _folder(self, record: ConnectRecord) -> str:
         topic = re.sub(r"^[._]|[^\w.-]", "-", record.topic[:249], flags=re.ASCII) or "-"

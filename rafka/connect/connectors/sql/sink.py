@@ -20,6 +20,11 @@ from rafka.connect.records import SinkBatch
 from rafka.formats.datatypes import DataType
 
 
+def _extra_parts(partition: int) -> list[int]:
+    """Return the values of `part` in the rows that hold a partition's topic tag and the two numbers of its history."""
+    return [-1 - partition - row * 1_000_000_000 for row in range(3)]
+
+
 class UpsertSink(SinkConnector, ABC):
     """The base class of the SQL sinks. A subclass supplies the connection, and classifies the database's errors."""
 
@@ -75,18 +80,20 @@ class UpsertSink(SinkConnector, ABC):
     def _offsets(self, database: SqlDatabase) -> dict[TopicPartition, SinkOffset]:
         """Return the pipeline's stored offsets.
 
-        The table has no column for topic tags. The tag for partition n is stored as the offset of partition -1 - n.
+        The table has one number in each row. The topic tag and the history are stored in rows with negative partition
+        numbers (see `_extra_parts`).
         """
         rows = database.execute(
             f"SELECT topic, part, next_offset FROM {database.table(OFFSETS_TABLE)} WHERE pipeline = %s",
             [self.context.pipeline],
         ).fetchall()
         numbers = {(topic, part): number for topic, part, number in rows}
-        return {
-            TopicPartition(topic, part): SinkOffset(number, numbers.get((topic, -1 - part), 0))
-            for (topic, part), number in numbers.items()
-            if part >= 0
-        }
+        offsets = {}
+        for (topic, part), next_offset in numbers.items():
+            if part >= 0:
+                tag, *history = (numbers.get((topic, extra), 0) for extra in _extra_parts(part))
+                offsets[TopicPartition(topic, part)] = SinkOffset(next_offset, tag).with_history(*history)
+        return offsets
 
     def write(self, batch: SinkBatch) -> None:
         with self._connection() as database:
@@ -108,10 +115,15 @@ class UpsertSink(SinkConnector, ABC):
             upsert(*topic_partition, 0, "part")  # it only locks the row, before the transaction's first read
         stored = self._offsets(database)
         for topic_partition, covered in batch.offsets.items():
-            new = self.context.ledger.advanced(topic_partition, covered, stored[topic_partition])
+            old = stored[topic_partition]
+            new = self.context.ledger.advanced(topic_partition, covered, old)
             upsert(*topic_partition, new.next, "next_offset")
-            if new.topic_tag != stored[topic_partition].topic_tag:
-                upsert(topic_partition.topic, -1 - topic_partition.partition, new.topic_tag, "next_offset")
+            extra_parts = _extra_parts(topic_partition.partition)
+            for part, before, after in zip(
+                extra_parts, (old.topic_tag, *old.history), (new.topic_tag, *new.history), strict=True
+            ):
+                if after != before:
+                    upsert(topic_partition.topic, part, after, "next_offset")
 
     def close(self) -> None:
         if self._database is not None:
