@@ -7,6 +7,7 @@ in client ids and in the log output, so they must not change. Only the `send` me
 
 from typing import Final
 
+from rafka.core.backoff import Backoff
 from rafka.core.config.security.listeners import BROKER_PEER, CONTROLLER_PEER
 from rafka.core.effects import ForeignLogin
 from rafka.core.machine import Address, Asker, Outbox
@@ -39,6 +40,11 @@ class Channel:
         assert timeout_ms is not None or self.timeout_ms, "the channel or the caller has a timeout"
         limit_ms = self.timeout_ms if timeout_ms is None else timeout_ms
         return out.ask(sender, to, self.lane, request, limit_ms, self.listener)
+
+    @property
+    def doubling_backoff_ms(self) -> Backoff[int]:
+        """The delays for a sender that doubles `backoff_ms` after each failure, up to 64 times that value."""
+        return Backoff(self.backoff_ms, 64 * self.backoff_ms)
 
     def numbered(self, number: int) -> "Channel":
         """Return one of several parallel instances of this channel, with a connection of its own."""

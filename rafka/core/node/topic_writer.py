@@ -5,7 +5,7 @@ records keep their order; a retry may store them twice. Each attempt builds its 
 state, so the base class holds no records. A lasting failure is logged with its reason.
 """
 
-from typing import ClassVar, Final
+from typing import ClassVar
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
@@ -15,14 +15,11 @@ from rafka.core.events import Answered, PeerEvent
 from rafka.core.metadata.image import TopicImage
 from rafka.core.node import channels
 from rafka.core.node.broker_client import BrokerClient
+from rafka.core.node.retried_request import RetriedRequest
 from rafka.core.node.routing.produce_messages import partition_data, produce_request, topic_data
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.shape import field, mutable
-from rafka.core.types import MonoNs, Now
-
-_DOUBLINGS_MAX: Final = 6
-_WARNING_NS: Final = 30_000_000_000
-"""The first warning comes after failures of this length, and the others ten times as far apart."""
+from rafka.core.types import Now
 
 
 @mutable(repr=False)
@@ -43,9 +40,11 @@ class TopicWriter:
     """The refusals that end a write. All others are retried without limit."""
 
     brokers: BrokerClient
-    _failures: int = field(default=0, init=False)
-    _warn_at: int = field(default=0, init=False)
-    _is_stopped: bool = field(default=False, init=False)
+    _request: RetriedRequest = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        backoff_ms = self.CHANNEL.doubling_backoff_ms
+        self._request = RetriedRequest(self.brokers.out, backoff_ms, self._resume, self._answered, self._warn)
 
     def find_topic(self, wanted: CreatableTopic) -> TopicImage | None:
         """Return the topic. If it does not exist, ask for its creation and return None, which ends this attempt."""
@@ -53,7 +52,7 @@ class TopicWriter:
         topic = image.topic(wanted.name)
         if topic is not None and topic.partitions:
             return topic
-        self.brokers.send(self, image.node_id, CreateTopicsRequest(topics=[wanted]))
+        self.brokers.send(self._request.begin(), image.node_id, CreateTopicsRequest(topics=[wanted]))
         return None
 
     def produce(self, topic: TopicImage, index: int, records: list[Record] | list[bytes], now: Now) -> None:
@@ -61,50 +60,29 @@ class TopicWriter:
         data = partition_data(index, bytes(build_batch(records, timestamp=now.wall)))
         topics = [topic_data(topic.name, topic.topic_id, [data])]
         request = produce_request(None, self.ACKS, self.TIMEOUT_MS, topics)
-        self.brokers.send(self, topic.partitions[index].leader, request, self.CHANNEL)
+        self.brokers.send(self._request.begin(), topic.partitions[index].leader, request, self.CHANNEL)
 
     def stop(self) -> None:
         """Ignore the attempt in flight, and begin no other."""
-        self._is_stopped = True
-        self.brokers.out.alarms.clear(self._resume)
+        self._request.stop()
 
-    def answered(self, event: PeerEvent, now: Now) -> None:
+    def _answered(self, event: PeerEvent, now: Now) -> None:
         """Handle the response of the leader, or that to the topic's creation."""
-        if not isinstance(event, Answered):
-            self._retry(event.reason, now)
-        elif isinstance(event.body, CreateTopicsResponse):
-            reason = "".join(
-                result.error_message or code_of(result.error_code).name for result in event.body.topics
-            )
-            self._retry(f"the topic's creation is answered with: {reason}", now)
-        else:
-            assert isinstance(event.body, ProduceResponse)
-            codes = (
-                partition.error_code
-                for topic in event.body.responses
-                for partition in topic.partition_responses
-            )
-            self._appended(code_of(next(codes, ErrorCode.REQUEST_TIMED_OUT)), now)
-
-    def _appended(self, code: ErrorCode, now: Now) -> None:
+        if not isinstance(event, Answered) or not isinstance(event.body, ProduceResponse):
+            self._request.retry(reason_for_retry(event), now)
+            return
+        codes = (
+            partition.error_code for topic in event.body.responses for partition in topic.partition_responses
+        )
+        code = code_of(next(codes, ErrorCode.REQUEST_TIMED_OUT))
         if code and code not in self.PERMANENT:
-            self._retry(f"the topic's leader answers {code.name}", now)
-        elif not self._is_stopped:
-            self._failures = 0
+            self._request.retry(f"the topic's leader answers {code.name}", now)
+        else:
+            self._request.succeeded()
             self._written(code, now)
 
-    def _retry(self, reason: str, now: Now) -> None:
-        if self._is_stopped:
-            return
-        out = self.brokers.out
-        if not self._failures:
-            self._warn_at = now.mono + _WARNING_NS
-        elif now.mono >= self._warn_at:
-            self._warn_at = now.mono + 10 * _WARNING_NS
-            out.note("warning", self.WARNING, **self._details(), reason=reason)
-        pause_ms = self.CHANNEL.backoff_ms << min(self._failures, _DOUBLINGS_MAX)
-        out.alarms.set(self._resume, MonoNs(now.mono + pause_ms * 1_000_000))
-        self._failures += 1
+    def _warn(self, reason: str) -> None:
+        self.brokers.out.note("warning", self.WARNING, **self._details(), reason=reason)
 
     def _written(self, code: ErrorCode, now: Now, /) -> None:
         """Go on after a batch is committed, or is refused with one of PERMANENT."""
@@ -117,3 +95,15 @@ class TopicWriter:
     def _details(self) -> dict[str, str | int]:
         """Return the fields of the warning."""
         raise NotImplementedError
+
+
+def reason_for_retry(event: PeerEvent) -> str:
+    """Describe a request that got no response, or the response to the creation of a missing topic.
+
+    Even a successful creation is followed by a pause, because this broker's metadata may not show the topic yet.
+    """
+    if not isinstance(event, Answered):
+        return event.reason
+    assert isinstance(event.body, CreateTopicsResponse)
+    reason = "".join(topic.error_message or code_of(topic.error_code).name for topic in event.body.topics)
+    return f"the topic's creation is answered with: {reason}"

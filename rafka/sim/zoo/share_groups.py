@@ -4,10 +4,10 @@ from typing import Any
 
 from rafka.core.coordinator.share import shard
 from rafka.core.coordinator.share.shard import ShareShard
+from rafka.core.node.retried_request import RetriedRequest
 from rafka.core.node.share.dead_letters import DeadLetterWriter
 from rafka.core.node.share.leader import SharePartitionLeader
 from rafka.core.node.share.persister import StatePersister
-from rafka.core.node.topic_writer import TopicWriter
 from rafka.core.share.in_flight import InFlightRange
 from rafka.core.share.partition import SharePartition
 from rafka.core.share.state import ACQUIRED, ARCHIVING
@@ -126,15 +126,15 @@ def _passes_archiving(plant: Plant) -> None:
     faults=("disk.full", "disk.eio-write"),
 )
 def _drops_letters(plant: Plant) -> None:
-    def answered(original: Any, writer: Any, *args: Any) -> None:
-        failures = writer._failures
-        original(writer, *args)
-        if isinstance(writer, DeadLetterWriter) and writer._failures > failures:
+    def retry(original: Any, request: Any, *args: Any) -> None:
+        original(request, *args)
+        writer = request.attempt.__self__
+        if isinstance(writer, DeadLetterWriter):
             plant.hit()
             for offset in writer._offsets:
                 writer.share.archive(offset, offset)
 
-    plant.patch(TopicWriter, "answered", answered)
+    plant.patch(RetriedRequest, "retry", retry)
 
 
 @bug(

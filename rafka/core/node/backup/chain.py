@@ -38,8 +38,9 @@ from rafka.core.node.backup.chain_segments import ChainSegments
 from rafka.core.node.backup.round import ClusterCut, Round, response_or_reason
 from rafka.core.node.backup.steps import BackupStep
 from rafka.core.node.context import NodeContext
+from rafka.core.node.request_group import RequestGroup
 from rafka.core.script import Script, run
-from rafka.core.types import Now, Token
+from rafka.core.types import Now
 
 BUNDLES_AT_ONCE: Final = 4
 """The most COPY requests in flight to one broker. An attempt begins with one, and sends more if that was too few."""
@@ -79,7 +80,7 @@ class ChainWriter:
         self._round: Round | None = None
         self._queues: dict[int, deque[Cut]] = {}
         """By leader: the partitions that are not copied up to their cuts, and are in no request."""
-        self._asked: dict[Token, tuple[int, list[Cut]]] = {}
+        self._copies: RequestGroup[tuple[int, list[Cut]]] = RequestGroup()
         """The leader and the partitions of each COPY request in flight."""
         self._cut: ClusterCut | None = None
         self._obstacle = ""
@@ -109,7 +110,7 @@ class ChainWriter:
     def stop(self) -> None:
         """Begin nothing more, and report nothing."""
         self._is_stopped = True
-        self._asked = {}
+        self._copies.cancel_all()
         self._segments.stop()
         if self._round is not None:
             self._round.cancel()
@@ -144,7 +145,7 @@ class ChainWriter:
     def _ask(self, leader: int, at_once: int) -> None:
         """Divide a leader's queued partitions evenly among new requests, until `at_once` requests are in flight."""
         queue = self._queues[leader]
-        in_flight = sum(asked_leader == leader for asked_leader, _ in self._asked.values())
+        in_flight = sum(asked_leader == leader for asked_leader, _ in self._copies.subjects())
         for free_slots in range(at_once - in_flight, 0, -1):
             even_share = -(-len(queue) // free_slots)  # rounded up
             cuts = [queue.popleft() for _ in range(min(even_share, PARTITIONS_MAX))]
@@ -153,14 +154,12 @@ class ChainWriter:
                 request = BackUpLogsRequest(
                     step=BackupStep.COPY, session=self._session, chain=self.chain.text, rows=rows
                 )
-                token = self.node.brokers.send(self, leader, request, channels.BACKUP_COPIES)
-                self._asked[token] = leader, cuts
+                asker = self._copies.expect((leader, cuts), self._answered)
+                self.node.brokers.send(asker, leader, request, channels.BACKUP_COPIES)
 
-    def answered(self, event: PeerEvent, now: Now) -> None:
+    def _answered(self, copy: tuple[int, list[Cut]], event: PeerEvent, now: Now) -> None:
         """Take a leader's pieces, and ask it for the next."""
-        if event.token not in self._asked:
-            return
-        leader, cuts = self._asked.pop(event.token)
+        leader, cuts = copy
         response = response_or_reason(event, leader)
         queue = self._queues[leader]
         if isinstance(response, str):
@@ -204,7 +203,7 @@ class ChainWriter:
 
     def _conclude(self, now: Now) -> None:
         """End the attempt once nothing is in flight: store the restore point, or report the obstacle."""
-        if self._asked or self._cut is None or (self._segments.awaited and not self._obstacle):
+        if self._copies or self._cut is None or (self._segments.awaited and not self._obstacle):
             return
         if self._obstacle:
             self._end(self._obstacle, now)

@@ -24,9 +24,10 @@ from rafka.core.node.backup.round import response_or_reason
 from rafka.core.node.backup.segment_copier import DIVERGED
 from rafka.core.node.backup.steps import BackupStep
 from rafka.core.node.broker_client import BrokerClient
+from rafka.core.node.request_group import RequestGroup
 from rafka.core.shape import field, mutable
 from rafka.core.store.extents import Extent, Extents, extents_in
-from rafka.core.types import MonoNs, Now, Token
+from rafka.core.types import MonoNs, Now
 
 AT_ONCE: Final = 2
 """The most partitions that one leader copies at a time, so that its other uploads can go on."""
@@ -70,9 +71,9 @@ class ChainSegments:
     _tiered: dict[LogKey, _Tiered] = field(factory=dict)
     _queues: dict[int, deque[LogKey]] = field(factory=dict)
     """By leader: the partitions that have extents to copy, and are not in `_active`."""
-    _active: dict[LogKey, tuple[Token, int]] = field(factory=dict)
-    """The partitions being copied, each with its last request and the time of its first request for this extent."""
-    _asked: dict[Token, LogKey] = field(factory=dict)
+    _active: dict[LogKey, int] = field(factory=dict)
+    """The partitions being copied, each with the monotonic time of its first request for this extent."""
+    _requests: RequestGroup[LogKey] = field(factory=RequestGroup)
 
     def resume(self, cuts: Sequence[Cut]) -> None:
         """Continue from the cuts of a stored restore point."""
@@ -123,16 +124,14 @@ class ChainSegments:
             start_offset=max(tiered.cut.start_offset, start), stored_end=end, stored_epoch=epoch
         )
 
-    def answered(self, event: PeerEvent, now: Now) -> None:
+    def _answered(self, key: LogKey, event: PeerEvent, now: Now) -> None:
         """Take the segments that a leader has copied, and ask for the next. An empty response means "not yet"."""
-        if (key := self._asked.pop(event.token, None)) is None:
-            return
         tiered = self._tiered[key]
         body = event.body if isinstance(event, Answered) else None
         response = response_or_reason(event, tiered.leader)
         was_awaited = key in self.awaited
         if not isinstance(response, str) and not response.rows:
-            pause_ns = min(max((now.mono - self._active[key][1]) // 4, PAUSE_NS), PAUSE_MAX_NS)
+            pause_ns = min(max((now.mono - self._active[key]) // 4, PAUSE_NS), PAUSE_MAX_NS)
             self.brokers.out.alarms.set(bind(self._ask_again, key), MonoNs(now.mono + pause_ns))
             return
         self._end(key)
@@ -187,17 +186,19 @@ class ChainSegments:
             self._ask(key, spare.rows(first, first + SPARE_MAX), now.mono)
 
     def _ask_again(self, key: LogKey, _now: Now) -> None:
-        self._ask(key, b"", self._active[key][1])
+        self._ask(key, b"", self._active[key])
 
     def _ask(self, key: LogKey, spare: bytes, began_at: int) -> None:
         tiered = self._tiered[key]
         rows = wanted_rows([(tiered.cut, tiered.copied)]) + spare
         request = BackUpLogsRequest(step=BackupStep.SEGMENTS, chain=self.chain.text, rows=rows)
-        token = self.brokers.send(self, tiered.leader, request, channels.BACKUP_SEGMENTS)
-        self._asked[token], self._active[key] = key, (token, began_at)
+        asker = self._requests.expect(key, self._answered)
+        self.brokers.send(asker, tiered.leader, request, channels.BACKUP_SEGMENTS)
+        self._active[key] = began_at
 
     def _end(self, key: LogKey) -> None:
-        self._asked.pop(self._active.pop(key)[0], None)
+        del self._active[key]
+        self._requests.cancel(key)
         self.brokers.out.alarms.clear(bind(self._ask_again, key))
 
 

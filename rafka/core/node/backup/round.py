@@ -18,8 +18,9 @@ from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node import channels
 from rafka.core.node.backup.steps import BackupStep, step_of
 from rafka.core.node.broker_client import BrokerClient
+from rafka.core.node.request_group import RequestGroup
 from rafka.core.shape import field, mutable, value
-from rafka.core.types import MonoNs, Now, Token
+from rafka.core.types import MonoNs, Now
 
 METADATA_WAIT_NS: Final = 2_000_000_000
 _POLL_NS: Final = 20_000_000
@@ -58,7 +59,8 @@ class Round:
     _step: BackupStep = BackupStep.PROBE
     _leaders: dict[BackupStep, dict[int, None]] = field(factory=dict)
     """The brokers to ask in each step."""
-    _asked: dict[Token, int] = field(factory=dict)
+    _requests: RequestGroup[int] = field(factory=RequestGroup)
+    """The requests of the current step, by the id of their receiver."""
     _cuts: dict[LogKey, tuple[Cut, int]] = field(factory=dict)
     """Each partition's cut, and the broker that reported it."""
     _confirmed: dict[LogKey, tuple[int, int]] = field(factory=dict)
@@ -86,24 +88,21 @@ class Round:
 
     def cancel(self) -> None:
         """Give no result, and end the hold."""
-        self._asked = {}
         self.brokers.out.alarms.clear(self._conclude)
         if BackupStep.HOLD <= self._step < BackupStep.CONFIRM:
             for node_id in self._leaders.get(BackupStep.HOLD, ()):
                 self._send(node_id, BackupStep.RELEASE)
+        self._requests.cancel_all()
         self._step = BackupStep.RELEASE
 
-    def answered(self, event: PeerEvent, now: Now) -> None:
+    def _answered(self, node_id: int, event: PeerEvent, now: Now) -> None:
         """Take a broker's response, and go on once all have answered."""
-        node_id = self._asked.pop(event.token, None)
-        if node_id is None:
-            return
         response = response_or_reason(event, node_id)
         reason = response if isinstance(response, str) else self._take(response, node_id)
         if reason:
             self.cancel()
             self.on_done(reason, now)
-        elif not self._asked:
+        elif not self._requests:
             self._step = BackupStep(self._step + 1)
             self._ask(now)
 
@@ -111,14 +110,17 @@ class Round:
         while self._step <= BackupStep.CONFIRM and not self._leaders.get(self._step):
             self._step = BackupStep(self._step + 1)
         if self._step <= BackupStep.CONFIRM:
-            self._asked = {self._send(node_id, self._step): node_id for node_id in self._leaders[self._step]}
+            for node_id in self._leaders[self._step]:
+                self._send(node_id, self._step)
         else:
             self._wait_until = now.mono + METADATA_WAIT_NS
             self._conclude(now)
 
-    def _send(self, node_id: int, step: BackupStep) -> Token:
+    def _send(self, node_id: int, step: BackupStep) -> None:
         request = BackUpLogsRequest(step=step, session=self.session)
-        return self.brokers.send(self, node_id, request, channels.BACKUP_CUTS)
+        self.brokers.send(
+            self._requests.expect(node_id, self._answered), node_id, request, channels.BACKUP_CUTS
+        )
 
     def _take(self, response: BackUpLogsResponse, node_id: int) -> str:
         """Record a response to the current step. Return why the round has failed, or an empty string."""

@@ -19,9 +19,10 @@ from rafka.core.grouping import grouped
 from rafka.core.machine import Address
 from rafka.core.node.mirrors.copier import BACKOFF_NS, PartitionCopier
 from rafka.core.node.mirrors.source import IF_RESTORED, SourceCluster
+from rafka.core.node.request_group import RequestGroup
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
-from rafka.core.types import Now, Token, TopicIdPartition
+from rafka.core.types import Now, TopicIdPartition
 
 WAIT_MS: Final = 500
 SOON_MS: Final = 10
@@ -205,8 +206,9 @@ class _RangeLookup:
     copier: PartitionCopier
     own_end: int
     """The local log end offset when the lookup began."""
-    _found: dict[Token, int | None] = field(factory=dict)
-    """The offset for each request: None until its outcome is known, -1 after a failure."""
+    _requests: RequestGroup[int] = field(factory=RequestGroup)
+    _offsets: dict[int, int] = field(factory=dict)
+    """The offsets that have been found, by the timestamp of their request: EARLIEST or LATEST."""
 
     def ask(self, topic: str) -> None:
         fetcher, copier = self.fetcher, self.copier
@@ -220,21 +222,22 @@ class _RangeLookup:
             request = ListOffsetsRequest(
                 replica_id=-1, topics=[ListOffsetsTopic(name=topic, partitions=[lookup])]
             )
-            self._found[fetcher.source.send(self, fetcher.address, "offsets", request)] = None
+            asker = self._requests.expect(timestamp, self._answered)
+            fetcher.source.send(asker, fetcher.address, "offsets", request)
 
-    def answered(self, event: PeerEvent, now: Now) -> None:
+    def _answered(self, timestamp: int, event: PeerEvent, now: Now) -> None:
         copier = self.copier
         response = event.body if isinstance(event, Answered) else None
         topics = response.topics if isinstance(response, ListOffsetsResponse) else []
         offsets = [
             partition.offset for topic in topics for partition in topic.partitions if not partition.error_code
         ]
-        self._found[event.token] = offsets[0] if offsets else -1
-        start, end = self._found.values()
-        if start is None or end is None:
+        if offsets and offsets[0] >= 0:
+            self._offsets[timestamp] = offsets[0]
+        if self._requests:
             return
         self.fetcher.looked_up.remove(copier)
         is_wanted = self.fetcher.copiers.get((copier.source_id, copier.partition.index)) is copier
         is_current = bool(copier.problem) and copier.partition.log.log_end_offset == self.own_end
-        if is_wanted and is_current and min(start, end) >= 0:
-            copier.out_of_range(start, end, now)
+        if is_wanted and is_current and EARLIEST in self._offsets and LATEST in self._offsets:
+            copier.out_of_range(self._offsets[EARLIEST], self._offsets[LATEST], now)

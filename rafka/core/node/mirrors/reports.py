@@ -9,14 +9,17 @@ from typing import Final
 
 from rafka.core.api.update_mirror_request import ReportedMirrorFact, UpdateMirrorRequest
 from rafka.core.api.update_mirror_response import UpdateMirrorResponse
+from rafka.core.backoff import Backoff
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.metadata.mirrors.model import MirrorFact
 from rafka.core.node.context import NodeContext
+from rafka.core.node.retried_request import RetriedRequest
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Uuid
 
-RETRY_NS: Final = 200_000_000
+BACKOFF_MS: Final = Backoff(200, 200)
+"""The pause does not grow, because copying waits until some facts are recorded."""
 _Facts = dict[tuple[Uuid, int, MirrorFact], ReportedMirrorFact]
 
 
@@ -32,6 +35,10 @@ class FactReporter:
     _unsent: _Facts = field(factory=dict)
     _sent: _Facts = field(factory=dict)
     """The facts of the request in flight. Empty if there is none."""
+    _request: RetriedRequest = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._request = RetriedRequest(self.node.out, BACKOFF_MS, self._send, self._answered)
 
     def report(self, partition: Partition, kind: MirrorFact, numbers: Iterable[int]) -> None:
         """Send a fact, together with the others of this turn."""
@@ -42,21 +49,25 @@ class FactReporter:
             kind=kind.value,
             numbers=list(numbers),
         )
-        if not self._sent and self._send not in self.node.out.alarms:
+        self._send_soon()
+
+    def _send_soon(self) -> None:
+        if self._unsent and self._request.is_idle:
             self.node.out.alarms.set(self._send, MonoNs(0))
 
     def _send(self, _now: Now) -> None:
         if self._unsent and not self.node.is_stopping:
             self._sent, self._unsent = self._unsent, {}
             request = UpdateMirrorRequest(name=self.mirror, facts=list(self._sent.values()))
-            self.node.brokers.send(self, self.node.image.node_id, request)
+            self.node.brokers.send(self._request.begin(), self.node.image.node_id, request)
 
-    def answered(self, event: PeerEvent, now: Now) -> None:
+    def _answered(self, event: PeerEvent, now: Now) -> None:
         """Send the next facts, together with the last ones if the request has failed."""
         response = event.body if isinstance(event, Answered) else None
-        is_decided = isinstance(response, UpdateMirrorResponse) and not response.error_code
         sent, self._sent = self._sent, {}
-        if not is_decided:
+        if isinstance(response, UpdateMirrorResponse) and not response.error_code:
+            self._request.succeeded()
+            self._send_soon()
+        else:
             self._unsent = sent | self._unsent
-        if self._unsent:
-            self.node.out.alarms.set(self._send, MonoNs(0 if is_decided else now.mono + RETRY_NS))
+            self._request.retry("the controller has not decided about the facts", now)

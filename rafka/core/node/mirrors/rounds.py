@@ -15,8 +15,9 @@ from rafka.core.message import Message
 from rafka.core.node import channels
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.source import SourceCluster
+from rafka.core.node.request_group import RequestGroup
 from rafka.core.time_units import MS
-from rafka.core.types import MonoNs, Now, Token
+from rafka.core.types import MonoNs, Now
 
 HURRY_MS: Final = 100
 """The interval after a round that has left work undone."""
@@ -48,7 +49,7 @@ class Rounds:
         self._failures: list[str] = []
         self._began_ns = 0
         self._has_ended = False
-        self._asked: dict[Token, tuple[Receiver, Message]] = {}
+        self._requests: RequestGroup[tuple[Receiver, Message]] = RequestGroup()
         self._outcomes: StageOutcomes = []
         self._next_stage: Callable[[StageOutcomes, Now], None] | None = None
         node.out.alarms.set(self._begin, MonoNs(0))
@@ -76,21 +77,21 @@ class Rounds:
         """Send the requests of a stage, and call `then` with the outcomes once all are known."""
         self._next_stage, self._outcomes = then, []
         for receiver, request in requests:
+            asker = self._requests.expect((receiver, request), self._answered)
             if isinstance(receiver, int):
-                token = self.node.brokers.send(self, receiver, request, channels.MIRRORED_OFFSETS)
+                self.node.brokers.send(asker, receiver, request, channels.MIRRORED_OFFSETS)
             else:
-                token = self.source.send(self, receiver, self._lane, request)
-            self._asked[token] = receiver, request
-        if not self._asked:
+                self.source.send(asker, receiver, self._lane, request)
+        if not self._requests:
             then([], now)
 
-    def answered(self, event: PeerEvent, now: Now) -> None:
+    def _answered(self, sent: tuple[Receiver, Message], event: PeerEvent, now: Now) -> None:
         """Collect the outcome of one request, and run the next stage after the last outcome."""
-        receiver, request = self._asked.pop(event.token)
+        receiver, request = sent
         self._outcomes.append(
             (receiver, request, event.body if isinstance(event, Answered) else event.reason)
         )
-        if not self._asked and not self._has_ended:
+        if not self._requests and not self._has_ended:
             assert self._next_stage is not None
             self._next_stage(self._outcomes, now)
 

@@ -17,8 +17,9 @@ from rafka.core.machine import Address, Asker, Outbox
 from rafka.core.message import Message
 from rafka.core.metadata.mirrors.model import Mirror
 from rafka.core.node.channels import ForeignChannel
+from rafka.core.node.request_group import RequestGroup
 from rafka.core.shape import field, mutable
-from rafka.core.types import ZERO_UUID, Now, Token, Uuid
+from rafka.core.types import ZERO_UUID, Now, Uuid
 
 TIMEOUT_MS: Final = 10_000
 REFRESH_NS: Final = 200_000_000
@@ -72,8 +73,8 @@ class SourceCluster:
     _turn_at: int = 0
     """The earliest monotonic time in nanoseconds for the next `take_turns`."""
     _turns: int = 0
-    _successor: tuple[Token, Address] | None = None
-    """The token and receiver of the request of `take_turns`, while it is in flight."""
+    _rotation: RequestGroup[Address] = field(factory=RequestGroup)
+    """The request of `take_turns`, by its receiver, while it is in flight."""
 
     def _known(self) -> list[Address]:
         servers = [address for server in self.mirror.servers if (address := address_of(server))]
@@ -87,10 +88,10 @@ class SourceCluster:
 
     def send(
         self, sender: Asker, to: Address, lane: str, request: Message, timeout_ms: int = TIMEOUT_MS
-    ) -> Token:
+    ) -> None:
         """Send a request to a broker of the source. Each `lane` has a connection of its own."""
         channel = ForeignChannel(f"mirror-{self.mirror.name}-{lane}", login_of(self.mirror.given))
-        return channel.send(self.out, sender, to, request, timeout_ms)
+        channel.send(self.out, sender, to, request, timeout_ms)
 
     def refresh(self, now: Now) -> None:
         """Ask for the leaders, unless that has just been done."""
@@ -103,22 +104,22 @@ class SourceCluster:
 
         It becomes `address` only if it answers.
         """
-        if self._successor is not None or now.mono < self._turn_at:
+        if self._rotation or now.mono < self._turn_at:
             return
         self._turn_at = now.mono + TURN_NS
         if len(self.brokers) > 1:
             self._turns += 1
             next_address = sorted(self.brokers.values())[self._turns % len(self.brokers)]
-            self._successor = self.send(self, next_address, "metadata", all_topics()), next_address
+            asker = self._rotation.expect(next_address, self._successor_answered)
+            self.send(asker, next_address, "metadata", all_topics())
 
     def answered(self, event: PeerEvent, now: Now) -> None:
-        """Take the outcome of `refresh` or `take_turns`."""
+        """Take the outcome of `refresh`."""
+        self._is_asked = False
+        self.learn(event.body if isinstance(event, Answered) else event.reason, now)
+
+    def _successor_answered(self, next_address: Address, event: PeerEvent, now: Now) -> None:
         outcome = event.body if isinstance(event, Answered) else event.reason
-        if self._successor is None or self._successor[0] != event.token:
-            self._is_asked = False
-            self.learn(outcome, now)
-            return
-        next_address, self._successor = self._successor[1], None
         if not self._wrong_with(outcome):
             self.learn(outcome, now)
             if next_address in (addresses := self._known()):

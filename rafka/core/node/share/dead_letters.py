@@ -98,7 +98,7 @@ class DeadLetterWriter(TopicWriter):
 
     def _copy(self, first: int, batch: memoryview | ErrorCode | None, now: Now) -> None:
         """Write the letters for the offsets of one source batch."""
-        if self._is_stopped:
+        if self._request.is_stopped:
             return
         is_unreadable = batch is ErrorCode.KAFKA_STORAGE_ERROR or self.source.log.is_offline
         if is_unreadable:

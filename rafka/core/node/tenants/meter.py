@@ -10,12 +10,13 @@ from rafka.core.events import Answered, PeerEvent
 from rafka.core.log.log import Log
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.request_group import RequestGroup
 from rafka.core.quota.cost import fetched_bytes
 from rafka.core.shape import field, mutable
 from rafka.core.tenant.image import Tenant
 from rafka.core.tenant.names import prefix_of
 from rafka.core.tenant.usage import FETCHED, GROUPS, PARTITIONS, PRODUCED, STORAGE, describe_request, usage_in
-from rafka.core.types import Now, Token, TopicIdPartition, Uuid
+from rafka.core.types import Now, TopicIdPartition, Uuid
 
 SEGMENT_BYTES_LEAST: Final = 16 << 10
 """The least that a closed segment counts as: it has four files, and each takes a block of the disk."""
@@ -73,7 +74,7 @@ class UsageMeter:
     coordinators: Coordinators
     accounts: dict[str, TenantAccount] = field(factory=dict)
     """By tenant prefix."""
-    _polls: dict[Token, int] = field(factory=dict)
+    _requests: RequestGroup[int] = field(factory=RequestGroup)
     """The requests in flight, each with the id of the broker that was asked."""
     _denied_by: set[int] = field(factory=set)
 
@@ -131,13 +132,11 @@ class UsageMeter:
             }
         request = describe_request(account.tenant.name for account in limited)
         for node in others:
-            if node not in self._polls.values():
-                self._polls[self.coordinators.brokers.send(self, node, request)] = node
+            if node not in self._requests.subjects():
+                self.coordinators.brokers.send(self._requests.expect(node, self._answered), node, request)
 
-    def answered(self, event: PeerEvent, now: Now) -> None:
+    def _answered(self, node: int, event: PeerEvent, _now: Now) -> None:
         """Take a broker's report. Without one, its last report stays."""
-        del now
-        node = self._polls.pop(event.token)
         if not isinstance(event, Answered) or not isinstance(event.body, DescribeConfigsResponse):
             return
         for prefix, usage in usage_in(event.body).items():

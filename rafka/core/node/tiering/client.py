@@ -12,7 +12,6 @@ from collections.abc import Callable
 from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
-from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.update_extents_request import UpdateExtentsRequest
 from rafka.core.api.update_extents_response import UpdateExtentsResponse
 from rafka.core.coordinator.extents.shard import NOT_INHERITED, STALE
@@ -22,13 +21,13 @@ from rafka.core.machine import Asker
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node import channels
 from rafka.core.node.broker_client import BrokerClient
+from rafka.core.node.request_group import RequestGroup
+from rafka.core.node.retried_request import RetriedRequest
+from rafka.core.node.topic_writer import reason_for_retry
 from rafka.core.shape import field, mutable
-from rafka.core.types import MonoNs, Now, Token
+from rafka.core.types import Now
 
 IN_FLIGHT_MAX: Final = 64
-_DOUBLINGS_MAX: Final = 6
-_WARNING_NS: Final = 30_000_000_000
-"""The first warning comes after requests have failed for this long. Later ones are ten times as far apart."""
 _DECIDED: Final = (
     ErrorCode.NONE,
     ErrorCode.FENCED_LEADER_EPOCH,
@@ -56,11 +55,16 @@ class ExtentClient:
     _waiting: deque[ExtentCall] = field(factory=deque)
     _failed: list[ExtentCall] = field(factory=list)
     """The failed calls, which wait for the end of the pause and count as in flight."""
-    _sent: dict[Token, ExtentCall] = field(factory=dict)
-    _creation: Token | None = None
-    """The CreateTopics request for `__remote_extents`, while it is in flight."""
-    _failures: int = 0
-    _warn_at: int = 0
+    _in_flight: RequestGroup[ExtentCall] = field(factory=RequestGroup)
+    _shard: RetriedRequest = field(init=False)
+    """The attempts to reach the shard. It sends the request that creates the topic, and times the pause, which all
+    failed calls share."""
+
+    def __attrs_post_init__(self) -> None:
+        backoff_ms = channels.EXTENTS.doubling_backoff_ms
+        self._shard = RetriedRequest(
+            self.brokers.out, backoff_ms, self._resume, self._creation_answered, self._warn
+        )
 
     @property
     def is_busy(self) -> bool:
@@ -77,46 +81,44 @@ class ExtentClient:
         """Send the waiting requests, or first have the topic created."""
         image = self.brokers.image
         topic = image.topic(REMOTE_EXTENTS)
-        while self._waiting and len(self._sent) + len(self._failed) < IN_FLIGHT_MAX:
+        while self._waiting and len(self._in_flight) + len(self._failed) < IN_FLIGHT_MAX:
             if self._waiting[0].on_done is None:
                 self._waiting.popleft()
             elif topic is not None and topic.partitions:
-                call, leader = self._waiting.popleft(), topic.partitions[0].leader
-                self._sent[send_update(self.brokers, self, leader, call.request)] = call
+                call = self._waiting.popleft()
+                asker = self._in_flight.expect(call, self._call_answered)
+                send_update(self.brokers, asker, topic.partitions[0].leader, call.request)
             else:
-                if self._creation is None and self._resume not in self.brokers.out.alarms:
+                if self._shard.is_idle:
                     request = CreateTopicsRequest(topics=[CreatableTopic(name=REMOTE_EXTENTS)])
-                    self._creation = self.brokers.send(self, image.node_id, request)
+                    self.brokers.send(self._shard.begin(), image.node_id, request)
                 return
 
-    def answered(self, event: PeerEvent, now: Now) -> None:
-        """Handle the shard's response, or that to the topic's creation."""
-        call = self._sent.pop(event.token, None)
-        body = event.body if isinstance(event, Answered) else None
-        if call is not None and isinstance(body, UpdateExtentsResponse) and body.error_code in _DECIDED:
-            self._failures = 0
-            if call.on_done is not None:
-                call.on_done(body, now)
-        elif call is not None:
+    def _call_answered(self, call: ExtentCall, event: PeerEvent, now: Now) -> None:
+        response = event.body if isinstance(event, Answered) else None
+        if not isinstance(response, UpdateExtentsResponse):
             self._failed.append(call)
-            self._pause(_reason(event), now)
+            self._pause(reason_for_retry(event), now)
+        elif response.error_code not in _DECIDED:
+            self._failed.append(call)
+            self._pause(f"the topic's leader answers {code_of(response.error_code).name}", now)
         else:
-            self._creation = None
-            self._pause(_reason(event), now)
+            self._shard.succeeded()
+            if call.on_done is not None:
+                call.on_done(response, now)
+        self.send()
+
+    def _creation_answered(self, event: PeerEvent, now: Now) -> None:
+        self._pause(reason_for_retry(event), now)
         self.send()
 
     def _pause(self, reason: str, now: Now) -> None:
-        out = self.brokers.out
-        if self._resume in out.alarms:
-            return
-        if not self._failures:
-            self._warn_at = now.mono + _WARNING_NS
-        elif now.mono >= self._warn_at:
-            self._warn_at = now.mono + 10 * _WARNING_NS
-            out.note("warning", "extents unavailable", topic=REMOTE_EXTENTS, reason=reason)
-        pause_ms = channels.EXTENTS.backoff_ms << min(self._failures, _DOUBLINGS_MAX)
-        out.alarms.set(self._resume, MonoNs(now.mono + pause_ms * 1_000_000))
-        self._failures += 1
+        # Calls that fail together count as one failure, or a single election would lead to the longest pause.
+        if not self._shard.is_pausing:
+            self._shard.retry(reason, now)
+
+    def _warn(self, reason: str) -> None:
+        self.brokers.out.note("warning", "extents unavailable", topic=REMOTE_EXTENTS, reason=reason)
 
     def _resume(self, _now: Now) -> None:
         self._waiting += self._failed
@@ -124,16 +126,6 @@ class ExtentClient:
         self.send()
 
 
-def _reason(event: PeerEvent) -> str:
-    if not isinstance(event, Answered):
-        return event.reason
-    if isinstance(event.body, CreateTopicsResponse):
-        reason = "".join(topic.error_message or code_of(topic.error_code).name for topic in event.body.topics)
-        return f"the topic's creation is answered with: {reason}"
-    assert isinstance(event.body, UpdateExtentsResponse)
-    return f"the topic's leader answers {code_of(event.body.error_code).name}"
-
-
-def send_update(brokers: BrokerClient, sender: Asker, node_id: int, request: UpdateExtentsRequest) -> Token:
+def send_update(brokers: BrokerClient, sender: Asker, node_id: int, request: UpdateExtentsRequest) -> None:
     """Send an UpdateExtents once, to the leader of the extents or of a fork's parent."""
-    return brokers.send(sender, node_id, request, channels.EXTENTS)
+    brokers.send(sender, node_id, request, channels.EXTENTS)
