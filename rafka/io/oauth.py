@@ -5,10 +5,7 @@ fetch is repeated with a growing delay. The wrapper is outside the flight record
 """
 
 import json
-import urllib.request
 from base64 import urlsafe_b64decode
-from contextlib import closing
-from http.client import HTTPException
 from queue import SimpleQueue
 from threading import Thread
 from typing import Protocol
@@ -16,7 +13,7 @@ from typing import Protocol
 from rafka.client.drivers.oauth import TokenSource
 from rafka.client.drivers.tls import context_from
 from rafka.client.security.settings import ClientSecurity
-from rafka.clocks import monotonic_s, wall_s
+from rafka.clocks import wall_s
 from rafka.core.backoff import Backoff
 from rafka.core.config.security.sasl import JAAS_CONFIG, OAUTH, OAUTHBEARER
 from rafka.core.config.settings import Settings
@@ -31,6 +28,7 @@ from rafka.core.security.sasl.settings import MechanismScope, peer_scopes
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
+from rafka.hosting.http_client import http_request
 
 POLL_MS = 20
 """How often the loop looks for the result of a running fetch."""
@@ -64,29 +62,24 @@ class JwksResource:
     def __init__(self, scope: MechanismScope) -> None:
         self.scope = scope
         self._url = scope.text(f"{OAUTH}jwks.endpoint.url")
-        self._opener = urllib.request.OpenerDirector()  # it follows no redirect, which could drop TLS
-        if self._url.lower().startswith("https:"):
-            self._opener.add_handler(urllib.request.ProxyHandler())
-            self._opener.add_handler(
-                urllib.request.HTTPSHandler(context=context_from(scope.jaas_options(), ""))
-            )
-        else:
-            self._opener.add_handler(urllib.request.HTTPHandler())
-            self._opener.add_handler(urllib.request.FileHandler())
+        self._tls = context_from(scope.jaas_options(), "") if self._url.lower().startswith("https:") else None
 
     def fetch(self) -> tuple[Event, int]:
         """Fetch the keys. A set without keys is valid: the issuer has withdrawn them."""
-        content, until = bytearray(), monotonic_s() + TIMEOUT_S
-        with closing(self._opener.open(self._url, timeout=TIMEOUT_S)) as response:
-            if response.status not in (200, None):  # a file has none
-                raise ValueError(f"the issuer answered with status {response.status}")
-            while part := response.read1(DOCUMENT_BYTES_MAX):
-                content += part
-                if len(content) > DOCUMENT_BYTES_MAX or monotonic_s() > until:
-                    raise ValueError(
-                        f"the document takes more than {DOCUMENT_BYTES_MAX} bytes or {TIMEOUT_S} s"
-                    )
-        document = content.decode(json.detect_encoding(content))
+        response = http_request(
+            self._url,
+            timeout_s=TIMEOUT_S,
+            total_s=TIMEOUT_S,
+            bytes_max=DOCUMENT_BYTES_MAX,
+            tls=self._tls,
+            is_third_party=True,
+            may_be_file=True,
+        )
+        if response.status != 200:
+            raise ValueError(f"the issuer answered with status {response.status}")
+        if response.is_cut_off:
+            raise ValueError(f"the document takes more than {DOCUMENT_BYTES_MAX} bytes")
+        document = response.body.decode(json.detect_encoding(response.body))
         key_set(document)
         return KeysFetched(self.scope.listener, document), int(
             self.scope.text(f"{OAUTH}jwks.endpoint.refresh.ms")
@@ -149,7 +142,7 @@ class _Refresh:
         result: tuple[Event, int] | str = "an internal error"
         try:
             result = self.resource.fetch()
-        except (OSError, ValueError, HTTPException, RafkaError) as error:
+        except (OSError, ValueError, RafkaError) as error:
             result = str(getattr(error, "reason", error))
         finally:
             self.results.put(result)

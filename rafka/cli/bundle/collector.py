@@ -10,7 +10,6 @@ from http import HTTPStatus
 from http.client import HTTPException
 from queue import Empty, SimpleQueue
 from typing import Any
-from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector
 
 from rafka.cli.bundle import cluster
 from rafka.cli.network.pool import ConnectionPool
@@ -19,6 +18,7 @@ from rafka.client.network.topology import Topology
 from rafka.client.script import Steps
 from rafka.core.config.quorum import EVERYWHERE
 from rafka.core.errors import RafkaError
+from rafka.hosting.http_client import HttpRequestFailed, http_request
 from rafka.io.diagnostics import read_diagnostics
 from rafka.net.http import LOGIN_VARIABLE, basic_authorization
 
@@ -168,25 +168,20 @@ def _local_node(data_dir: str, expected: tuple[str, int] | None) -> dict[str, An
 
 def _page(url: str, timeout_s: float, login: str = "") -> str:
     """Read a metrics page. Only a server that asks for a login gets it."""
-    opener = OpenerDirector()  # without proxies, redirects and file URLs
-    opener.add_handler(HTTPHandler())
-    opener.add_handler(HTTPSHandler())
-    opener.addheaders += [("Authorization", basic_authorization(login))] if login else []
     if not url.startswith(("http://", "https://")) or "@" in url:
         raise RafkaError("--metrics takes host:port, or an HTTP URL without credentials")
+    headers = {"Authorization": basic_authorization(login)} if login else {}
     try:
-        with opener.open(url, timeout=timeout_s) as response:
-            data: bytes = response.read(METRICS_BYTES_MAX + 1)
-    except (OSError, HTTPException) as error:
-        raise RafkaError(
-            f"{url}: {getattr(error, 'reason', error)}; give --metrics for another address"
-        ) from error
+        response = http_request(url, headers=headers, timeout_s=timeout_s, bytes_max=METRICS_BYTES_MAX)
+    except HttpRequestFailed as error:
+        raise RafkaError(f"{url}: {error}; give --metrics for another address") from error
     if response.status == HTTPStatus.UNAUTHORIZED:
         if not login and (configured_login := os.environ.get(LOGIN_VARIABLE)):
             return _page(url, timeout_s, configured_login)
         raise RafkaError(f"{url} needs its user and password, joined by a colon, in {LOGIN_VARIABLE}")
     if response.status != 200:
         raise RafkaError(f"{url} answers with status {response.status}")
-    if len(data) > METRICS_BYTES_MAX:
+    data = response.body
+    if response.is_cut_off:
         data = data.rpartition(b"\n")[0] + b"\n# The rest is cut off.\n"
     return data.decode(errors="replace")

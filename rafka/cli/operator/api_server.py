@@ -1,4 +1,8 @@
-"""The operator's HTTPS client for the Kubernetes API server. It authenticates as a service account."""
+"""The operator's HTTPS client for the Kubernetes API server. It authenticates as a service account.
+
+This client does not call `hosting/http_client.py`, because it keeps its connections open and reads watches that
+have no end. Like that module, it follows no redirects and reaches its own cluster without a proxy.
+"""
 
 import json
 import re

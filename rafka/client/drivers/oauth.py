@@ -9,8 +9,6 @@ import ssl
 import threading
 import urllib.request
 from base64 import b64encode
-from contextlib import closing
-from http.client import HTTPException
 from urllib.parse import quote_plus, urlencode, urlsplit
 
 from rafka.client.drivers.system import now
@@ -20,6 +18,7 @@ from rafka.client.security import properties as names
 from rafka.client.security.settings import ClientSecurity
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.errors import ConfigError
+from rafka.hosting.http_client import HttpRequestFailed, http_request
 
 BYTES_MAX = 1 << 20
 TIMEOUT_MS = 10_000
@@ -76,19 +75,8 @@ class TokenEndpoint:
             {"scope": properties[names.SCOPE]} if names.SCOPE in properties else {}
         )
         self._url, self._form = url, urlencode(form).encode()
-        # A bare opener follows no redirects, which would pass the secret on.
-        self._opener = urllib.request.OpenerDirector()
-        self._opener.addheaders += [
-            ("Authorization", f"Basic {basic.decode()}"),
-            ("Accept", "application/json"),
-        ]
-        if url.lower().startswith("https:"):
-            self._opener.add_handler(urllib.request.ProxyHandler())
-            self._opener.add_handler(
-                urllib.request.HTTPSHandler(context=context_from(properties, names.OAUTH))
-            )
-        else:
-            self._opener.add_handler(urllib.request.HTTPHandler())
+        self._headers = {"Authorization": f"Basic {basic.decode()}", "Accept": "application/json"}
+        self._tls = context_from(properties, names.OAUTH) if url.lower().startswith("https:") else None
         self._token = ""
         self._renew_at = self._expires_at = 0
 
@@ -106,14 +94,23 @@ class TokenEndpoint:
 
     def _fetch(self) -> tuple[str, int]:
         try:
-            with closing(self._opener.open(self._url, self._form, self._timeout_s)) as response:
-                status, fields = response.status, _json_object(response.read(BYTES_MAX))
-        except (OSError, HTTPException, UnicodeError) as error:
-            cause = getattr(error, "reason", error)
+            response = http_request(
+                self._url,
+                body=self._form,
+                headers=self._headers,
+                timeout_s=self._timeout_s,
+                bytes_max=BYTES_MAX,
+                tls=self._tls,
+                is_third_party=True,
+            )
+        except HttpRequestFailed as error:
+            cause = error.cause
             if isinstance(cause, ssl.SSLCertVerificationError):
                 why = f"is not trusted ({cause.verify_message}): set https.ca.location to its authority"
                 raise AuthenticationFailed(f"{self._name} {why}") from error
             raise Unanswered(f"{self._name} cannot be reached: {cause}") from error
+        status = response.status
+        fields = _json_object(response.body)
         if status >= 500 or status in (408, 429):
             raise Unanswered(f"{self._name} answered with status {status}")
         token, life_s = fields.get("access_token"), str(fields.get("expires_in"))

@@ -2,10 +2,10 @@
 it.
 """
 
-import http.client
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager, closing, nullcontext
+from contextlib import AbstractContextManager, nullcontext
+from http import HTTPStatus
 from typing import Any, Final, NamedTuple, TypeVar
 
 import attrs
@@ -13,6 +13,7 @@ import attrs
 from rafka.client.offsets import TopicPartition
 from rafka.core.errors import RafkaError
 from rafka.formats.address import join_address
+from rafka.hosting.http_client import HttpRequestFailed, http_request
 from rafka.streams import query
 from rafka.streams.operators.packing import pack, unpack
 from rafka.streams.plan import StorePlan
@@ -147,19 +148,23 @@ class QueryRouter:
             {"Authorization": f"Bearer {self._token}"} if self._token else {}
         )
         try:
-            with closing(http.client.HTTPConnection(*owner, timeout=FORWARD_TIMEOUT_S)) as connection:
-                connection.request("POST", self.forward_path, pack(list(question)), headers)
-                response = connection.getresponse()
-                body = response.read()
-        except (OSError, http.client.HTTPException) as error:
+            # The query's limit on rows bounds the response.
+            response = http_request(
+                f"http://{join_address(*owner)}{self.forward_path}",
+                body=pack(list(question)),
+                headers=headers,
+                timeout_s=FORWARD_TIMEOUT_S,
+                bytes_max=None,
+            )
+        except HttpRequestFailed as error:
             raise StateUnavailable(
                 f"the instance at {join_address(*owner)} does not answer: {error}"
             ) from error
-        if response.status != http.client.OK:
+        if response.status != HTTPStatus.OK:
             raise StateUnavailable(
-                f"the instance at {join_address(*owner)} says {body.decode(errors='replace'):.300}"
+                f"the instance at {join_address(*owner)} says {response.body.decode(errors='replace'):.300}"
             )
-        return [StateRow(*fields) for fields in unpack(body)]
+        return [StateRow(*fields) for fields in unpack(response.body)]
 
 
 def _patiently(attempt: Callable[[], T], due: float, waiting: _Waiting) -> T:
