@@ -68,7 +68,9 @@ class RetriedRequest:
         self._failures = 0
 
     def retry(self, reason: str, now: Now) -> None:
-        """Count a failure, and schedule the next attempt."""
+        """Count a failure, and schedule the next attempt unless the request has been stopped."""
+        if self.is_stopped:
+            return
         if not self._failures:
             self._warn_at = now.mono + FIRST_WARNING_NS
         elif self.warn is not None and now.mono >= self._warn_at:

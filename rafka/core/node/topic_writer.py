@@ -74,10 +74,13 @@ class TopicWriter:
         codes = (
             partition.error_code for topic in event.body.responses for partition in topic.partition_responses
         )
-        code = code_of(next(codes, ErrorCode.REQUEST_TIMED_OUT))
+        self._appended(code_of(next(codes, ErrorCode.REQUEST_TIMED_OUT)), now)
+
+    def _appended(self, code: ErrorCode, now: Now) -> None:
+        """Handle the result of an append. A subclass that appends to a local log itself also calls this."""
         if code and code not in self.PERMANENT:
             self._request.retry(f"the topic's leader answers {code.name}", now)
-        else:
+        elif not self._request.is_stopped:
             self._request.succeeded()
             self._written(code, now)
 

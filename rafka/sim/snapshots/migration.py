@@ -80,6 +80,7 @@ from rafka.net.native.topic_journal import TopicJournal
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.snapshots.converter import RENAMES, AddedFields, Converter
 from rafka.sim.snapshots.fetches import renew_fetches
+from rafka.sim.snapshots.senders import renew_senders
 from rafka.sim.snapshots.stand_ins import StandIn, read_stand_ins
 
 RELEASED_SOURCE = "00630aa9a074c476b4e1f18a5e69093c"
@@ -283,6 +284,7 @@ def _migrate_third(server: StandIn, recorded: Settings | None) -> Machine:
     machine: Machine = converter.convert(server)
     for name in SERVICES:
         node.context.services.setdefault(name, None)
+    renew_senders(converter, node)
     converter.complete(NativeCommand, PlainProduce)
     return machine
 
@@ -302,6 +304,7 @@ def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
         elif isinstance(new, _OpenRequest):
             is_fetch = APIS[new.api_key].name in ("Fetch", "ShareFetch")
             new.key = CONSUMER_BYTE_RATE if is_fetch else _QUOTA_KEYS.get(new.api_key, REQUEST_PERCENTAGE)
+    renew_senders(converter, node)
     converter.complete(NativeCommand, PlainProduce)
     return machine
 

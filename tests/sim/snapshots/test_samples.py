@@ -6,6 +6,7 @@ process nor the git history. `test_migration.py` runs the releases themselves, a
 
 import pytest
 
+from rafka.core.events import Unanswered
 from rafka.core.log.segment import Segment
 from rafka.core.node.requests.produce import DelayedProduce
 from rafka.core.recording.frozen import SnapshotUnpickler, freeze
@@ -84,3 +85,15 @@ def test_a_row_carries_the_value_of_a_renamed_field(monkeypatch):
 def test_the_tool_pairs_only_fields_of_the_same_position_and_type(fields, renames):
     released = fields_in("class C: a: int; b: list; c: int", "C")
     assert renamed_fields(released, fields_in(f"class C: {fields}", "C")) == renames
+
+
+@pytest.mark.parametrize("source", MIGRATED_SOURCES[1:], ids=["cd8a2fb", "56d6f019"])
+def test_every_request_in_flight_still_has_an_asker_that_takes_its_outcome(source):
+    kinds = set()
+    for data, settings in stored_snapshots(source):
+        node = migrate(data, ReplayEntropy(), source, settings).node
+        local_askers = {token: asker for token, (asker, _) in node.context.brokers._open.items()}
+        for token, asker in (node.out.askers | local_askers).items():
+            kinds.add(type(asker).__name__)
+            asker.answered(Unanswered(token, "the peer is gone"), node.router.stages.now)
+    assert kinds & {"RetriedRequest", "_AwaitedRequest"}

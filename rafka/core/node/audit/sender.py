@@ -110,9 +110,9 @@ class AuditSender(TopicWriter):
         if leader == image.node_id:
             self.appender.append(entries, f"node {leader}", self._appended, now)
         elif (broker := image.brokers.get(leader)) is None or not broker.address(self.brokers.listener):
-            self._retry("the topic has no leader", now)
+            self._request.retry("the topic has no leader", now)
         elif not self.brokers.listener and broker.endpoints[0].security_protocol:
-            self._retry(_NO_LISTENER, now)
+            self._request.retry(_NO_LISTENER, now)
         else:
             self.produce(topic, 0, entries, now)
 
