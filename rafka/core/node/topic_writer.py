@@ -44,7 +44,9 @@ class TopicWriter:
 
     def __attrs_post_init__(self) -> None:
         backoff_ms = self.CHANNEL.doubling_backoff_ms
-        self._request = RetriedRequest(self.brokers.out, backoff_ms, self._resume, self._answered, self._warn)
+        self._request = RetriedRequest(
+            self.brokers.out, backoff_ms, self._resume, self._answered, self._warn_of_failures
+        )
 
     def find_topic(self, wanted: CreatableTopic) -> TopicImage | None:
         """Return the topic. If it does not exist, ask for its creation and return None, which ends this attempt."""
@@ -84,7 +86,7 @@ class TopicWriter:
             self._request.succeeded()
             self._written(code, now)
 
-    def _warn(self, reason: str) -> None:
+    def _warn_of_failures(self, reason: str) -> None:
         self.brokers.out.note("warning", self.WARNING, **self._details(), reason=reason)
 
     def _written(self, code: ErrorCode, now: Now, /) -> None:

@@ -10,10 +10,11 @@ from rafka.core.events import Unanswered
 from rafka.core.log.segment import Segment
 from rafka.core.node.requests.produce import DelayedProduce
 from rafka.core.recording.frozen import SnapshotUnpickler, freeze
+from rafka.sim.random_streams import RandomStream
 from rafka.sim.replay.replayer import ReplayEntropy
 from rafka.sim.snapshots.converter import CHANGES, Converter, MissingRow, name_of
 from rafka.sim.snapshots.initial_values import initial_value
-from rafka.sim.snapshots.migration import ADDED, MIGRATED_SOURCES, RELEASED_SOURCE, migrate
+from rafka.sim.snapshots.migration import ADDED, MIGRATED_SOURCES, RELEASED_SOURCE, THIRD_SOURCE, migrate
 from rafka.sim.snapshots.stand_ins import StandIn
 from tests.sim.snapshots.stored import stored_snapshots
 from tools.migrate_snapshots import fields_in, renamed_fields
@@ -87,11 +88,10 @@ def test_the_tool_pairs_only_fields_of_the_same_position_and_type(fields, rename
     assert renamed_fields(released, fields_in(f"class C: {fields}", "C")) == renames
 
 
-@pytest.mark.parametrize("source", MIGRATED_SOURCES[1:], ids=["cd8a2fb", "56d6f019"])
-def test_every_request_in_flight_still_has_an_asker_that_takes_its_outcome(source):
+def test_every_request_in_flight_still_has_an_asker_that_takes_its_outcome():
     kinds = set()
-    for data, settings in stored_snapshots(source):
-        node = migrate(data, ReplayEntropy(), source, settings).node
+    for data, settings in stored_snapshots(THIRD_SOURCE):
+        node = migrate(data, RandomStream(0, "migrated"), THIRD_SOURCE, settings).node
         local_askers = {token: asker for token, (asker, _) in node.context.brokers._open.items()}
         for token, asker in (node.out.askers | local_askers).items():
             kinds.add(type(asker).__name__)

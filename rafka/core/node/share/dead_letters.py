@@ -102,9 +102,9 @@ class DeadLetterWriter(TopicWriter):
             return
         is_unreadable = batch is ErrorCode.KAFKA_STORAGE_ERROR or self.source.log.is_offline
         if is_unreadable:
-            self._retry("the records cannot be read", now)
+            self._request.retry("the records cannot be read", now)
         elif reason := _misconfiguration(self.context.image, self.group_id):
-            self._retry(reason, now)
+            self._request.retry(reason, now)
         elif isinstance(batch, memoryview):
             try:
                 rows = rows_of(batch, self.context.codecs, SOURCE_BYTES_MAX)
