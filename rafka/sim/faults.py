@@ -1,11 +1,18 @@
-"""Fault kinds, and the decisions that inject them. Decisions can be listed, replayed and omitted one by one.
+"""The kinds of faults that the simulator injects, and the random decisions that inject them.
 
-A decision point belongs to a kind ("net.reset") and an entity ("producer-1", "disk") and is counted per pair. It
-takes two draws from the pair's own stream whether or not it injects a fault. The key `kind/entity/count` therefore
-names the same decision in every run of a seed, and omitting one fault moves no other. Each seed sets a kind to off,
-light or heavy (swarm testing), because one kind of fault can mask the effects of another.
+Wherever a fault could happen, the simulator makes a decision. A decision belongs to a kind of fault ("net.reset")
+and to an entity ("producer-1", "disk"). Each such pair has its own counter and its own stream of random numbers,
+from which every decision takes two numbers, whether or not it injects a fault. The key `kind/entity/count`
+therefore names the same decision in every run of a seed, and leaving out one fault moves no other.
 
-`FaultSchedule.struck` lists the injected faults. Passing their keys as `only` suppresses all others.
+`FaultSchedule.struck` lists the injected faults. Passing some of their keys as `only` suppresses all others, which
+is how a failing run is reduced to the faults that matter.
+
+Each seed sets each kind to a level: off, light or heavy (swarm testing). With all kinds always on, one kind of
+fault could mask the effects of another.
+
+In the descriptions, a turn is one iteration of a broker's event loop, and an effect is an I/O operation that the
+broker asks for in it, such as a write or a send.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -20,25 +27,34 @@ LEVELS = ("off", "light", "heavy")
 
 @value
 class Kind:
-    """A fault kind. rates: the light and heavy probability at one decision point; text: its description."""
+    """A kind of fault, such as "net.reset"."""
 
     name: str
     rates: tuple[float, float]
+    """The probability of the fault at one decision, at the light level and at the heavy level."""
     text: str
+    """The description that users see."""
     group: str
+    """The part of the name before the dot."""
 
 
 @value
 class InjectedFault:
-    """An injected fault. strength: in (0, 1], drawn separately."""
+    """A fault that was injected in a run."""
 
     time_ns: int
+    """The simulated time of the injection."""
     key: str
+    """The name of the decision: `kind/entity/count`."""
     strength: float
+    """A random number in (0, 1], by which the caller scales the fault, for example its duration."""
 
 
 def kinds_of(group: str, rows: Iterable[tuple[str, float, float, str]]) -> dict[str, Kind]:
-    """Return the kinds of a group by name. A row: the rest of the name, the light and heavy rates, the text."""
+    """Return the kinds of a group, by their full names.
+
+    Each row has the name within the group, the light rate, the heavy rate and the description.
+    """
     return {f"{group}.{n}": Kind(f"{group}.{n}", (low, high), text, group) for n, low, high, text in rows}
 
 
@@ -214,11 +230,17 @@ KINDS: Mapping[str, Kind] = {
 CLUSTER = ("part", "node", "operator", "outage")
 """The groups of kinds that need several hosts."""
 NAMED = ("node.unanswered", "node.deaf")
-"""The kinds that no built-in profile enables, although it enables their group."""
+"""The kinds that a profile (a named choice of faults) enables only by their full names.
+
+No built-in profile enables them, even if it enables the rest of their group.
+"""
 OF_BROKERS = ("late", "operator", "outage")
-"""The groups of kinds that need real brokers: other machines have no replicas or topics."""
+"""The groups of kinds that need Rafka brokers on the simulated hosts.
+
+The simulator can also host other programs, which have no replicas or topics.
+"""
 EVERYWHERE = "crash.image"
-"""The kind that selects crash enumeration."""
+"""The kind that selects crash enumeration: instead of random faults, the run tries a power loss everywhere."""
 
 
 class Source:
@@ -241,7 +263,10 @@ class Source:
         self._draw = chance.fork(f"{self.kind}/{self.entity}").draw
 
     def strikes(self, share: float = 1.0) -> float:
-        """Decide once, at `share` times the rate. Return the fault's strength in (0, 1], or 0.0 for no fault."""
+        """Make one decision, with the kind's rate multiplied by `share`.
+
+        Return the fault's strength in (0, 1], or 0.0 for no fault.
+        """
         self.count += 1
         draw = self._draw
         chance, strength = draw(), 1.0 - draw()
@@ -251,9 +276,10 @@ class Source:
 
 
 class FaultSchedule:
-    """The faults of one run. levels: by kind; only: the keys that may be injected, None for all.
+    """The faults of one run: which kinds are enabled, and which faults were injected. `World.book` holds it.
 
-    `quiet` suppresses all faults, at the start and at the end of a run.
+    `levels` has the level of each kind; a missing kind is off. `only` has the keys of the decisions that may inject
+    a fault, or is None for all. `clock` returns the simulated time in nanoseconds.
     """
 
     def __init__(
@@ -275,7 +301,7 @@ class FaultSchedule:
         self._sources: list[Source] = []
 
     def add_kinds(self, kinds: Mapping[str, Kind]) -> None:
-        """Add the kinds of a workload."""
+        """Add the kinds that a workload (the clients and checks of one feature) defines."""
         self.kinds |= kinds
         self.fired |= dict.fromkeys(kinds, 0)
 
@@ -312,9 +338,9 @@ class FaultSchedule:
         if self._only is not None and key not in self._only:
             return False
         self.fired[source.kind] += 1
-        struck = InjectedFault(self._clock(), key, strength)
-        self.struck.append(struck)
-        self.on_strike(struck)
+        fault = InjectedFault(self._clock(), key, strength)
+        self.struck.append(fault)
+        self.on_strike(fault)
         return True
 
 
@@ -324,5 +350,5 @@ def hint(kind: str, known: Iterable[str]) -> str:
 
 
 def no_faults() -> FaultSchedule:
-    """Return a book with all kinds off."""
+    """Return a schedule with all kinds off."""
     return FaultSchedule(RandomStream(0), {}, None, lambda: 0)

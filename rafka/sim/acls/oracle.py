@@ -118,6 +118,7 @@ class _BrokerWatch:
                     self._check(f"User:{name}", AclOperation.WRITE, name, is_served=True)
 
     def _check(self, principal: str, operation: AclOperation, topic: str, *, is_served: bool) -> None:
+        """Check that the ACLs before the turn or those after it justify serving, or denying, an operation."""
         invariant, verb = ("AC1", "allows") if is_served else ("AC2", "denies")
         self._oracle.count(invariant)
         if all(
@@ -130,6 +131,7 @@ class _BrokerWatch:
             )
 
     def _check_propagation(self) -> None:
+        """On the active controller, check that each unfenced broker has applied the ACL changes that are due (AC3)."""
         node, changes = self._node, self._changes
         if not (node.quorum.has_peers and node.quorum.is_active):
             changes.clear()

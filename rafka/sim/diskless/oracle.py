@@ -66,6 +66,7 @@ class DisklessOracle:
             )
 
     def _place(self, topic: str, record: Record) -> None:
+        """Record a record's offset, and check that no other record had that offset, and this record no other."""
         earlier = self.records[topic].setdefault(record.offset, record)
         if earlier != record:
             raise Violation("DL2", f"{topic}: offset {record.offset} has {record}, and had {earlier}")
@@ -78,6 +79,7 @@ class DisklessOracle:
 
     def fetched(self, topic: str, offset: int, data: PartitionData, *, is_committed: bool) -> int:
         """Check the response to a fetch, and return the offset of the next."""
+        # As a read_committed consumer does, track the producers whose aborted transaction is open at each batch.
         aborts = sorted(
             (aborted.first_offset, aborted.producer_id) for aborted in data.aborted_transactions or ()
         )
@@ -102,6 +104,7 @@ class DisklessOracle:
         return end
 
     def _show(self, topic: str, record: Record) -> None:
+        """Check and remember a record that a read_committed consumer would return."""
         if (record.value or b"").startswith(ABORTED):
             raise Violation("DL4", f"{topic}: the aborted offset {record.offset} looks committed")
         self._shown.add(record.value)

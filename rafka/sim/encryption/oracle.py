@@ -24,6 +24,7 @@ from rafka.sim.world.process import Boot
 
 ENCRYPTION_KEYS: Final = {name: name.encode() * KEY_BYTES for name in "abc"}
 _FINGERPRINT_AND_SALT: Final = slice(63, 87)
+"""The bytes of an encrypted batch that hold its key's fingerprint and its salt."""
 _IN_RECORDS: Final = b"producer-"
 """Text that occurs in the values of the simulated producers, and so reveals records in plain."""
 

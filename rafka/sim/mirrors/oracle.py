@@ -1,8 +1,10 @@
 """Checks that simulated mirrors hold what their sources committed. `workload.py` lists the invariants.
 
-After each turn (step of the event loop) of a node, the oracle reads the batches that its leaders have newly
-committed, and adds them to the history of that partition in that cluster (`history.py`). A batch in a mirror must
-be one that the source has committed, and must continue the same history.
+A mirror is a topic that copies a topic of another cluster, its source, with the same offsets. After each turn (step
+of the event loop) of a node, the oracle reads the batches that its leaders have newly committed, and adds them to
+the history of that partition in that cluster (`history.py`). A batch in a mirror must be one that the source has
+committed, and must continue the same history. Where the source has deleted records before they were copied, the
+mirror appends a gap marker.
 
 Histories fork when a failover or a restore loses records. A rewind then truncates a mirror to the fork, and saves
 the records that it cuts off in another topic. A mirror reports such events as facts in its metadata (`MirrorFact`).
@@ -134,6 +136,7 @@ class MirrorOracle:
             raise Violation("MR2", f"{history} has stopped as diverged, and its source has lost nothing")
         for offset in fact(image, topic, index, MirrorFact.REWIND) if is_newest else ():
             self._rewound(history, offset, partition.leader_epoch)
+        # From this leader epoch on, a topic that is no longer mirrored has batches of its own producers.
         own_from = fact(image, topic, 0, MirrorFact.EPOCH) if state != MIRRORING else ()
         for stored in stored_batches(log, disk, history.end, partition.high_watermark):
             if state is None or (own_from and stored.header.leader_epoch >= own_from[0]):
@@ -154,7 +157,7 @@ class MirrorOracle:
     def _original(
         self, copy: StoredBatch, history: PartitionHistory, source: PartitionHistory | None
     ) -> StoredBatch:
-        """Return the source's batch that a mirror has committed."""
+        """Return the source's batch that a mirror has committed, and check that it continues the mirror's history."""
         self.ledger.count("MR1")
         where = f"offset {copy.header.base_offset} of {history}"
         candidates = [] if source is None else source.ever.get(copy.end, [])
@@ -169,11 +172,14 @@ class MirrorOracle:
         if not originals:
             raise Violation("MR1", f"the source has not committed the batch at {where}")
         batch = originals[-1]
+        # `shared` is the batch's newest predecessor within the mirror's offsets. It should be the mirror's last
+        # batch.
         shared = next((candidate for candidate in batch.ancestry() if candidate.end <= history.end), None)
         is_after_gap = any(candidate.is_gap for candidate in batch.ancestry() if candidate.end > history.end)
         if batch.is_gap:
             self._check_gap(batch, history)
         elif not is_same_place(shared, history.newest) and not is_after_gap:
+            # The batch continues another history. That is permitted only after a fork, in the cases below.
             if self.has_forked and history.is_compacted and history.end in history.unproven:
                 self._keep_unconfirmed(history, batch)
             elif not (self.has_forked and source and history.end == batch.header.base_offset):
@@ -190,6 +196,7 @@ class MirrorOracle:
         return batch
 
     def _keep_unconfirmed(self, history: PartitionHistory, successor: StoredBatch) -> None:
+        """Excuse the batches of a compacted mirror that do not precede `successor`, and the values of their keys."""
         self.ledger.excuse(UNCONFIRMED)
         shared = set(successor.ancestry())
         history.unconfirmed += [batch for batch in history.batches() if batch not in shared]
@@ -199,6 +206,7 @@ class MirrorOracle:
         )
 
     def _check_gap(self, gap: StoredBatch, history: PartitionHistory) -> None:
+        """Check that a mirror which has records has reported the offsets that a gap marker skips (MR4)."""
         is_copied = any(gap in other.ever.get(gap.end, ()) for other in self.histories.values())
         if is_copied and gap.end == history.end + 1:
             self.ledger.excuse(GAP_IN_CHAIN)
@@ -313,6 +321,9 @@ class MirrorOracle:
         self.ledger.count("replicas compared")
 
     def _is_replaced_by_lost(self, record: StoredRecord, history: PartitionHistory) -> bool:
+        """Return whether compaction may have removed a record in favour of a later one of its key that was then
+        lost.
+        """
         lost = (
             lost_record
             for other in self.histories.values()

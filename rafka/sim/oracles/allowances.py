@@ -1,8 +1,12 @@
-"""The table of allowances: every reason for which a checker skips a check or accepts a loss.
+"""The table of allowances: every reason for which a checker of the simulator skips a check or accepts a loss.
 
-A checker never relaxes silently. It names a row of this table to `AllowanceUses.allows` (usually through the
-ledger), so that the run's outcome counts the use, and a sweep can tell in how many runs a promise was checked to
-the end. docs/internals/allowances.md has the same table, and a test compares the two.
+A checker never relaxes silently. It passes a row of this table to `AllowanceUses.allows` (usually through the run's
+main checker, `ledger.py`), so that the run's outcome counts the use. A sweep over many seeds can then tell in how
+many runs a promise was checked to the end. docs/internals/allowances.md has the same table, and a test compares the
+two.
+
+A promise is an invariant with a code such as LO1; `sim/report/invariants.py` explains the codes. A holder is a
+replica without which nothing can have been committed (`holders.py`).
 """
 
 from typing import Final
@@ -46,6 +50,7 @@ class AllowanceUses:
 
 
 def _define(name: str, reason: str, weakens: str, *, is_temporary: bool = False, loss: str = "") -> Allowance:
+    """Add an allowance to the table, and return it. `weakens` has the codes of promises, separated by spaces."""
     allowance = ALLOWANCES[name] = Allowance(name, reason, tuple(weakens.split()), is_temporary, loss)
     return allowance
 

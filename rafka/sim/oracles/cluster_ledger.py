@@ -1,7 +1,10 @@
-"""Adapts the ledger, which checks what clients send and read (`ledger.py`), to a cluster.
+"""Adapts the ledger, which checks what simulated clients send and read (`ledger.py`), to a cluster.
 
 In a cluster, the replication oracle decides whether a partition may have lost records, and checks durability. A
 holder is a replica without which nothing can have been committed (`holders.py`).
+
+A `key` is "<topic>-<index>". `allows` counts the use of an allowance, a named reason to skip a check, and returns
+the condition `when`.
 """
 
 from collections.abc import Collection

@@ -44,6 +44,7 @@ def watch_offsets(client: CoordinatorClient, ledger: Ledger, may_be_stale: Calla
                 )
         return positions
 
+    # Attributes of the instance hide the methods, so other clients stay unwatched.
     vars(client).update(_commit_once=watched_commit, _committed_once=watched_fetch)
 
 

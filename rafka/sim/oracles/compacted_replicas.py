@@ -65,7 +65,7 @@ def compare_compacted(hosts: Sequence[Host], ledger: Ledger, codecs: Codecs) -> 
 def _replicas(
     hosts: Sequence[Host], directory: str, identity: bytes, ledger: Ledger
 ) -> Iterator[_StoredReplica]:
-    """Read the replicas that are neither corrupt nor halfway through a swap."""
+    """Read the replicas that are neither corrupt nor in the middle of replacing segments with their compacted copy."""
     for host in hosts:
         names = host.disk.names_in(directory)
         is_damaged = ledger.allows(CORRUPT_REPLICA, when=has_damaged(host, directory))

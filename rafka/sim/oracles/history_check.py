@@ -43,7 +43,10 @@ LOSING = (
 
 
 def header_of(outcome: Outcome) -> dict[str, Any]:
-    """Return the header of a run's history, with the anomalies that the run permits."""
+    """Return the header of a run's history, with the anomalies that the run permits.
+
+    "history" is the version of the format, and "dense" says that the logs have no gaps in their offsets.
+    """
     is_lossy, deletes = _is_lossy(outcome), _deletes_records(outcome)
     is_cut_short = bool(outcome.violation) and not outcome.violation.startswith(f"{NAME}: ")
     allow: tuple[str, ...] = ()

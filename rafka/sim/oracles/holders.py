@@ -47,4 +47,4 @@ def can_lead(
         for replica in holders(assigned, state)
         if not (replica.is_doubtful or replica.has_failed or replica.is_corrupt)
     )
-    return is_durable and any(one.node_id in core for one in sound_holders)
+    return is_durable and any(holder.node_id in core for holder in sound_holders)

@@ -160,6 +160,7 @@ class Ledger:
     grown: dict[str, int] = attrs.field(factory=dict)
     """The acknowledged partition count of each expanded topic."""
     _books: dict[str, PartitionLedger] = attrs.field(factory=dict)
+    """The ledger of each partition (its "book"), by key."""
     _held: dict[tuple[str, str], tuple[int, frozenset[str]]] = attrs.field(factory=dict)
     """By group and client, the generation and the partitions of the client's current assignment."""
     _commits: dict[tuple[str, str], list[CommitAttempt]] = attrs.field(factory=dict)
@@ -170,6 +171,7 @@ class Ledger:
     """Group and instance id → its confirmed member id, ASKED or UNTOLD; None if unknown."""
     _instant: int = 0
     _has_lost_commits: bool = False
+    """Whether the power has failed while writes were not really synced."""
     _journal: JournalReader = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:

@@ -1,11 +1,14 @@
-"""Checks a broker's in-memory state against the data that it was built from.
+"""Checks a simulated broker's in-memory state against the data that it was built from.
 
-LO5   after a start: producer state and leader epochs match the batches on disk
-LO7   after a start: no log starts below a log start offset that a client has seen
-GR1   after a start: no group has an older generation, and static members keep their member ids
-MD1   after a start: acknowledged partitions exist
-LO9   a log with damage in the middle is not opened as if it ended there
-LV    every group member and pending member id has a timer; no fetch stays parked once its data is available
+    LO5   after a start: producer state and leader epochs match the batches on disk
+    LO7   after a start: no log starts below a log start offset that a client has seen
+    GR1   after a start: no group has an older generation, and static members keep their member ids
+    MD1   after a start: acknowledged partitions exist
+    LO9   a log with damage in the middle is not opened as if it ended there
+    LV    every group member and pending member id has a timer; no fetch stays parked once its data is available
+
+The ledger (`ledger.py`) knows what clients have seen, and which losses the faults excuse. A turn is one iteration
+of the broker's event loop, and a parked request waits in the purgatory.
 """
 
 from collections.abc import Sequence
@@ -66,9 +69,9 @@ def _check_not_truncated(log: Log, ledger: Ledger) -> None:
     """Check that opening a damaged log has not discarded the segments after the damage."""
     ledger.count("damaged logs opened")
     bases = [
-        b
+        base
         for name in ledger.disk.names_in(log.directory)
-        if (b := base_offset_of(name.rpartition("/")[2])) is not None
+        if (base := base_offset_of(name.rpartition("/")[2])) is not None
     ]
     if bases and log.log_end_offset < max(bases):
         raise Violation(
@@ -92,6 +95,7 @@ def _check_rebuilt_state(log: Log, ledger: Ledger) -> None:
     is_synced = not ledger.allows(UNSYNCED_WRITES, when=not ledger.fsync)
     for producer, (producer_epoch, batches, _) in producers.states().items():
         state = log_states.get(producer)
+        # A producer's state begins with its epoch and its cached batches.
         if state is None or state[0] != producer_epoch or not _remembers(state[1], batches, fsync=is_synced):
             raise Violation("LO5", f"{log.directory}: producer {producer} is {state}, and wrote {batches}")
     if log.epochs.latest != epoch and log.log_start_offset < log.log_end_offset:
@@ -110,6 +114,7 @@ def _remembers(cached: Sequence[BatchMetadata], in_log: Sequence[BatchMetadata],
         return True
     if fsync:
         return in_log == cached[-len(in_log) :]
+    # Element 2 of a batch is its base offset.
     still_cached = (
         [batch for batch in in_log if batch[2] >= cached[0][2]] if len(cached) == BATCHES_KEPT else in_log
     )

@@ -1,6 +1,7 @@
-"""Feeds the replication oracle with each node's state after a turn, and with its disk after a crash.
+"""Feeds the replication oracle with each simulated node's state after a turn, and with its disk after a crash.
 
-The oracle checks the invariants of replicated partitions (`replication.py`). A probe reads the state from a node.
+The oracle checks the invariants of replicated partitions (`replication.py`). A probe reads the state from a node
+(`node_probe.py`). A turn is one iteration of a node's event loop, and a partition's key is "<topic>-<index>".
 """
 
 from collections.abc import Callable, Collection
@@ -68,6 +69,7 @@ class ClusterMonitor:
                 self.on_isr_change(node_id)
         for key in probe.failing():
             replication.failed(node_id, key)
+        # The node's disk has failed to record this start, which counts as a failed write for all its partitions.
         if probe.is_unnoted:
             replication.failed(node_id)
         led = probe.led()

@@ -1,7 +1,8 @@
-"""Extracts views for the oracles from a real node: its replicas, their batches and its committed metadata.
+"""Reads a simulated broker's replicas, their batches and its committed metadata, as views for the checkers.
 
-The probe reads the node's memory and disk between turns, and sends no requests. It works incrementally: it rereads
-partition states after metadata changes, and scans batches from its last position.
+A view is a plain copy of that state (`views.py`). The probe reads the node's memory and disk between turns of its
+event loop, and sends no requests. It works incrementally: it rereads partition states after metadata changes, and
+scans batches from its last position.
 """
 
 from bisect import bisect_right
@@ -123,13 +124,17 @@ class NodeProbe:
                 yield evolve(self.view(partition), has_batches=False)
                 continue
             view = self.view(partition, tuple(self._new_batches(log)))
+            # In the previous state, element 0 is the log and element 2 its end offset.
             is_cut = isinstance(previous, tuple) and previous[0] is log and previous[2] > log.log_end_offset
             if is_cut and partition.following is not None and not self._has_copy(log):
                 view = evolve(view, is_cut_without_copy=True)
             yield view
 
     def _has_copy(self, log: Log) -> bool:
-        """Return whether a durable file has the records right after a log's end. Compaction may leave a gap."""
+        """Return whether a follower has saved the records that it truncated, in a durable file named "cut-...".
+
+        The file must begin at the log's end or before, unless compaction may have left a gap.
+        """
         copies = [self._disk.durable(name) for name in self._disk.names_in(log.directory) if "/cut-" in name]
         reach = log.log_end_offset
         return any(
@@ -201,10 +206,12 @@ class NodeProbe:
         )
 
     def _new_batches(self, log: Log) -> list[BatchView]:
+        """Read the batches that were written to a log's files since the last call; after a truncation, all of them."""
         scan = self._scans.setdefault(log, _Scan())
         if scan.last is not None and not self._is_there(scan, log):
             scan = self._scans[log] = _Scan()  # the log was truncated
         batches: list[BatchView] = []
+        # Start at the segment before the one with the next offset, because the scan may have stopped there.
         first = max(
             bisect_right(log.segments, scan.next_offset, key=lambda candidate: candidate.base_offset) - 2, 0
         )
@@ -288,7 +295,7 @@ def key_of(topic: str, index: int) -> str:
 
 
 def rules_of(image: Image, topic: str) -> Rules:
-    """Return the rules of a topic."""
+    """Return the settings of a topic that decide when its leaders may commit, and who may be elected."""
     setting = TOPIC_SETTINGS["unclean.leader.election.enable"]
     is_unclean = topic_value(setting, image.own_config(topic), image.layers())[0] == "true"
     config = image.log_config(topic)

@@ -1,4 +1,4 @@
-"""The invariants of replicated partitions, checked after each turn of each node.
+"""The oracle (checker) of replicated partitions, which runs after each turn of each simulated node's event loop.
 
     IS1   the ISR has only replicas, includes the leader, and has no fenced or stopping broker, which would stall
           commits; the ELR is disjoint from the ISR, and is empty unless the ISR is too small; added replicas are in
@@ -8,22 +8,27 @@
     IS4   a leader counts every member of the ISR in the metadata that it uses
     IS5   every member of the ISR or ELR has all records that were ever committed
     IS6   logs are identical below the high watermark
-    IS7   a high watermark is within the log, never falls under one leader, and needs enough in sync or that
-          it has reached all replicas
+    IS7   a high watermark is within the log, and never falls under one leader; it rises only while enough replicas
+          are in sync, or to an offset that all replicas have reached
     IS8   a consumed record is committed, and never changes
     IS9   an acknowledged record is on the required number of disks, and always on at least one
     IS12  leader epochs start at rising offsets that match the batches; a leader knows the start of its own epoch
     IS14  a follower keeps a copy of truncated records that it has known to be committed
 
-The oracle sees the logs of all nodes at once, so it knows the committed offset before any node does. A partition is
-exempt once it has lost records in one of the ways that docs/guarantees.md names:
+The oracle sees the logs of all nodes at once, so it knows the committed offset before any node does. Its inputs are
+views, plain copies of the nodes' state (`views.py`). A partition is excused from the checks once it has lost
+records in one of the ways that docs/guarantees.md names:
 
-    every holder's disk lacks committed records (`holders.py`)
+    every holder's disk lacks committed records
     a replica with a hidden loss is elected while no complete holder can be asked
     its topic allows unclean elections, and has had one
 
-The views of the offsets topic have no batches, because each replica compacts by itself. Its replicas are compared by
-their ends alone.
+A holder is a replica without which nothing can have been committed (`holders.py`). A loss is hidden if the node
+cannot tell from its disk that it has lost data. A replica that a fault may have shortened `has_lost` until its
+broker registers again, and `is_doubtful` until it joins the ISR again.
+
+The views of the offsets topic have no batches, because each replica compacts by itself. Its replicas are compared
+by their ends alone.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -346,6 +351,7 @@ class ReplicationOracle:
         `durable` has the surviving end offset of each partition, and `lied` the partitions that may have lost data
         despite a sync.
         """
+        # Without syncs, any log of the node may have lost data.
         for key in () if self._is_durable else durable:
             self._lose(self.partition(key), node_id)
         for key in lied:
@@ -574,6 +580,7 @@ class ReplicationOracle:
             raise Violation("IS8", f"{key}: {content!r} is read at {offset}, and was {known!r}")
 
     def _has(self, replica: TrackedReplica, end: int) -> bool:
+        """Return whether a replica has the records below an offset, and has them on disk if the run promises that."""
         view = replica.view
         if view is None:
             return False
@@ -598,7 +605,7 @@ def _doubt(partition: _Partition, replica: TrackedReplica, *, is_hidden: bool) -
 
 
 def _ruled(state: PartitionView, by: PartitionView) -> PartitionView:
-    """Return a state with the topic's current settings, which change without a new epoch."""
+    """Return `state` with the topic settings of `by`. These settings change without a new partition epoch."""
     return evolve(
         state, min_isr=by.min_isr, allows_unclean=by.allows_unclean, min_racks=by.min_racks, racks=by.racks
     )

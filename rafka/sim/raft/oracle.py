@@ -121,6 +121,7 @@ class RaftOracle:
         self.checked["RA2"] += len(effect.batches)
 
     def _control(self, member: RaftHost, batch: RaftBatch) -> None:
+        """Check a leader's control batch: a majority has elected it, and it changes the voters safely (RA11)."""
         raft = member.raft
         assert raft is not None
         role = raft.role
@@ -274,7 +275,10 @@ class RaftOracle:
         self.checked["RA8"] += 1
 
     def leads_on(self, member: RaftHost, raft: Raft, local: int) -> None:
-        """Check that a leader resigns without fetches from a majority (LV), with a grace period for new voters."""
+        """Check that a leader resigns without fetches from a majority (LV), with a grace period for new voters.
+
+        `local` is the time on the leader's own clock, in nanoseconds.
+        """
         role = raft.role
         if not isinstance(role, Leader):
             return
@@ -310,6 +314,7 @@ class RaftOracle:
             self._votes(member, message, election)  # type: ignore[arg-type]
 
     def _acknowledges(self, member: RaftHost, message: FetchRequest) -> None:
+        """Check that a fetch acknowledges only durable records (RA9), and remember the acknowledgement."""
         if message.fetch_offset > member.disk.end_offset:
             raise RaftViolation(
                 "RA9",
@@ -324,6 +329,7 @@ class RaftOracle:
             self.acks[member.key, message.epoch, offset] = chain
 
     def _votes(self, member: RaftHost, message: VoteRequest | VoteResponse, election: ElectionState) -> None:
+        """Check that a vote is durable before a message tells of it (RA9)."""
         if message.pre_vote or message.epoch < election.epoch:
             return
         if isinstance(message, VoteRequest):

@@ -134,6 +134,7 @@ class ReceiptOracle:
         self._ledger.count("RE5")
 
     def _check_growth(self) -> None:
+        """Check that no tree has grown beyond the highest high watermark of its partition (RE6)."""
         services = (services_of(node.context)["receipts"] for node in map(node_on, self._world.hosts) if node)
         keepers = [
             partition_tree.keeper
@@ -152,11 +153,13 @@ class ReceiptOracle:
                     self.wrong("RE6", key, f"a tree ends at {end}, and the commits at {self._committed[key]}")
 
     def _is_at(self, key: str, offset: int, hashed: str) -> None:
+        """Record the hash of the record at an offset, and check that the offset has had no other (RE2)."""
         if self._records.setdefault((key, offset), hashed) != hashed:
             self.wrong("RE2", key, f"offset {offset} has two different records")
         self._ledger.count("RE2")
 
     def _reports(self, name: str) -> list[tuple[str, dict[str, object]]]:
+        """Return the partition and the fields of each log message with this name, from all processes so far."""
         self._processes |= dict.fromkeys(host.process for host in self._world.hosts if host.process)
         notes = (note for process in self._processes for note in process.notes)
         return [(str(note.fields["log"]), note.fields) for note in notes if note.name == name]

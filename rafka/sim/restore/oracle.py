@@ -68,6 +68,7 @@ class RestoreOracle(TransactionOracle):
     _acknowledged: dict[str, tuple[str, int]] = attrs.field(factory=dict)
     """The partition and offset of each value that must be kept."""
     _kept: set[SimulatedTransaction] = attrs.field(factory=set)
+    """The committed transactions that must survive the restore."""
     _lost: dict[str, tuple[int, int]] = attrs.field(factory=dict)
     """For each partition: the backup's last base offset, and the last leader epoch of the lost history."""
     _forgotten: set[int] = attrs.field(factory=set)

@@ -56,6 +56,8 @@ class TenantOracle:
         """Check a response, and the listing of all topics that preceded it on its connection."""
         self._ledger.count("TN1")
         asked, seen = set(contents(request)), b"\0".join(contents([listing, response]))
+        # MARK occurs in the internal form of names, and PORTS has a key for each tenant. A response may repeat a
+        # foreign topic id that the request named.
         secrets = [name.encode() for name in (MARK, *PORTS) if name != tenant]
         secrets += [
             topic_id for topic_id, owner in self.owners.items() if owner != tenant and topic_id not in asked

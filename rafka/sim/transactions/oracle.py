@@ -72,7 +72,9 @@ class TransactionOracle:
     """The highest epoch that was given out for each producer id."""
 
     def note(self, process: int, kind: str, f: str, content: object = None) -> None:
-        """Add an event to the history."""
+        """Add an event to the history. As in Jepsen, `kind` is its type, such as "invoke", and `f` names the
+        operation.
+        """
         self.history.append({"process": process, "type": kind, "f": f, "value": content})
 
     def granted(self, instance: str, producer_id: int, epoch: int) -> None:

@@ -1,4 +1,8 @@
-"""Every bug of the zoo, by id, in the order of its families; and those that are not planted, with the reason."""
+"""The index of the bug zoo: the bugs that are planted in the broker to test that the simulator finds them.
+
+Each family is one module of related bugs, and `registry.py` explains how a bug is declared. This module also lists
+the known bugs that are not planted, and the planted bugs that no seed has found yet.
+"""
 
 from rafka.sim.zoo import (
     consumer_groups,
@@ -50,6 +54,7 @@ FAMILIES: tuple[Bugs, ...] = (
     upgrade.BUGS,
 )
 BUGS: dict[str, Bug] = {name: bug for bugs in FAMILIES for name, bug in bugs.items()}
+"""All planted bugs by id, in the order of their families."""
 ABSENT: dict[str, str] = {
     "L04": "the transaction index is saved in the background, so its failure cannot hold up the log end.",
     "L10": "a batch does not name its partition. The hash chain does, but a misdirected batch after its last "
@@ -67,6 +72,7 @@ ABSENT: dict[str, str] = {
     "V05, V06": "UG01 to UG03 cover what two versions do to each other.",
     **raft.ABSENT,
 }
+"""The ids of known bugs that are not planted, each with the reason."""
 OPEN: dict[str, str] = {
     "J03": "a direct test finds it, but no seed yet: a full disk seldom strikes a frame before a segment.",
     "J07": "a direct test finds it, but no seed yet: a power loss seldom tears a frame.",

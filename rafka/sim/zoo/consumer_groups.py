@@ -1,4 +1,4 @@
-"""Bugs of consumer groups (KIP-848): in reconciliation, migration, timers and rollback."""
+"""Planted bugs of consumer groups (KIP-848): in reconciliation, migration, timers and rollback."""
 
 from typing import Any
 
@@ -16,7 +16,7 @@ BUGS, bug = family("consumer protocol", "consumer-groups")
 
 @bug("G07", "KIP-848", "a heartbeat that reports no partitions counts as a revocation", "CG1")
 def _silence_revokes(plant: Plant) -> None:
-    plant.replace_result(reconciliation, "_may_own", lambda may, owned, _: may and owned is not None)
+    plant.replace_result(reconciliation, "_may_own", lambda may_own, owned, _: may_own and owned is not None)
 
 
 @bug("CG01", "KIP-848", "a partition is free as soon as its owner is told to revoke it", "CG1")

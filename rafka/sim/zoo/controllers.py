@@ -1,6 +1,7 @@
-"""Bugs of the controller and of the broker lifecycle, hunted in clusters.
+"""Planted bugs of the controller and of the broker lifecycle, which are hunted in clusters.
 
-Those that need only the controller are also planted in `tests/core/metadata/planted.py`.
+Those that need only the controller are also planted in `tests/core/metadata/planted.py`. A draft is the metadata
+with the changes that the controller is still deciding, and an incarnation is one run of a broker's process.
 """
 
 from collections.abc import Callable
@@ -49,6 +50,7 @@ def _let_in_where(plant: Plant, test: Callable[[Any, Any], bool]) -> None:
 
 
 def _is_same(broker: Any, member: Any) -> bool:
+    """Return whether an ISR member has its broker's current epoch. -1 means that the request names none."""
     return member.broker_epoch in (-1, broker.epoch)
 
 
@@ -112,12 +114,12 @@ def _empty_isr(plant: Plant) -> None:
     """The previous states of partitions for which an empty ISR was requested."""
 
     def row(original: Any, index: int, proposal: Any) -> Any:
-        made = original(index, proposal)
+        request_row = original(index, proposal)
         if id(proposal) in sent:
             plant.hit()
-            made.new_isr_with_epochs = []
+            request_row.new_isr_with_epochs = []
         sent[id(proposal)] = proposal
-        return made
+        return request_row
 
     def impossible(original: Any, wanted: Any, before: Any, isr: Any) -> Any:
         if isr:
@@ -129,9 +131,9 @@ def _empty_isr(plant: Plant) -> None:
         """Record the requested ISR unchecked, as the original bug did."""
         if not any(before is change.partition for before in emptied):
             return bool(original(change))
-        one = change.partition
+        partition = change.partition
         change.draft.add(
-            PartitionChangeRecord(partition_id=one.index, topic_id=change.topic.topic_id, isr=[])
+            PartitionChangeRecord(partition_id=partition.index, topic_id=change.topic.topic_id, isr=[])
         )
         return True
 
@@ -378,13 +380,13 @@ def _gives_up(plant: Plant) -> None:
 @bug("I34", "KIP-631", "a new incarnation keeps the epoch of the old one", "IS11")
 def _old_epoch(plant: Plant) -> None:
     def register(original: Any, request: Any, ask: Any, heartbeats: Any, now: Any) -> Any:
-        known = ask.image.brokers.get(request.broker_id)
+        previous = ask.image.brokers.get(request.broker_id)
         answer = original(request, ask, heartbeats, now)
         for record in answer.records:
-            if isinstance(record, RegisterBrokerRecord) and known is not None:
-                if record.broker_epoch != known.epoch:
+            if isinstance(record, RegisterBrokerRecord) and previous is not None:
+                if record.broker_epoch != previous.epoch:
                     plant.hit()
-                record.broker_epoch = answer.body.broker_epoch = known.epoch
+                record.broker_epoch = answer.body.broker_epoch = previous.epoch
         return answer
 
     plant.patch(brokers, "register_broker", register)

@@ -1,4 +1,8 @@
-"""Bugs of a log's auxiliary files and maintenance: the cleaner, retention, indexes and checkpoints."""
+"""Planted bugs of a log's auxiliary files and maintenance: the cleaner, retention, indexes and checkpoints.
+
+A swap replaces segments with their compacted copy. A link is an entry of the log's chain, a running checksum over
+its batches.
+"""
 
 from typing import Any
 
@@ -42,11 +46,11 @@ OFFSETS_CLEANED = {
 )
 def _keeps_first(plant: Plant) -> None:
     def add(original: Any, offsets: Any, batch: Any, header: Any, codecs: Any) -> Any:
-        known = dict(offsets.by_key)
+        offsets_before = dict(offsets.by_key)
         is_added = yield from original(offsets, batch, header, codecs)
-        if any(offsets.by_key[key] != offset for key, offset in known.items()):
+        if any(offsets.by_key[key] != offset for key, offset in offsets_before.items()):
             plant.hit()
-            offsets.by_key.update(known)
+            offsets.by_key.update(offsets_before)
         return is_added
 
     def kept(original: Any, records: Any, header: Any, offsets: Any, *, is_over: bool) -> Any:
@@ -226,8 +230,10 @@ def _drops_empty(plant: Plant) -> None:
     def retain(original: Any, log: Any, high_watermark: int, now: Now) -> Any:
         active, end_offset = log.active, log.log_end_offset
         is_empty = active is not None and active.size_bytes == 0 and log.log_start_offset < end_offset
-        over = expired(log.segments, high_watermark, end_offset, log.config, now.wall) if is_empty else 0
-        if is_empty and over == len(log.segments):
+        expired_count = (
+            expired(log.segments, high_watermark, end_offset, log.config, now.wall) if is_empty else 0
+        )
+        if is_empty and expired_count == len(log.segments):
             plant.hit()
             log.active = None
             return all_of(log, now)
@@ -301,9 +307,10 @@ def _removes_first(plant: Plant) -> None:
 )
 def _vouches_early(plant: Plant) -> None:
     def synced_offset(original: Any, log: Any) -> Any:
-        told = original(log)
+        correct = original(log)
+        # `unnamed` is a new segment whose directory entry is not synced yet.
         synced = log.synced_offset if log.unnamed is None else min(log.synced_offset, log.unnamed.base_offset)
-        if synced > told:
+        if synced > correct:
             plant.hit()
         return synced
 

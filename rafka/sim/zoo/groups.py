@@ -1,4 +1,8 @@
-"""Bugs of classic consumer groups, on a coordinator that never moves."""
+"""Planted bugs of classic consumer groups, on a coordinator that never moves.
+
+A shard is the coordinator's state for one partition of the offsets topic. The `rows` of an update are the records
+that the shard is about to write.
+"""
 
 from typing import Any
 
@@ -135,10 +139,10 @@ def _static_not_logged(plant: Plant) -> None:
 )
 def _pending_for_ever(plant: Plant) -> None:
     def joins(original: Any, rebalancer: Any, one: Any, update: Any) -> None:
-        known = set(one.group.pending)
+        pending_before = set(one.group.pending)
         original(rebalancer, one, update)
         for member_id in one.group.pending:
-            if member_id not in known:
+            if member_id not in pending_before:
                 plant.hit()
                 rebalancer.alarms.clear(("pending", one.group.group_id, member_id))
 

@@ -1,4 +1,7 @@
-"""Plants each bug and runs seeds until one of its checkers reports it. The result names the checker and the seed.
+"""Hunts the bugs of the zoo: plants each bug in the broker, and simulates seeds until a checker reports it.
+
+A bug counts as found only if the checker is one that the bug expects, and the correct code passes the same seed. A
+run has a chaos phase with faults, and then a settle phase without, in which the clients must finish.
 
 `found.toml` records the seed and the checker that found each bug. A change of the code can alter that seed's run.
 The hunt then goes on with other seeds, and the bug is lost only if none of them finds it.
@@ -29,28 +32,33 @@ from rafka.sim.zoo.registry import PACKETS, Bug, Plant, planted
 TIME_MS = 3000
 """The length of the chaos phase. Short runs allow more seeds."""
 SETTLE_MS = 60_000
+"""The limit of the settle phase in simulated time: about ten times what the correct code needs."""
 SETTLE_EVENTS = 300_000
-"""The limits of the settle phase in a hunt: about ten times the need of the correct code."""
+"""The limit of the settle phase in events, with the same margin."""
 SEEDS = 200
+"""The default number of seeds to try for one bug."""
 RECORD = Path(__file__).with_name("found.toml")
 
 
 @value
 class Catch:
-    """The result of a hunt for one bug. seed: the seed that found it, or 0; tried: the number of seeds run.
-
-    caught_by: the invariant or checker; hits: how often the bug took effect in all runs; control: the violation of
-    the correct code on the same seed, which should be "".
-    """
+    """The result of a hunt for one bug."""
 
     bug: str
+    """The bug's id."""
     seed: int
+    """The seed that ended the hunt with a violation, or 0 if none did."""
     tried: int
+    """The number of seeds that were run."""
     caught_by: str
+    """The checker that reported the violation, or ""."""
     violation: str
     hits: int
+    """How often the bug took effect in all runs."""
     control: str
+    """The violation of the correct code on the same seed, which should be ""."""
     real_s: float
+    """The real seconds that the runs with the bug took."""
 
     @property
     def is_found(self) -> bool:
@@ -60,16 +68,18 @@ class Catch:
 
 @value
 class HuntRun:
-    """The result of one run. violation: "" if there is none."""
+    """The result of one run."""
 
     violation: str
+    """The message of the broken invariant or the exception, or "" if the run passed."""
     hits: int
+    """How often the bug took effect."""
     real_s: float
 
 
 @value
 class KnownCatch:
-    """A bug that was found before."""
+    """The seed and the checker that found a bug before, as `found.toml` has them."""
 
     seed: int
     caught_by: str
@@ -96,24 +106,26 @@ def run_correct(bug: Bug, seed: int) -> HuntRun:
 
 def _run(bug: Bug, seed: int, plant: Plant) -> HuntRun:
     if bug.profile == PACKETS:
-        heavy = {kind: FAULTS[kind][1] for kind in bug.faults}
-        sent = packets.run(seed, fixed={**bug.knobs, "faults": heavy})
-        return HuntRun(sent.violation, plant.hits, sent.cpu_s)
+        # A fault of the Raft simulation has two rates, of which the second is the heavy one.
+        heavy_rates = {kind: FAULTS[kind][1] for kind in bug.faults}
+        raft_outcome = packets.run(seed, fixed={**bug.knobs, "faults": heavy_rates})
+        return HuntRun(raft_outcome.violation, plant.hits, raft_outcome.cpu_s)
     outcome = _run_brokers(bug, seed, plant)
     return HuntRun(outcome.violation, plant.hits, outcome.real_s)
 
 
 def _run_brokers(bug: Bug, seed: int, plant: Plant) -> Outcome:
     """Run one seed with shortened liveness limits."""
-    before = len(plant.undo)
+    bug_patch_count = len(plant.undo)
     _shorten_limits(plant)
     try:
         return run(seed, profile_for(bug), time_ms=TIME_MS, history=False)
     finally:
-        plant.uproot(before)
+        plant.uproot(bug_patch_count)
 
 
 def _shorten_limits(plant: Plant) -> None:
+    """Shorten the settle phase, so that a bug that stops all progress is reported sooner."""
     for module in (single_node, multi_host, cluster):
         plant.put(module, "SETTLE_MS", SETTLE_MS)
         plant.put(module, "SETTLE_EVENTS", SETTLE_EVENTS)
@@ -131,7 +143,7 @@ def failed_run(bug: Bug) -> tuple[Case, Outcome] | None:
 
 @contextmanager
 def planted_in_cases(bug: Bug) -> Iterator[None]:
-    """Plant a bug afresh in every run of a case within the context, for shrinking and reports."""
+    """Plant a bug afresh in every run that `shrink.py` makes within the context, to minimize or report a failure."""
 
     def run_case(original: Callable[..., Outcome], *what: Any, **how: Any) -> Outcome:
         with planted(bug) as plant:
@@ -160,14 +172,14 @@ def hunt(bug: Bug, seeds: Iterable[int]) -> Catch:
     real_s = 0.0
     for seed in seeds:
         tried += 1
-        played = run_planted(bug, seed)
-        hits += played.hits
-        real_s += played.real_s
-        if played.violation:
+        planted_run = run_planted(bug, seed)
+        hits += planted_run.hits
+        real_s += planted_run.real_s
+        if planted_run.violation:
             control = run_correct(bug, seed).violation
-            checker = caught_by(played.violation)
+            checker = caught_by(planted_run.violation)
             if control or checker in bug.expects:
-                return Catch(bug.id, seed, tried, checker, played.violation, hits, control, real_s)
+                return Catch(bug.id, seed, tried, checker, planted_run.violation, hits, control, real_s)
     return Catch(bug.id, 0, tried, "", "", hits, "", real_s)
 
 
@@ -187,15 +199,18 @@ def seeds_from(known: KnownCatch | None, count: int = SEEDS) -> list[int]:
 def hunt_all(
     names: Iterable[str], seeds_max: int, jobs: int, seen: Callable[[Catch], None], *, again: bool
 ) -> list[Catch]:
-    """Hunt several bugs, and pass each result to `seen`. again: start at the recorded seeds, which must exist."""
-    known = recorded()
-    wanted = list(names)
-    tasks = [(name, seeds_max, known[name] if again else None) for name in wanted]
+    """Hunt several bugs in `jobs` processes, and pass each result to `seen` as it arrives.
+
+    With `again`, each hunt starts at the bug's recorded seed, which must exist.
+    """
+    known_catches = recorded()
+    bug_ids = list(names)
+    tasks = [(name, seeds_max, known_catches[name] if again else None) for name in bug_ids]
     caught: list[Catch] = []
     for catch in spread(_hunt, tasks, jobs):
         caught.append(catch)
         seen(catch)
-    order = {name: place for place, name in enumerate(wanted)}
+    order = {name: index for index, name in enumerate(bug_ids)}
     return sorted(caught, key=lambda catch: order[catch.bug])
 
 
@@ -218,16 +233,16 @@ def recorded(path: Path = RECORD) -> Mapping[str, KnownCatch]:
 
 def record(catches: Iterable[Catch], path: Path = RECORD) -> None:
     """Record the bugs that were found, and keep all other entries."""
-    known = dict(recorded(path))
+    known_catches = dict(recorded(path))
     for catch in catches:
         if catch.is_found:
-            known[catch.bug] = KnownCatch(catch.seed, catch.caught_by)
+            known_catches[catch.bug] = KnownCatch(catch.seed, catch.caught_by)
     lines = [
         "# Written by `rafka sim zoo --record`: the seed and the checker that found each bug.\n",
         *(
-            f"\n[{name}]\nseed = {known[name].seed}\ncaught_by = {json.dumps(known[name].caught_by)}\n"
+            f"\n[{name}]\nseed = {known_catches[name].seed}\ncaught_by = {json.dumps(known_catches[name].caught_by)}\n"
             for name in BUGS
-            if name in known
+            if name in known_catches
         ),
     ]
     path.write_text("".join(lines), "utf-8")

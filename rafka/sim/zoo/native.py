@@ -1,4 +1,8 @@
-"""Bugs of the native protocol: in the broker's session, and in `rafka.native`."""
+"""Planted bugs of Rafka's own line protocol: in the broker's session, and in the SDK `rafka.native`.
+
+Each command has a tag, and is completed once by a line with that tag. A standing command, such as a subscription,
+delivers records until it is stopped. A conditional append names the position at which the log must end.
+"""
 
 from typing import Any
 
@@ -63,7 +67,9 @@ def _repeats_as_another(plant: Plant) -> None:
         original(appends)
         if appends._retry_at is not None and any(batch.may_be_stored for batch in appends._window):
             plant.hit()
-            appends._waiting.extendleft(reversed([one for batch in appends._window for one in batch.orders]))
+            appends._waiting.extendleft(
+                reversed([order for batch in appends._window for order in batch.orders])
+            )
             appends._window.clear()
             appends._is_spent = True
 

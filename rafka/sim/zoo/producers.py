@@ -1,4 +1,9 @@
-"""Bugs of idempotent producers."""
+"""Planted bugs of idempotent producers.
+
+A log's state of a producer is a tuple: the producer epoch, the last batches (oldest first), and the time of the
+last append. Each batch is its first sequence, its last sequence and its base offset. `Producers.check` returns None
+for the next batch in sequence, a `Duplicate` for a retry, or an error code.
+"""
 
 from typing import Any
 
@@ -20,11 +25,11 @@ BUGS, bug = family("producers")
 )
 def _no_duplicates(plant: Plant) -> None:
     def check(original: Any, producers: Any, header: Any) -> Any:
-        found = original(producers, header)
-        if isinstance(found, Duplicate):
+        verdict = original(producers, header)
+        if isinstance(verdict, Duplicate):
             plant.hit()
             return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-        return found
+        return verdict
 
     plant.patch(Producers, "check", check)
 
@@ -86,11 +91,11 @@ def _offset_after_reload(plant: Plant) -> None:
 )
 def _takes_gaps(plant: Plant) -> None:
     def check(original: Any, producers: Any, header: Any) -> Any:
-        found = original(producers, header)
-        if found is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER or isinstance(found, Duplicate):
+        verdict = original(producers, header)
+        if verdict is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER or isinstance(verdict, Duplicate):
             plant.hit()
             return None
-        return found
+        return verdict
 
     plant.patch(Producers, "check", check)
 
@@ -98,11 +103,11 @@ def _takes_gaps(plant: Plant) -> None:
 @bug("T27", "here", "a producer snapshot lacks the batches before the last", "TX1", "LO5", "LO2")
 def _snapshot_of_last(plant: Plant) -> None:
     def add(original: Any, states: Any, content: Any, at: int) -> None:
-        known = dict(states)
+        states_before = dict(states)
         original(states, content, at)
-        if states != known:
+        if states != states_before:
             plant.hit()
-            states.update(known)
+            states.update(states_before)
 
     plant.patch(producer_snapshot, "_add_former", add)
 
@@ -110,14 +115,14 @@ def _snapshot_of_last(plant: Plant) -> None:
 @bug("T28", "here", "producer ids are reused after a restart", "TX1", "LO2", "TX2")
 def _ids_twice(plant: Plant) -> None:
     def next_block(original: Any, ids: Any, ask: Any) -> Any:
-        known = ask.image.next_producer_id
-        if known:
+        next_id = ask.image.next_producer_id
+        if next_id:
             plant.hit()
-            ask.image.next_producer_id = known - BLOCK
+            ask.image.next_producer_id = next_id - BLOCK
         try:
             return original(ids, ask)
         finally:
-            ask.image.next_producer_id = known
+            ask.image.next_producer_id = next_id
 
     plant.patch(ProducerIds, "_next_block", next_block)
 
@@ -140,6 +145,7 @@ def _early_duplicate(plant: Plant) -> None:
             seen.append(genuine(producers, header))
             return seen[0]
 
+        # Watch the sequence check during the append. If it finds a duplicate, cancel the wait for the commit.
         genuine = Producers.check
         waited = len(partition.acks)
         Producers.check = check  # type: ignore[method-assign, assignment]
@@ -177,6 +183,7 @@ def _expires_active(plant: Plant) -> None:
     plant.patch(Producers, "expire", expire)
 
 
+# The description of T02 names this number.
 assert module.BATCHES_KEPT == 5
 
 
@@ -192,11 +199,11 @@ assert module.BATCHES_KEPT == 5
 )
 def _overtakes(plant: Plant) -> None:
     def check(original: Any, producers: Any, header: Any) -> Any:
-        found = original(producers, header)
-        if found is not None and header.producer_id not in producers._states:
+        verdict = original(producers, header)
+        if verdict is not None and header.producer_id not in producers._states:
             plant.hit()
             return None
-        return found
+        return verdict
 
     plant.patch(Producers, "check", check)
 

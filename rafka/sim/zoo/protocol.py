@@ -1,4 +1,4 @@
-"""Bugs of request handling, responses and parked requests."""
+"""Planted bugs of request handling, responses, and parked requests, which wait in the purgatory."""
 
 from typing import Any
 
@@ -30,6 +30,7 @@ BUGS, bug = family("protocol")
 )
 def _answers_out_of_order(plant: Plant) -> None:
     def first(session: Any, slot: Any) -> None:
+        """Move a request to the front of its connection's queue, so that its response is sent at once."""
         if session._order[0] is not slot:
             plant.hit()
             session._order.remove(slot)

@@ -1,7 +1,7 @@
-"""Bugs of the Raft machine that apply to a pull-based quorum with single-voter changes.
+"""Planted bugs of the Raft state machine that apply to a pull-based quorum with single-voter changes.
 
-They are planted in `rafka.core.raft` and hunted in the packet world of `sim/raft`. Where the original bug needs
-pushed appends or joint configurations, its closest equivalent is planted.
+They are planted in `rafka.core.raft` and hunted by `sim/raft`, which simulates only the quorum and its packets.
+Where the original bug needs pushed appends or joint configurations, its closest equivalent is planted.
 """
 
 from typing import Any
@@ -29,7 +29,9 @@ ABSENT = {
     "R39": "a timer that every higher epoch resets delays elections, by less than the liveness bound; the paper test "
     "`test_a_higher_epoch_alone_is_no_reason_to_wait_longer` sees it.",
 }
+"""The ids of known Raft bugs that are not planted, each with the reason."""
 CHURNING = ("churn",)
+"""The fault that keeps changing the set of voters."""
 STALE = {"propose_ns": 1_000_000, "clock_spread": 0.3}
 """Knobs under which deposed leaders get many requests and step down late."""
 PATIENT = {
@@ -141,7 +143,7 @@ def _stands_again(plant: Plant) -> None:
         original(raft, stored, now)
         if isinstance(raft.role, Resigned) and raft.is_voter:
             plant.hit()
-            raft.out[:] = [one for one in raft.out if not isinstance(one, RoleChanged)]
+            raft.out[:] = [effect for effect in raft.out if not isinstance(effect, RoleChanged)]
             raft.role = Candidate(raft.voters, now + raft.election_timeout())
             raft.out.append(RoleChanged("candidate", raft.epoch, -1))
             raft.role.granted[raft.key.id] = True
@@ -235,7 +237,7 @@ def _observer_stands(plant: Plant) -> None:
 def _observers_count(plant: Plant) -> None:
     def advance(original: Any, raft: Any, role: Any, now: int) -> None:
         voters = role.voters
-        extra = {key.id: one for key, one in role.observers.items() if key.id not in voters}
+        extra = {key.id: progress for key, progress in role.observers.items() if key.id not in voters}
         if extra:
             plant.hit()
         role.voters = {**voters, **extra}

@@ -1,4 +1,8 @@
-"""Bugs of the Raft log: appends, acknowledgements, commits and truncation. See `raft.py`."""
+"""Planted bugs of the Raft log: appends, acknowledgements, commits and truncation.
+
+They are hunted by `sim/raft`, which simulates only the quorum and its packets. A divergence is a pair of an epoch
+and its end offset, as in a fetch response (KIP-595).
+"""
 
 from typing import Any
 
@@ -12,6 +16,7 @@ from rafka.sim.zoo.registry import PACKETS, Plant, family
 
 BUGS, bug = family("raft log", PACKETS)
 CHURNING = ("churn",)
+"""The fault that keeps changing the set of voters."""
 
 
 # ---- logs and counting ---------------------------------------------------------------------------------
@@ -25,9 +30,9 @@ def _acks_early(plant: Plant) -> None:
         return bool(raft.is_installing)
 
     def request(original: Any, raft: Any, to: int, correlation: int, wait_ns: int) -> Any:
-        made = original(raft, to, correlation, wait_ns)
-        made.fetch_offset, made.last_epoch = raft.log.end_offset, raft.log.last_epoch
-        return made
+        fetch = original(raft, to, correlation, wait_ns)
+        fetch.fetch_offset, fetch.last_epoch = raft.log.end_offset, raft.log.last_epoch
+        return fetch
 
     plant.patch(follower, "waits_for_disk", waits)
     plant.patch(follower, "fetch_request", request)
@@ -50,6 +55,11 @@ def _counts_unsynced(plant: Plant) -> None:
 
 
 def _with_start(plant: Plant, moved: Any) -> None:
+    """Let a leader commit as if its epoch began at the offset `moved(true start)`.
+
+    A correct leader commits nothing until a majority has the first record of its own epoch.
+    """
+
     def advance(original: Any, raft: Any, role: Any, now: int) -> None:
         start = role.start_offset
         role.start_offset = moved(start)
@@ -229,8 +239,8 @@ def _cuts_committed(plant: Plant) -> None:
         del original, role, now
         log = raft.log
         own_epoch, own_end = log.end_of_epoch(diverging[0])
-        fits = min(own_end, diverging[1]) if own_epoch == diverging[0] else own_end
-        target = max(fits - 3, log.start_offset)
+        correct_end = min(own_end, diverging[1]) if own_epoch == diverging[0] else own_end
+        target = max(correct_end - 3, log.start_offset)
         if target < raft.high_watermark:
             plant.hit()
         log.truncate(min(target, log.end_offset))
@@ -259,13 +269,13 @@ def _forgets_pages(plant: Plant) -> None:
 @bug("R36", "KAFKA-16530", "a leader counts itself though it is no voter any more", "RA8", faults=CHURNING)
 def _counts_itself(plant: Plant) -> None:
     def advance(original: Any, raft: Any, role: Any, now: int) -> None:
-        was = role.is_voter
-        if not was:
+        was_voter = role.is_voter
+        if not was_voter:
             plant.hit()
             role.is_voter = True
         original(raft, role, now)
         if raft.role is role:
-            role.is_voter = was
+            role.is_voter = was_voter
 
     plant.patch(leader, "advance", advance)
 
@@ -279,11 +289,13 @@ def _counts_itself(plant: Plant) -> None:
 )
 def _no_hint(plant: Plant) -> None:
     def place_of(original: Any, log: Any, offset: int, epoch: int) -> Any:
-        found = original(log, offset, epoch)
-        if found is not None and not isinstance(found, ErrorCode) and found[0] is not None:
+        # Unless the logs match or the offset is invalid, the result is a pair: a divergence, and a snapshot to
+        # fetch.
+        mismatch = original(log, offset, epoch)
+        if mismatch is not None and not isinstance(mismatch, ErrorCode) and mismatch[0] is not None:
             plant.hit()
             return (log.last_epoch, log.end_offset), None
-        return found
+        return mismatch
 
     plant.patch(leader, "validate_fetch_offset", place_of)
 

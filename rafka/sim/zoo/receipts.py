@@ -1,4 +1,8 @@
-"""Bugs of receipts."""
+"""Planted bugs of receipts, the signed proofs that a record is at an offset.
+
+Each replica keeps a Merkle tree with one leaf per committed batch. Retention and compaction must wait until the
+hashes of the records that they remove are saved.
+"""
 
 from typing import Any
 
@@ -12,6 +16,7 @@ BUGS, bug = family("receipts", "receipts")
 
 
 def _instead(plant: Plant, right: Any, wrong: Any) -> Any:
+    """Return the wrong result, and count a hit if it differs from the right one."""
     if wrong != right:
         plant.hit()
     return wrong
@@ -34,7 +39,7 @@ def _hashes_uncommitted(plant: Plant) -> None:
 )
 def _compacts_early(plant: Plant) -> None:
     plant.patch_property(
-        LogState, "compactable_offset", lambda right, log: _instead(plant, right(log), NEVER)
+        LogState, "compactable_offset", lambda original, log: _instead(plant, original(log), NEVER)
     )
 
 
@@ -51,13 +56,16 @@ def _compacts_early(plant: Plant) -> None:
     think_ms=150,
 )
 def _deletes_early(plant: Plant) -> None:
-    plant.patch_property(LogState, "removable_offset", lambda right, log: _instead(plant, right(log), NEVER))
+    plant.patch_property(
+        LogState, "removable_offset", lambda original, log: _instead(plant, original(log), NEVER)
+    )
 
 
 @bug("RE04", "KIP-98", "a record has a receipt before its transaction has ended", "RE2")
 def _proves_open_transactions(plant: Plant) -> None:
     def awaited(original: Any, prover: Prover, request: Any) -> Any:
         right = original(prover, request)
+        # The result says what the request still waits for, or is None.
         return _instead(plant, right, None if right and "transaction" in right else right)
 
     plant.patch(Prover, "_awaited", awaited)

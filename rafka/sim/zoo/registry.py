@@ -1,13 +1,17 @@
-"""The bug zoo: small mutations of the correct code, planted from outside, for the simulator to find.
+"""The bug zoo: small mutations of the correct code that test whether the simulator finds bugs.
 
     @bug("L21", "etcd#14370", "a record is acknowledged before it is synced", "LO1")
     def acks_before_sync(plant: Plant) -> None:
-        def promise(original: Any, log: Any) -> None: ...
-        plant.patch(writer, "_advance_durable_offset", promise)
+        def advance_durable_offset(original: Any, log: Any) -> None: ...
+        plant.patch(writer, "_advance_durable_offset", advance_durable_offset)
 
-A bug patches a method, a function or a constant for the duration of a run (`planted`). Production code neither
-knows nor imports the zoo. A mutation calls `plant.hit()` whenever it changes behaviour, so that a run without a
-violation shows whether the bug took effect.
+The arguments of `@bug` become the fields of a `Bug`: its id, its source, its description, and the checkers that are
+expected to report it. Keyword arguments choose the profile and the faults, and any others fix knobs. A profile is a
+named choice of faults and clients, and a knob is a parameter of a run that the seed would otherwise draw.
+
+To plant a bug is to patch methods, functions or constants for the duration of a run (`planted`). Production code
+neither knows nor imports the zoo. A mutation calls `plant.hit()` whenever it changes behaviour, so that a run
+without a violation shows whether the bug took effect.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -24,7 +28,7 @@ Mutation = Callable[..., Any]
 
 
 class Plant:
-    """The patches of one bug in one run. hits: how often the bug took effect."""
+    """The patches of one bug in one run."""
 
     def __init__(self) -> None:
         self.hits = 0
@@ -44,12 +48,15 @@ class Plant:
         self.put(owner, name, changed)
 
     def replace_result(self, owner: Any, name: str, wrong: Callable[..., Any]) -> None:
-        """Let a function return `wrong(its result, *its arguments)`, and count when that differs."""
+        """Replace a function's result with `wrong(correct result, *positional arguments)`.
+
+        A hit is counted whenever the two results differ.
+        """
 
         def change(original: Any, *args: Any, **options: Any) -> Any:
-            right = original(*args, **options)
-            result = wrong(right, *args)
-            if result != right:
+            correct = original(*args, **options)
+            result = wrong(correct, *args)
+            if result != correct:
                 self.hit()
             return result
 
@@ -58,7 +65,7 @@ class Plant:
     def patch_property(self, owner: Any, name: str, change: Mutation) -> None:
         """Replace a property of a class with `change`."""
         original = vars(owner)[name].fget
-        self.put(owner, name, property(lambda one: change(original, one)))
+        self.put(owner, name, property(lambda instance: change(original, instance)))
 
     def put(self, owner: Any, name: str, thing: Any) -> None:
         """Replace an attribute of a class or a module."""
@@ -73,26 +80,32 @@ class Plant:
 
 @value
 class Bug:
-    """One bug. source: where it first occurred; expects: the checkers of which one must report it.
-
-    profile: the adversary that exposes it; knobs, faults: fixed values, where drawn ones seldom expose it.
-    """
+    """One bug of the zoo, and the conditions under which it is hunted."""
 
     id: str
     source: str
+    """Where the bug comes from: a bug report, a paper, or the design document whose rule it breaks.
+
+    "here" stands for this project, and "textbook" for a well-known kind of mistake.
+    """
     what: str
+    """The description in the generated documentation."""
     expects: tuple[str, ...]
+    """The checkers of which one must report the bug: codes of invariants such as "LO1", "assertion" or "crash"."""
     plant: Callable[[Plant], None]
+    """The function that applies the bug's patches."""
     family: str
     profile: str = "default"
+    """The name of the profile to run, or PACKETS."""
     knobs: Mapping[str, object] = attrs.field(factory=dict)
+    """Fixed values for the knobs whose random values would seldom expose the bug."""
     faults: tuple[str, ...] = ()
-    """Kinds of faults that are heavy in every run."""
+    """The kinds of faults that are at the heavy level in every run."""
 
 
 Bugs = dict[str, Bug]
 PACKETS = "packets"
-"""The adversary of the Raft machine alone: the packet world of `rafka sim raft`, which no profile describes."""
+"""Stands in for a profile's name if a bug is hunted by `rafka sim raft`, which simulates only Raft and its packets."""
 BUSY: Mapping[str, object] = {
     "nodes": 3,
     "segment_bytes": 4000,
@@ -117,11 +130,11 @@ UNANSWERED = ("proc.kill", "node.unanswered")
 def family(
     name: str, profile: str = "default", **common: object
 ) -> tuple[Bugs, Callable[..., Callable[[Callable[[Plant], None]], None]]]:
-    """Return the bug table of a family, and the decorator that adds a bug to it.
+    """Return an empty table for a family of related bugs, and the decorator that adds a bug to the table.
 
-    profile, common: the family's default profile and knobs, which a bug can override.
+    `profile` is the family's default profile, and `common` has its default knobs. A bug can override both.
     """
-    usual = profile
+    default_profile = profile
     bugs: Bugs = {}
 
     def bug(
@@ -129,7 +142,7 @@ def family(
         source: str,
         what: str,
         *expects: str,
-        profile: str = usual,
+        profile: str = default_profile,
         faults: tuple[str, ...] = (),
         **knobs: object,
     ) -> Callable[[Callable[[Plant], None]], None]:
@@ -157,7 +170,10 @@ def planted(bug: Bug) -> Iterator[Plant]:
 
 
 def without(script: Any, *kinds: type) -> Any:
-    """Run a script and leave out its effects of some kinds, as if they had been done."""
+    """Run a script and leave out its effects of some kinds, as if they had been performed.
+
+    A script is a generator that yields effects (I/O operations such as `Sync`), and is sent their results.
+    """
     answer = None
     try:
         effect = next(script)

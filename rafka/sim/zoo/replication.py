@@ -1,6 +1,7 @@
-"""Bugs of ISR replication in leaders and followers, hunted in clusters.
+"""Planted bugs of ISR replication in leaders and followers, which are hunted in clusters.
 
-Those that need only one partition's machine are also planted in `tests/core/replication/planted.py`.
+Those that need only one partition's state machine are also planted in `tests/core/replication/planted.py`. A
+partition's `leading` and `following` are its state as a leader and as a follower; each is None in the other role.
 """
 
 from typing import Any
@@ -44,19 +45,19 @@ def _cuts_to_watermark(plant: Plant) -> None:
 
     def play(original: Any, replicas: Any, partition: Any, image: Any, now: Now) -> Any:
         former = partition.following
-        turned = original(replicas, partition, image, now)
+        result = original(replicas, partition, image, now)
         following, log = partition.following, partition.log
         if following is not None and following is not former and following.is_ready:
             key = replicas.image.node_id, partition.topic_id, partition.index
-            mark = max(following.high_watermark, known.get(key, 0), log.log_start_offset)
-            if mark < log.log_end_offset:
+            high_watermark = max(following.high_watermark, known.get(key, 0), log.log_start_offset)
+            if high_watermark < log.log_end_offset:
                 plant.hit()
                 run(
-                    log.truncate_to(mark),
+                    log.truncate_to(high_watermark),
                     replicas.out,
                     bind(replicas._truncated, Truncation(partition, is_restart=False)),
                 )
-        return turned
+        return result
 
     plant.patch(ReplicaManager, "moved", moved)
     plant.patch(ReplicaManager, "_apply_role", play)
@@ -74,10 +75,10 @@ def _knows_no_smaller_epoch(plant: Plant) -> None:
     def diverging_epoch(original: Any, partition: Any, last_epoch: int, offset: int) -> Any:
         entries = partition.log.epochs.entries
         end = next((start for epoch, start in entries if epoch > last_epoch), partition.log.log_end_offset)
-        said = (last_epoch, end) if end < offset else None
-        if said != original(partition, last_epoch, offset):
+        divergence = (last_epoch, end) if end < offset else None
+        if divergence != original(partition, last_epoch, offset):
             plant.hit()
-        return said
+        return divergence
 
     plant.patch(Partition, "diverging_epoch", diverging_epoch)
 
@@ -490,7 +491,11 @@ def _counts_memory(plant: Plant) -> None:
     def advance(original: Any, leading: Any) -> bool:
         del original
         maximal = leading.isr.maximal
-        ends = [c.end_offset for c in leading.copies.values() if c.node_id in maximal or c.is_joining]
+        ends = [
+            follower.end_offset
+            for follower in leading.copies.values()
+            if follower.node_id in maximal or follower.is_joining
+        ]
         reached = min([leading.log.log_end_offset, *ends])
         rises = bool(leading.has_enough and reached > leading.high_watermark)
         if rises and reached > leading.log.durable_offset:
@@ -530,9 +535,9 @@ def _falling_watermark(plant: Plant) -> None:
 @bug("U06", "textbook", "a fetch is answered without looking at its epoch", "LV", "IS6", "IS3")
 def _no_comparison(plant: Plant) -> None:
     def diverging_epoch(original: Any, partition: Any, last_epoch: int, offset: int) -> Any:
-        found = original(partition, last_epoch, offset)
-        if found is None or offset > partition.log.log_end_offset:
-            return found
+        divergence = original(partition, last_epoch, offset)
+        if divergence is None or offset > partition.log.log_end_offset:
+            return divergence
         plant.hit()
         return None
 
@@ -577,7 +582,7 @@ def _unproven(plant: Plant) -> None:
 )
 def _reads_ended_segments(plant: Plant) -> None:
     def slices(original: Any, log: Any, place: Any, max_bytes: int, end_offset: int, **how: Any) -> Any:
-        segment = next(one for one in log.segments if one.file == place.file)
+        segment = next(candidate for candidate in log.segments if candidate.file == place.file)
         if segment is not log.segments[-1] and log.end_of(segment) > end_offset:
             plant.hit()
             end_offset = log.end_of(segment)

@@ -1,4 +1,9 @@
-"""Bugs of the log and its files on a single node, from other systems and from this project."""
+"""Planted bugs of the log and its files on a single node, from other systems and from this project.
+
+A log's `unnamed` segment is a new one whose directory entry is not synced yet. The hash chain is a running checksum
+over the log's batches, and each stored entry of it is a link. The journal is a write-ahead log that all logs of a
+broker share.
+"""
 
 from itertools import count
 from typing import Any
@@ -344,6 +349,8 @@ def _start_not_written(plant: Plant) -> None:
 )
 def _checkpoint_in_place(plant: Plant) -> None:
     def raise_start(original: Any, log: Any, offset: int) -> Any:
+        # The script writes and syncs a temporary file, and renames it. Redirect its writes and syncs to the
+        # checkpoint itself, and drop the rename.
         script = original(log, offset)
         effect = next(script)
         try:
@@ -351,11 +358,11 @@ def _checkpoint_in_place(plant: Plant) -> None:
                 if isinstance(effect, Write):
                     yield Unlink(File(effect.file[: effect.file.index("-checkpoint") + len("-checkpoint")]))
                 if isinstance(effect, Write | Sync):
-                    plain = File(effect.file[: effect.file.index("-checkpoint") + len("-checkpoint")])
+                    checkpoint = File(effect.file[: effect.file.index("-checkpoint") + len("-checkpoint")])
                     effect = (
-                        Write(plain, effect.position, effect.buffers)
+                        Write(checkpoint, effect.position, effect.buffers)
                         if isinstance(effect, Write)
-                        else Sync(plain, NO_ANSWER)
+                        else Sync(checkpoint, NO_ANSWER)
                     )
                     plant.hit()
                 while isinstance(effect, Rename):
@@ -432,11 +439,11 @@ def _finds_next(plant: Plant) -> None:
 @bug("S13", "here", "the index is searched one entry too far", "LO7", "LV", "crash")
 def _index_too_far(plant: Plant) -> None:
     def near(original: Any, segment: Any, offset: int) -> int:
-        found = int(original(segment, offset))
-        later = [p for p in segment.positions if p > found]
+        position = int(original(segment, offset))
+        later = [candidate for candidate in segment.positions if candidate > position]
         if later:
             plant.hit()
             return int(later[0])
-        return found
+        return position
 
     plant.patch(Segment, "near", near)

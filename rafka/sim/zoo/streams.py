@@ -1,4 +1,4 @@
-"""Bugs of streams groups."""
+"""Planted bugs of streams groups (KIP-1071), whose coordinator assigns active and standby tasks."""
 
 from typing import Any
 
@@ -14,6 +14,7 @@ BUGS, bug = family("streams groups", "streams")
 
 
 def _instead(plant: Plant, right: Any, wrong: Any) -> Any:
+    """Return the wrong result, and count a hit if it differs from the right one."""
     if wrong != right:
         plant.hit()
     return wrong

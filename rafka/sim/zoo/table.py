@@ -1,4 +1,8 @@
-"""Formats hunt results as a terminal table, as Markdown for the documentation, and as JSON."""
+"""Formats the results of the bug zoo as a terminal table, as Markdown for the documentation, and as JSON.
+
+The zoo plants bugs in the broker, and hunts each with simulated runs. A `Catch` is the result of one hunt. A bug's
+adversary is the setup of these runs: the profile, the fixed knobs (parameters) and the heavy faults.
+"""
 
 from collections.abc import Iterable, Sequence
 
@@ -25,7 +29,7 @@ def score(catches: Iterable[Catch]) -> tuple[int, int]:
 
 
 def rows(catches: Iterable[Catch]) -> list[tuple[str, ...]]:
-    """Make a row for each bug."""
+    """Return a row for each bug, with the columns of HEAD."""
     table: list[tuple[str, ...]] = []
     for catch in catches:
         bug = BUGS[catch.bug]
@@ -40,12 +44,13 @@ def rows(catches: Iterable[Catch]) -> list[tuple[str, ...]]:
 
 def lines(catches: Sequence[Catch]) -> list[str]:
     """Return the terminal table, without descriptions and with the longest column last."""
-    short: list[tuple[str, ...]] = [("id", "seeds", "caught by", "did wrong", "adversary")]
-    short += [(row[0], *row[4:], row[3]) for row in rows(catches)]
-    widths = [max(len(row[column]) for row in short) for column in range(len(short[0]))]
+    cells: list[tuple[str, ...]] = [("id", "seeds", "caught by", "did wrong", "adversary")]
+    # Of HEAD's columns, keep the id (0) and the results (4 and later), and move the adversary (3) to the end.
+    cells += [(row[0], *row[4:], row[3]) for row in rows(catches)]
+    widths = [max(len(row[column]) for row in cells) for column in range(len(cells[0]))]
     text = [
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
-        for row in short
+        for row in cells
     ]
     if len(catches) == 1 and catches[0].violation:
         text += ["", catches[0].violation]
@@ -54,7 +59,7 @@ def lines(catches: Sequence[Catch]) -> list[str]:
 
 
 def markdown(catches: Sequence[Catch]) -> str:
-    """Return the documentation page. Open bugs count against the score, whether hunted or not."""
+    """Return the documentation page. Bugs that no seed has found yet count against the score, even if not hunted."""
     found, total = score(catches)
     hunted = {catch.bug for catch in catches}
     still_open = [
@@ -87,7 +92,7 @@ def markdown(catches: Sequence[Catch]) -> str:
 
 
 def as_dict(catches: Sequence[Catch], lost: Sequence[str]) -> dict[str, object]:
-    """Return the results as a JSON object."""
+    """Return the results as a JSON object. `lost` has the ids of recorded bugs that were not found again."""
     found, total = score(catches)
     bugs = [
         {

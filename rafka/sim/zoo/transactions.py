@@ -1,4 +1,4 @@
-"""Bugs of transactions: in the coordinator, at partition leaders, in logs and in groups."""
+"""Planted bugs of transactions: in the coordinator, at partition leaders, in logs and in groups."""
 
 from typing import Any
 
@@ -26,6 +26,7 @@ from rafka.sim.zoo.registry import Plant, family
 
 BUGS, bug = family("transactions", "transactions")
 _TORN = ("TX3", "TX4", "TX6", "LV")
+"""The invariants that a transaction breaks if it is shown in part, lost, or never ended."""
 
 
 # ---- the coordinator ---------------------------------------------------------------------------------
@@ -286,12 +287,14 @@ def _trusts_sequences(plant: Plant) -> None:
 # ---- restores ----------------------------------------------------------------------------------------
 
 
+# A restored cluster skips ahead in producer ids and leader epochs, because the lost history may have used the next
+# ones.
 @bug("T51", "here", "a restore skips leader epochs, but not producer ids", "RS1", "TX2", restores=True)
 def _restore_keeps_ids(plant: Plant) -> None:
     plant.replace_result(
         restore_records,
         "restore_records",
-        lambda records, *_: [one for one in records if not isinstance(one, ProducerIdsRecord)],
+        lambda records, *_: [record for record in records if not isinstance(record, ProducerIdsRecord)],
     )
 
 

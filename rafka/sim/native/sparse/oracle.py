@@ -19,6 +19,7 @@ from rafka.sim.oracles.ledger import Ledger, Violation
 WHOLE, COMPACTED = SPARSE_TOPICS = ("native-whole", "native-compacted")
 """Each has one partition. Both have transactions, and nothing removes a committed record from the first."""
 HOT_KEYS: Final = (b"a", b"b", b"c", b"d")
+"""The keys that are written again and again, so that compaction has records to remove."""
 
 
 class PlacedRecord(NamedTuple):
@@ -138,6 +139,7 @@ class SparseOracle:
 
     def audit(self, topic: str) -> None:
         """Check every passage through a topic, which a reader has just read to its end."""
+        # The topic and offset of each record whose producer never asked to commit it.
         hidden = {
             placed[:2]
             for transaction in self._undecided.values()

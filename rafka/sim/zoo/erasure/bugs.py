@@ -1,4 +1,9 @@
-"""Bugs of erasure."""
+"""Planted bugs of erasure, which removes all records of a key from every copy of a topic.
+
+The copies include the journal (the write-ahead log that a broker's logs share) and the objects of a tiered topic.
+An erasure covers only the records of earlier leader epochs. Before a batch is rewritten, its hashes must be saved
+for receipts, the signed proofs that a record is at an offset.
+"""
 
 from typing import Any
 
@@ -17,6 +22,7 @@ from rafka.sim.zoo.registry import Plant, family
 
 BUGS, bug = family("erasure", "erasure")
 _OWN = "design"
+"""The source of these bugs: each breaks a rule of the feature's design."""
 
 
 @bug("ES01", _OWN, "the journal keeps its copies of erased records", "ER1", journal_bytes=4000)
@@ -32,6 +38,7 @@ def _shows_erased(plant: Plant) -> None:
 @bug("ES03", _OWN, "an erasure also takes the later records of its key", "ER3")
 def _ignores_epochs(plant: Plant) -> None:
     def erased(original: Any, erasures: Erasures, keys: Any, index: int, leader_epoch: int) -> Any:
+        # Leader epoch -1 is older than every erasure, so every erasure covers the record.
         if original(erasures, keys, index, -1) != original(erasures, keys, index, leader_epoch):
             plant.hit()
         return original(erasures, keys, index, -1)

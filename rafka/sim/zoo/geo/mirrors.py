@@ -1,4 +1,9 @@
-"""Bugs of mirrors."""
+"""Planted bugs of mirrors, which copy topics from a source cluster with their offsets, and the offsets of groups.
+
+A promotion makes a mirror writable after it has copied everything, and a failover does so without waiting. A
+reversal then turns the former source into a mirror, and saves the records that it has to cut off. In a chain, a
+mirror is the source of another.
+"""
 
 from typing import Any
 
@@ -11,6 +16,7 @@ from rafka.core.record.batch import Header, patch
 from rafka.core.record.marker import PRODUCER_RESET, ProducerIdAndEpoch, TransactionMarker
 from rafka.sim.zoo.registry import Plant, family
 
+# The values of the knob `mirror_step`, which fixes what the simulated operator does (`sim/mirrors/knobs.py`).
 PROMOTE, FAILOVER, TRIM, OUTAGE, RESTORE, RECREATE = range(1, 7)
 BUGS, bug = family("mirrors", "calm", mirrors=True, nodes=3, segment_bytes=500)
 
@@ -26,6 +32,7 @@ def _keeps_producers(plant: Plant) -> None:
     def harmless(original: Any, marker: TransactionMarker, wall: int) -> Any:
         if marker is PRODUCER_RESET:
             plant.hit()
+            # A commit marker of an unused producer id takes the offset, but resets no producer.
             marker = TransactionMarker(ProducerIdAndEpoch(1 << 40, 0), True, 0)
         return original(marker, wall)
 
@@ -76,6 +83,7 @@ def _closes_gaps(plant: Plant) -> None:
     mirror_step=TRIM,
 )
 def _passes_the_end(plant: Plant) -> None:
+    # Each end is a high watermark and a leader epoch. No group's offset is limited by so high an end.
     plant.replace_result(group_rounds, "_ends_in", lambda ends, _: dict.fromkeys(ends, (1 << 60, 0)))
 
 
@@ -172,12 +180,12 @@ def _deduplicates(plant: Plant) -> None:
     firsts: dict[tuple[object, int], int] = {}
 
     def append(original: Any, copier: PartitionCopier, batches: Any, now: Any) -> None:
-        for at, (_, header) in enumerate(batches[:-1]):
-            place = copier.partition, header.producer_id
+        for index, (_, header) in enumerate(batches[:-1]):
+            producer_key = copier.partition, header.producer_id
             is_first = header.base_sequence == 0 and not header.is_transactional
-            if is_first and firsts.setdefault(place, header.base_offset) != header.base_offset:
+            if is_first and firsts.setdefault(producer_key, header.base_offset) != header.base_offset:
                 plant.hit()
-                batches = [*batches[:at], *batches[at + 1 :]]
+                batches = [*batches[:index], *batches[index + 1 :]]
                 break
         original(copier, batches, now)
 
@@ -192,7 +200,9 @@ def _deduplicates(plant: Plant) -> None:
     mirror_step=RESTORE,
 )
 def _never_diverges(plant: Plant) -> None:
-    plant.replace_result(PartitionCopier, "position", lambda right, _: (right[0], -1, right[2]))
+    # A position is the fetch offset, the last fetched epoch and the leader epoch. -1 turns off the divergence
+    # check.
+    plant.replace_result(PartitionCopier, "position", lambda position, _: (position[0], -1, position[2]))
     plant.patch(PartitionCopier, "_checked", lambda _original, _copier, records, _now: records)
     plant.patch(PartitionCopier, "diverged", lambda *_: plant.hit())
 
@@ -218,5 +228,5 @@ def _promotes_early(plant: Plant) -> None:
 @bug("MR14", "here", "a reversal saves nothing of every second batch", "MR8", mirror_step=FAILOVER)
 def _saves_too_little(plant: Plant) -> None:
     plant.replace_result(
-        rewind.PartitionCut, "loses", lambda right, _, batch: right and batch.header.base_offset % 2 == 0
+        rewind.PartitionCut, "loses", lambda is_lost, _, batch: is_lost and batch.header.base_offset % 2 == 0
     )

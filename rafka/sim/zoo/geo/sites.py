@@ -1,4 +1,8 @@
-"""Bugs of clusters over several sites."""
+"""Planted bugs of clusters over several sites, each of which is a rack.
+
+With `min.insync.racks`, a leader commits only while its ISR spans that many racks. When a site is lost, an operator
+can limit that number, so that the other site goes on alone.
+"""
 
 from typing import Any
 

@@ -1,4 +1,10 @@
-"""Bugs of the write-ahead journal: of its frames, its checkpoints, its replay, and the files that it holds."""
+"""Planted bugs of the journal, a write-ahead log whose one sync makes the small writes of all logs durable.
+
+The journal copies writes to segments as entries into a frame, and syncs the frame. A direct write bypasses the
+journal. A checkpoint syncs the segments, after which the journal's file is not needed. After a crash, a replay
+writes the entries to the segments again, so a log is held (may not be truncated, compacted or replaced) while the
+journal has entries for it.
+"""
 
 from typing import Any
 
@@ -43,6 +49,8 @@ def _acks_before_sync(plant: Plant) -> None:
 
 
 def _ignore_failure(plant: Plant, op: str) -> None:
+    """Let the journal take a failed disk operation, "sync" or "write", for a completed sync."""
+
     def completed(original: Any, journal: Any, event: Any, now: Now) -> None:
         if isinstance(event, Failed) and event.op == op:
             plant.hit()
@@ -132,6 +140,7 @@ def _drops_failed_segment(plant: Plant) -> None:
 def _replays_torn_frame(plant: Plant) -> None:
     def frames_in(original: Any, data: Any, file_id: bytes) -> Any:
         frames = list(original(data, file_id))
+        # Each frame is its position and its body. After the last valid one, add the torn frame, if there is one.
         end = frames[-1][0] + FRAME.size + len(frames[-1][1]) if frames else 0
         if data[end:].startswith(file_id) and len(data) > end + FRAME.size:
             plant.hit()
@@ -172,6 +181,8 @@ def _replay_not_synced(plant: Plant) -> None:
 
 
 def _leave_at_once(plant: Plant, *, has_directory: bool) -> None:
+    """Let logs go on although the journal holds them: those with a directory, or the new ones that have none yet."""
+
     def leave_journal(original: Any, log: Any) -> bool:
         is_held = log.journal is not None and log.directory in log.journal.held
         if is_held and log.has_directory == has_directory:

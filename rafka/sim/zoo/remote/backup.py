@@ -1,4 +1,10 @@
-"""Bugs of the backup."""
+"""Planted bugs of the continuous backup to an object store.
+
+A round cuts a restore point: in several steps, it fixes an end offset for each partition. Each leader then uploads
+the new batches of each partition (a piece) together in one object (a bundle). A chain is a full copy and the
+restore points that build on it, and counts only while its marker object exists. A restored cluster can serve tiered
+segments from the backup of its origin; its pin object protects them until it has copied them.
+"""
 
 from typing import Any
 
@@ -77,8 +83,8 @@ def _expires_early(plant: Plant) -> None:
     def expire(original: Any, known: catalogue.Catalogue, oldest_ms: int) -> Script[None]:
         if known.points and known.points[-1].chain < known.chains[-1]:
             plant.hit()
-            begun = known.points[-1]._replace(time_ms=0, chain=known.chains[-1])
-            known = catalogue.Catalogue(known.source, known.chains, [begun])
+            fake_point = known.points[-1]._replace(time_ms=0, chain=known.chains[-1])
+            known = catalogue.Catalogue(known.source, known.chains, [fake_point])
         yield from original(known, oldest_ms)
 
     plant.patch(coordinator, "expire", expire)
@@ -103,8 +109,9 @@ def _skips_nothing(plant: Plant) -> None:
 
 @bug("BU08", "here", "a restored cluster takes its origin's folder for its own", "BK7")
 def _shares_the_home(plant: Plant) -> None:
+    # The first cluster that asks fixes the folder for all.
     homes: dict[None, bytes] = {}
-    plant.replace_result(shard, "home_of", lambda right, _: homes.setdefault(None, right))
+    plant.replace_result(shard, "home_of", lambda home, _: homes.setdefault(None, home))
 
 
 @bug("BU09", "here", "a segment is deleted with its chain, although a later one names it", "BK5")
@@ -191,7 +198,7 @@ def _ignores_retention(plant: Plant) -> None:
     def expire(original: Any, known: catalogue.Catalogue, oldest_ms: int) -> Script[None]:
         if len(known.chains) > 1:
             plant.hit()
-        yield from original(known, max([oldest_ms, *(one.time_ms for one in known.points)]))
+        yield from original(known, max([oldest_ms, *(point.time_ms for point in known.points)]))
 
     plant.patch(coordinator, "expire", expire)
 
@@ -202,7 +209,7 @@ def _segments_open_transactions(plant: Plant) -> None:
 
 
 def _delay(plant: Plant, step: BackupStep) -> None:
-    """A single node takes all steps of a round in one turn. This gives it the pauses of a slow network."""
+    """Delay one step of each round by 100 ms, as a slow network would. A single node would take all steps at once."""
 
     def ask(original: Any, cutting: rounds.Round, now: Now) -> None:
         if cutting._step is step:

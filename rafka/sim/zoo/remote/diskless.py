@@ -1,4 +1,9 @@
-"""Bugs of diskless topics."""
+"""Planted bugs of diskless topics, whose records are durable in an object store.
+
+A broker uploads the new records of several partitions in one object, a bundle, and then commits it at a
+coordinator. One partition's part of a bundle is a piece. Later the records are uploaded again as extents, objects
+with a range of one partition's offsets. A partition's tail is its pieces after the last extent.
+"""
 
 from typing import Any
 
@@ -63,6 +68,7 @@ def _frees_shared_bundles(plant: Plant) -> None:
         original(tails, bundle, *rest)
         if tails.bundles[bundle] > 1:
             plant.hit()
+            # The number counts the bundle's pieces that are in no extent yet.
             tails.bundles[bundle] = 1
 
     plant.patch(Tails, "add", add)

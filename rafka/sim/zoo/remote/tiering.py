@@ -1,4 +1,9 @@
-"""Bugs of tiered topics."""
+"""Planted bugs of tiered topics, whose old records are in an object store.
+
+An extent is a range of offsets in one object, and is read in chunks. A coordinator keeps a list of each partition's
+extents, and a collector deletes the objects that no list names. A fork is a topic that begins with the extents of
+another topic, its parent. The tail is the records that are not uploaded yet.
+"""
 
 from typing import Any
 
@@ -80,8 +85,8 @@ def _trims_locally(plant: Plant) -> None:
 )
 def _collects_unnamed(plant: Plant) -> None:
     def is_garbage(right: bool, shard: ExtentShard, found: ObjectId) -> bool:
-        own = shard.lists.get((found.topic_id, found.partition))
-        return right or own is None or not own.extents.has(found)
+        extent_list = shard.lists.get((found.topic_id, found.partition))
+        return right or extent_list is None or not extent_list.extents.has(found)
 
     plant.replace_result(ExtentShard, "is_garbage", is_garbage)
 
@@ -134,6 +139,7 @@ def _forgets_producers(plant: Plant) -> None:
 )
 def _trusts_the_store(plant: Plant) -> None:
     def read(original: Any, cache: ChunkCache, extent: Extent, part: Any, is_live: Any) -> Script[Any]:
+        # `part` begins with a position and a length in the object.
         if part[0] < extent.size_bytes:
             answer = yield GetObject(extent.object_id.name, part[0], part[1])
             if isinstance(answer, Loaded) and len(answer.data) == part[1]:
@@ -156,8 +162,8 @@ def _searches_locally(plant: Plant) -> None:
 @bug("TS10", "here", "an object is collected although a fork names it", "TI1", "TI3")
 def _overlooks_forks(plant: Plant) -> None:
     def is_named(_right: bool, shard: ExtentShard, found: ObjectId) -> bool:
-        own = shard.lists.get((found.topic_id, found.partition))
-        return own is not None and own.extents.has(found)
+        extent_list = shard.lists.get((found.topic_id, found.partition))
+        return extent_list is not None and extent_list.extents.has(found)
 
     plant.replace_result(ExtentShard, "is_named", is_named)
 

@@ -1,4 +1,7 @@
-"""Bugs that close the way back to the previous release too early."""
+"""Planted bugs that prevent a rollback to the previous release too early.
+
+Until an operator finalizes an upgrade, nodes may store only what the previous release can read.
+"""
 
 from typing import Any
 
