@@ -55,7 +55,10 @@ def kinds_of(group: str, rows: Iterable[tuple[str, float, float, str]]) -> dict[
 
     Each row has the name within the group, the light rate, the heavy rate and the description.
     """
-    return {f"{group}.{n}": Kind(f"{group}.{n}", (low, high), text, group) for n, low, high, text in rows}
+    return {
+        f"{group}.{name}": Kind(f"{group}.{name}", (light_rate, heavy_rate), text, group)
+        for name, light_rate, heavy_rate, text in rows
+    }
 
 
 KINDS: Mapping[str, Kind] = {
@@ -246,17 +249,17 @@ EVERYWHERE = "crash.image"
 class Source:
     """The stream of decisions for one fault kind at one entity."""
 
-    __slots__ = ("_book", "_draw", "count", "entity", "kind", "rate")
+    __slots__ = ("_draw", "_schedule", "count", "entity", "kind", "rate")
 
     def __init__(
-        self, kind: str, entity: str, rate: float, draw: Callable[[], float], book: "FaultSchedule"
+        self, kind: str, entity: str, rate: float, draw: Callable[[], float], schedule: "FaultSchedule"
     ) -> None:
         self.kind = kind
         self.entity = entity
         self.rate = rate
         self.count = 0
         self._draw = draw
-        self._book = book
+        self._schedule = schedule
 
     def reseed(self, chance: RandomStream) -> None:
         """Draw later decisions from another stream."""
@@ -269,10 +272,12 @@ class Source:
         """
         self.count += 1
         draw = self._draw
-        chance, strength = draw(), 1.0 - draw()
-        if chance >= self.rate * share:
+        # The strength is drawn even without a fault, so that later decisions do not depend on this one.
+        roll = draw()
+        strength = 1.0 - draw()
+        if roll >= self.rate * share:
             return 0.0
-        return strength if self._book.admits(self, strength) else 0.0
+        return strength if self._schedule.admits(self, strength) else 0.0
 
 
 class FaultSchedule:
@@ -291,10 +296,14 @@ class FaultSchedule:
     ) -> None:
         self.levels = levels
         self.quiet = True
+        """Whether all faults are suppressed, as at the start and at the end of a run."""
         self.struck: list[InjectedFault] = []
+        """The faults that were injected so far, in order."""
         self.kinds = dict(KINDS)
         self.fired: dict[str, int] = dict.fromkeys(KINDS, 0)
+        """The number of injected faults of each kind."""
         self.on_strike: Callable[[InjectedFault], None] = lambda _: None
+        """Called with each fault as it is injected."""
         self._only = None if only is None else frozenset(only)
         self._chance = chance
         self._clock = clock

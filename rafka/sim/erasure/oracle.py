@@ -71,10 +71,8 @@ class ErasureOracle:
 
     def late_object(self) -> Violation | None:
         """Return a violation if an object that landed after an erasure still has an erased value, else None."""
-        erased, store = (
-            {value for erasure in self.asked if erasure.is_done for value in erasure.values},
-            self.world.store,
-        )
+        erased = {value for erasure in self.asked if erasure.is_done for value in erasure.values}
+        store = self.world.store
         for name in sorted(self._late.intersection(store.objects)):
             if remaining := sorted(erased.intersection(_VALUE.findall(store.objects[name]))):
                 return Violation("ER1", f"{name} has the erased {remaining[0]!r}")

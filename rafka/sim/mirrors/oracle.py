@@ -41,6 +41,7 @@ class MirrorOracle:
         self.compacted_away: set[tuple[str, int]] = set()
         """The partitions and offsets of all values of the keys for which COMPACTED_AWAY or UNCONFIRMED was needed."""
         self._given_up: list[tuple[PartitionHistory, StoredRecord]] = []
+        """The records that rewinds have cut off or hidden, and that must have been saved."""
         self._own_deletions: set[Partition] = set()
         """The replicas that began to raise their log start before they copied, and have not finished."""
 

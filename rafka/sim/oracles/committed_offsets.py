@@ -31,11 +31,11 @@ def watch_offsets(client: CoordinatorClient, ledger: Ledger, may_be_stale: Calla
         if not ledger.may_lose_commits(group):
             ledger.committed(attempts)
 
-    def watched_fetch(places: list[TopicPartition]) -> Steps[Positions]:
+    def watched_fetch(partitions: list[TopicPartition]) -> Steps[Positions]:
         since, was_stale = ledger.instant(), may_be_stale(group)
-        positions = yield from fetch(places)
+        positions = yield from fetch(partitions)
         if not ledger.allows(DEPOSED_COORDINATOR, when=was_stale or may_be_stale(group)):
-            for partition in places:
+            for partition in partitions:
                 ledger.fetched(
                     group,
                     str(partition),

@@ -50,8 +50,12 @@ def header_of(outcome: Outcome) -> dict[str, Any]:
     is_lossy, deletes = _is_lossy(outcome), _deletes_records(outcome)
     is_cut_short = bool(outcome.violation) and not outcome.violation.startswith(f"{NAME}: ")
     allow: tuple[str, ...] = ()
-    if is_lossy or deletes or is_cut_short:
-        allow = LOSING if is_lossy else DELETING if deletes else CUT_SHORT
+    if is_lossy:
+        allow = LOSING
+    elif deletes:
+        allow = DELETING
+    elif is_cut_short:
+        allow = CUT_SHORT
     if _expires_commits(outcome):
         allow = (*allow, *EXPIRING)
     return {"history": 1, "allow": list(allow), "dense": not (is_lossy or deletes)}

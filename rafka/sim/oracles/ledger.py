@@ -414,7 +414,7 @@ class Ledger:
                 raise Violation(
                     "LO1", f"{book.key}: a crash ({how}) lost {book.at[lost[0]]}, {observed_as} at {lost[0]}"
                 )
-        if how == "power" and not (self.fsync and not self.lies):
+        if how == "power" and (not self.fsync or self.lies):
             self._has_lost_commits = True
 
     def _forgive(self, book: PartitionLedger, lost: list[int]) -> None:
@@ -452,9 +452,8 @@ class Ledger:
             base = base_offset_of(file.rpartition("/")[2]) or 0
             if base < book.scan_next or file == book.scan_file:
                 continue
-            may_be_gone = (
-                self.deletes or base <= book.may_delete
-            )  # earlier segments are remains of a deletion
+            # A gap before this segment ends the log, unless the earlier segments are the remains of a deletion.
+            may_be_gone = self.deletes or base <= book.may_delete
             if book.scan_file and base != book.scan_next and not may_be_gone:
                 break
             book.scan_file = file

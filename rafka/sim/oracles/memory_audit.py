@@ -158,11 +158,11 @@ def check_readers(node: Node, partition: Partition) -> None:
         if not isinstance(fetch, DelayedFetch) or fetch.request.min_bytes > 1:
             continue
         if node.fetches.is_marked(ticket):
-            continue  # a turn retries only so many
+            continue  # it is queued for a retry, and one turn retries only a limited number of fetches
         if fetch.doubted_ns is not None and any(
             _is_ahead(node, session_entry) for session_entry in fetch.context.entries()
         ):
-            continue  # it is beyond the end of a log, and is retried until the leader is sure of that
+            continue  # it asks beyond a log's end, and waits until the leader is sure that the offset is invalid
         for entry in fetch.context.entries():
             if entry.key in ((partition.topic, partition.index), (partition.topic_id, partition.index)):
                 end = (

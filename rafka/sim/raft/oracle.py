@@ -264,10 +264,10 @@ class RaftOracle:
             )
         durable_on = 0
         for key in raft.voters.keys:
-            if key == member.key:
-                durable_on += member.disk.end_offset >= reached
-            else:
-                durable_on += self.acked.get((key, raft.epoch), -1) >= reached
+            is_leader = key == member.key
+            durable_end = member.disk.end_offset if is_leader else self.acked.get((key, raft.epoch), -1)
+            if durable_end >= reached:
+                durable_on += 1
         if durable_on < raft.voters.majority:
             raise RaftViolation(
                 "RA8", f"{member.id} commits {reached}, which {durable_on} of {raft.voters} have durably"
@@ -283,7 +283,7 @@ class RaftOracle:
         if not isinstance(role, Leader):
             return
         since = local - raft.settings.fetch_timeout_ns * 5  # check-quorum periods, with slack
-        needed = raft.voters.majority - role.is_voter
+        needed = raft.voters.majority - (1 if role.is_voter else 0)  # a leader that votes counts itself
         if member.led_since >= since or needed <= 0:
             return
         heard = sum(progress.fetched_at >= since for progress in role.voters.values())

@@ -42,10 +42,13 @@ class StoredLog:
 def stored_log(files: DiskCopy, key: str) -> StoredLog:
     """Read the segments of a partition, up to a torn batch."""
     names = sorted(name for name in files if name.startswith(f"{key}/") and name.endswith(".log"))
-    data, position, log = b"".join(files[name] or b"" for name in names), 0, StoredLog()
-    while position + HEADER_BYTES <= len(data) and position + (
-        header := Header(data, position)
-    ).size_bytes <= len(data):
+    data = b"".join(files[name] or b"" for name in names)
+    log = StoredLog()
+    position = 0
+    while position + HEADER_BYTES <= len(data):
+        header = Header(data, position)
+        if position + header.size_bytes > len(data):
+            break
         records = records_of(data[position : position + header.size_bytes])
         log.epochs[header.base_offset] = header.leader_epoch
         if header.is_control:

@@ -112,7 +112,8 @@ class TieringOracle:
             service = None if node is None else services_of(node.context)["tiering"]
             if node is None or service is None:
                 continue
-            wall_ms = node.context.router.stages.now.wall  # not its host's, if that clock is outvoted
+            # The node's time differs from its host's clock if most other clocks disagree with that one.
+            wall_ms = node.context.router.stages.now.wall
             for partition, archiver in service.archivers.items():
                 extents = archiver.extents
                 named.update(extents.at(index).object_id.name for index in range(len(extents)))

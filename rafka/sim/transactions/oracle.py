@@ -181,10 +181,10 @@ def audit_replica(partition: Partition, disk: SimDisk) -> None:
             header = Header(inode.data, position)
             if not header.is_control:
                 starts.setdefault(header.producer_id, header.base_offset)
-            elif (first := starts.pop(header.producer_id, None)) is not None and records_of(
-                inode.data[position : position + header.size_bytes]
-            )[0].key == bytes(4):
-                aborted.append((header.producer_id, first, header.base_offset))
+            elif (first := starts.pop(header.producer_id, None)) is not None:
+                marker = records_of(inode.data[position : position + header.size_bytes])[0]
+                if marker.key == bytes(4):  # the key of an abort marker
+                    aborted.append((header.producer_id, first, header.base_offset))
             position += header.size_bytes
     tracked = log.transactions
     in_memory = ({}, []) if tracked is None else (tracked.open, tracked.aborted.overlapping(0, 1 << 62))

@@ -1,4 +1,9 @@
-"""Planted bugs of consumer groups (KIP-848): in reconciliation, migration, timers and rollback."""
+"""Planted bugs of consumer groups (KIP-848): in reconciliation, migration, timers and rollback.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
+"""
 
 from typing import Any
 
@@ -87,13 +92,13 @@ def _stale_pattern(plant: Plant) -> None:
 
 @bug("CG10", "textbook", "a heartbeat does not renew a running session", "CG1", "CG2")
 def _fixed_session(plant: Plant) -> None:
-    def start(original: Any, change: GroupTransition, member_id: str) -> None:
+    def start_session(original: Any, change: GroupTransition, member_id: str) -> None:
         if change.store.has_timer(change.group, ("session", member_id)):
             plant.hit()
         else:
             original(change, member_id)
 
-    plant.patch(GroupTransition, "start_session", start)
+    plant.patch(GroupTransition, "start_session", start_session)
 
 
 @bug(

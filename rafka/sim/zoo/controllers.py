@@ -2,6 +2,10 @@
 
 Those that need only the controller are also planted in `tests/core/metadata/planted.py`. A draft is the metadata
 with the changes that the controller is still deciding, and an incarnation is one run of a broker's process.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from collections.abc import Callable
@@ -26,15 +30,15 @@ from rafka.sim.zoo.registry import BUSY, UNANSWERED, Plant, family
 BUGS, bug = family("controllers", "sound-disks", **BUSY)
 LATE_REQUESTS = ("proc.trigger", "proc.shutdown")
 """Faults that stop a broker while a leader asks to add it to an ISR."""
-OVERTAKEN = ("late.isr",)
+LATE_EXPANSION = ("late.isr",)
 """Faults that delay an ISR expansion until the joining broker has restarted or begun to stop."""
-FAILING = ("disk.full", "disk.eio-write")
+FAILING_WRITES = ("disk.full", "disk.eio-write")
 """Faults that keep a controller from writing its records."""
 
 # ---- AlterPartition --------------------------------------------------------------------------------------
 
 
-def _let_in_where(plant: Plant, test: Callable[[Any, Any], bool]) -> None:
+def _admit_to_isr_if(plant: Plant, test: Callable[[Any, Any], bool]) -> None:
     """Admit any ISR member for which `test(broker, member)` holds."""
 
     def ineligible(original: Any, members: Any, before: Any, draft: Any) -> ErrorCode:
@@ -49,7 +53,7 @@ def _let_in_where(plant: Plant, test: Callable[[Any, Any], bool]) -> None:
     plant.patch(alter_partition, "_ineligible", ineligible)
 
 
-def _is_same(broker: Any, member: Any) -> bool:
+def _has_current_epoch(broker: Any, member: Any) -> bool:
     """Return whether an ISR member has its broker's current epoch. -1 means that the request names none."""
     return member.broker_epoch in (-1, broker.epoch)
 
@@ -64,8 +68,8 @@ def _is_same(broker: Any, member: Any) -> bool:
     factor=3,
 )
 def _fenced_joins(plant: Plant) -> None:
-    _let_in_where(
-        plant, lambda broker, member: not broker.in_controlled_shutdown and _is_same(broker, member)
+    _admit_to_isr_if(
+        plant, lambda broker, member: not broker.in_controlled_shutdown and _has_current_epoch(broker, member)
     )
 
 
@@ -75,12 +79,12 @@ def _fenced_joins(plant: Plant) -> None:
     "a replica that shuts down may join the ISR",
     "IS1",
     profile="calm",
-    faults=OVERTAKEN,
+    faults=LATE_EXPANSION,
     factor=2,
     partitions=3,
 )
 def _leaving_joins(plant: Plant) -> None:
-    _let_in_where(plant, lambda broker, member: not broker.fenced and _is_same(broker, member))
+    _admit_to_isr_if(plant, lambda broker, member: not broker.fenced and _has_current_epoch(broker, member))
 
 
 @bug(
@@ -90,12 +94,12 @@ def _leaving_joins(plant: Plant) -> None:
     "IS5",
     "IS3",
     profile="calm",
-    faults=(*OVERTAKEN, "proc.kill", "loss.suffix"),
+    faults=(*LATE_EXPANSION, "proc.kill", "loss.suffix"),
     respite_ms=0,
     flush_os=True,
 )
 def _any_incarnation_joins(plant: Plant) -> None:
-    _let_in_where(plant, lambda broker, _: broker.is_active)
+    _admit_to_isr_if(plant, lambda broker, _: broker.is_active)
 
 
 @bug(
@@ -189,12 +193,12 @@ def _any_partition_epoch(plant: Plant) -> None:
     flush_os=True,
 )
 def _lost_stays_eligible(plant: Plant) -> None:
-    def replace(original: Any, draft: Any, node_id: int, *, was_clean: bool) -> None:
+    def replace_incarnation(original: Any, draft: Any, node_id: int, *, was_clean: bool) -> None:
         if not was_clean:
             plant.hit()
         original(draft, node_id, was_clean=True)
 
-    plant.patch(brokers, "replace_incarnation", replace)
+    plant.patch(brokers, "replace_incarnation", replace_incarnation)
 
 
 @bug(
@@ -238,12 +242,12 @@ def _trusts_the_directory_id(plant: Plant) -> None:
     flush_os=False,
 )
 def _unclean_on(plant: Plant) -> None:
-    def allows(original: Any, draft: Any, topic: Any) -> bool:
+    def allows_unclean(original: Any, draft: Any, topic: Any) -> bool:
         if not original(draft, topic):
             plant.hit()
         return True
 
-    plant.patch(Draft, "allows_unclean", allows)
+    plant.patch(Draft, "allows_unclean", allows_unclean)
 
 
 # ---- moves -----------------------------------------------------------------------------------------------
@@ -251,14 +255,14 @@ def _unclean_on(plant: Plant) -> None:
 
 @bug("I22", "KAFKA-9672", "replicas that leave stay in the ISR", "IS1", factor=2)
 def _isr_beyond_replicas(plant: Plant) -> None:
-    def complete(original: Any, change: Any) -> None:
+    def complete_reassignment(original: Any, change: Any) -> None:
         isr = change.isr
         original(change)
         if change.isr != isr:
             plant.hit()
             change.isr = isr
 
-    plant.patch(PartitionChange, "_complete_reassignment", complete)
+    plant.patch(PartitionChange, "_complete_reassignment", complete_reassignment)
 
 
 @bug(
@@ -274,7 +278,7 @@ def _isr_beyond_replicas(plant: Plant) -> None:
 def _early_arrival(plant: Plant) -> None:
     without = partition_change._without
 
-    def complete(original: Any, change: Any) -> None:
+    def complete_reassignment(original: Any, change: Any) -> None:
         del original
         isr = without(change.isr, change.removing)
         if (change.adding or change.removing) and isr:
@@ -283,7 +287,7 @@ def _early_arrival(plant: Plant) -> None:
             change.replicas = without(change.replicas, change.removing)
             change.isr, change.adding, change.removing = isr, (), ()
 
-    plant.patch(PartitionChange, "_complete_reassignment", complete)
+    plant.patch(PartitionChange, "_complete_reassignment", complete_reassignment)
 
 
 # ---- leadership and registration -------------------------------------------------------------------------
@@ -355,7 +359,7 @@ def _uncommitted(plant: Plant) -> None:
     "LB1",
     "LV",
     profile="default",
-    faults=FAILING,
+    faults=FAILING_WRITES,
     has_admin=True,
 )
 def _gives_up(plant: Plant) -> None:
@@ -366,7 +370,7 @@ def _gives_up(plant: Plant) -> None:
         given_up[control] = control.quorum.epoch
         original(control, decision, code, now)
 
-    def turned(original: Any, control: Any, now: Now) -> None:
+    def quorum_changed(original: Any, control: Any, now: Now) -> None:
         if control.quorum.is_active and given_up.get(control) == control.quorum.epoch:
             plant.hit()
             control.controller.resign(-1)
@@ -374,12 +378,12 @@ def _gives_up(plant: Plant) -> None:
         original(control, now)
 
     plant.patch(ControllerRuntime, "lost", lost)
-    plant.patch(ControllerRuntime, "quorum_changed", turned)
+    plant.patch(ControllerRuntime, "quorum_changed", quorum_changed)
 
 
 @bug("I34", "KIP-631", "a new incarnation keeps the epoch of the old one", "IS11")
 def _old_epoch(plant: Plant) -> None:
-    def register(original: Any, request: Any, ask: Any, heartbeats: Any, now: Any) -> Any:
+    def register_broker(original: Any, request: Any, ask: Any, heartbeats: Any, now: Any) -> Any:
         previous = ask.image.brokers.get(request.broker_id)
         answer = original(request, ask, heartbeats, now)
         for record in answer.records:
@@ -389,7 +393,7 @@ def _old_epoch(plant: Plant) -> None:
                 record.broker_epoch = answer.body.broker_epoch = previous.epoch
         return answer
 
-    plant.patch(brokers, "register_broker", register)
+    plant.patch(brokers, "register_broker", register_broker)
 
 
 @bug(
@@ -401,9 +405,9 @@ def _old_epoch(plant: Plant) -> None:
     factor=2,
 )
 def _keeps_strays(plant: Plant) -> None:
-    def clear(original: Any, startup: Any, directory: Any, known: Any) -> Script[None]:
+    def clear_stray(original: Any, startup: Any, directory: Any, known: Any) -> Script[None]:
         del original, startup, directory, known
         plant.hit()
         yield from ()
 
-    plant.patch(Startup, "_clear_stray", clear)
+    plant.patch(Startup, "_clear_stray", clear_stray)

@@ -2,6 +2,10 @@
 
 A swap replaces segments with their compacted copy. A link is an entry of the log's chain, a running checksum over
 its batches.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any
@@ -54,9 +58,14 @@ def _keeps_first(plant: Plant) -> None:
         return is_added
 
     def kept(original: Any, records: Any, header: Any, offsets: Any, *, is_over: bool) -> Any:
-        base, first = header.base_offset, offsets.by_key
         del original, is_over
-        return [r for r in records if r[5] is None or base + r[4] <= first.get(r[5], 1 << 62)]
+        first_offsets = offsets.by_key
+        kept_records = []
+        for record in records:
+            offset_delta, key = record[4:6]
+            if key is None or header.base_offset + offset_delta <= first_offsets.get(key, 1 << 62):
+                kept_records.append(record)
+        return kept_records
 
     plant.patch(record_filter.OffsetMap, "add", add)
     plant.patch(record_filter, "_kept", kept)
@@ -72,7 +81,7 @@ def _keeps_first(plant: Plant) -> None:
     **OFFSETS_CLEANED,
 )
 def _cleans_active(plant: Plant) -> None:
-    def closed(original: Any, log: Any) -> Any:
+    def closed_segments(original: Any, log: Any) -> Any:
         if log.segments and len(original(log)) < len(log.segments):
             plant.hit()
         return list(log.segments)
@@ -80,7 +89,7 @@ def _cleans_active(plant: Plant) -> None:
     def check(original: Any, cleaning: Any, segments: Any) -> None:
         original(cleaning, [segment for segment in segments if segment.is_kept])
 
-    plant.patch(Log, "closed_segments", closed)
+    plant.patch(Log, "closed_segments", closed_segments)
     plant.patch(cleaner._Cleaner, "check", check)
 
 
@@ -192,19 +201,19 @@ def _index_believed(plant: Plant) -> None:
     segment_bytes=500,
 )
 def _cuts_in_the_middle(plant: Plant) -> None:
-    def check(original: Any, recovery: Any, segment: Any, link: Any) -> None:
+    def check_chain(original: Any, recovery: Any, segment: Any, link: Any) -> None:
         try:
             original(recovery, segment, link)
         except CorruptRecord:
             plant.hit()
 
-    def read_one(original: Any, recovery: Any, found: Any, following: Any) -> Any:
+    def read_one(original: Any, recovery: Any, segment_files: Any, following: Any) -> Any:
         try:
-            yield from original(recovery, found, following)
+            yield from original(recovery, segment_files, following)
         except CorruptRecord:
             plant.hit()
 
-    plant.patch(loader._LogLoader, "_check_chain", check)
+    plant.patch(loader._LogLoader, "_check_chain", check_chain)
     plant.patch(loader._LogLoader, "_read_one", read_one)
 
 
@@ -274,12 +283,12 @@ def _retains_too_little(plant: Plant) -> None:
     **OFFSETS_CLEANED,
 )
 def _removes_first(plant: Plant) -> None:
-    def committed(original: Any, log: Any, old: Any, new: Any, check: Any) -> Any:
+    def commit(original: Any, log: Any, old: Any, new: Any, check: Any) -> Any:
         plant.hit()
         yield from swap._clear(log, old)
         yield from original(log, old, new, check)
 
-    plant.patch(swap, "_commit", committed)
+    plant.patch(swap, "_commit", commit)
 
 
 @bug(
@@ -306,7 +315,7 @@ def _removes_first(plant: Plant) -> None:
     journal_bytes=0,
 )
 def _vouches_early(plant: Plant) -> None:
-    def synced_offset(original: Any, log: Any) -> Any:
+    def segment_synced_offset(original: Any, log: Any) -> Any:
         correct = original(log)
         # `unnamed` is a new segment whose directory entry is not synced yet.
         synced = log.synced_offset if log.unnamed is None else min(log.synced_offset, log.unnamed.base_offset)
@@ -314,7 +323,7 @@ def _vouches_early(plant: Plant) -> None:
             plant.hit()
         return synced
 
-    plant.patch(LogState, "segment_synced_offset", synced_offset)
+    plant.patch(LogState, "segment_synced_offset", segment_synced_offset)
 
 
 @bug(
@@ -330,12 +339,12 @@ def _vouches_early(plant: Plant) -> None:
     journal_bytes=0,
 )
 def _forgets_producers(plant: Plant) -> None:
-    def keep(original: Any, log: Any, offset: int) -> Any:
+    def save_producers(original: Any, log: Any, offset: int) -> Any:
         if next(original(log, offset), None) is not None:
             plant.hit()
         return ()  # nothing to do
 
-    plant.patch(log_start, "save_producers", keep)
+    plant.patch(log_start, "save_producers", save_producers)
 
 
 @bug(
@@ -349,10 +358,10 @@ def _forgets_producers(plant: Plant) -> None:
     cleaner_backoff_ms=1,
 )
 def _forgets_cleaning(plant: Plant) -> None:
-    def end(original: Any, house: Any) -> None:
-        if house._cleaning is not None:
+    def end(original: Any, manager: Any) -> None:
+        if manager._cleaning is not None:
             plant.hit()
-            house._cleaning = None
-        original(house)
+            manager._cleaning = None
+        original(manager)
 
     plant.patch(LogManager, "end", end)

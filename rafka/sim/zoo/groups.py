@@ -2,6 +2,10 @@
 
 A shard is the coordinator's state for one partition of the offsets topic. The `rows` of an update are the records
 that the shard is about to write.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any
@@ -39,7 +43,11 @@ def _expires_unstable(plant: Plant) -> None:
     def expired(original: Any, group: Any, offsets: Any, settings: Any, wall_ms: int) -> Any:
         if group.state in (GroupState.EMPTY, GroupState.STABLE):
             return original(group, offsets, settings, wall_ms)
-        due = [p for p, c in offsets.of.get(group.group_id, {}).items() if c.commit_timestamp + 60 <= wall_ms]
+        due = [
+            partition
+            for partition, commit in offsets.of.get(group.group_id, {}).items()
+            if commit.commit_timestamp + 60 <= wall_ms
+        ]
         if due:
             plant.hit()
         return due
@@ -59,7 +67,11 @@ def _default_expiry(plant: Plant) -> None:
     def expired(original: Any, group: Any, offsets: Any, settings: Any, wall_ms: int) -> Any:
         due = original(group, offsets, settings, wall_ms)
         if group.state is GroupState.EMPTY and not due:
-            due = [p for p, c in offsets.of.get(group.group_id, {}).items() if c.expire_timestamp <= wall_ms]
+            due = [
+                partition
+                for partition, commit in offsets.of.get(group.group_id, {}).items()
+                if commit.expire_timestamp <= wall_ms
+            ]
             if due:
                 plant.hit()
         return due
@@ -89,26 +101,26 @@ def _confirms_lost(plant: Plant) -> None:
 
 @bug("G05", "textbook", "a commit from a stale generation is accepted", "GR3", **BUSY)
 def _old_generation(plant: Plant) -> None:
-    def refusal(original: Any, group: Any, request: Any, version: int) -> ErrorCode:
+    def refusal_of_commit(original: Any, group: Any, request: Any, version: int) -> ErrorCode:
         code: ErrorCode = original(group, request, version)
         if code in (ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS) and group is not None:
             plant.hit()
             return ErrorCode.NONE
         return code
 
-    plant.patch(shard, "refusal_of_commit", refusal)
+    plant.patch(shard, "refusal_of_commit", refusal_of_commit)
 
 
 @bug("G05b", "textbook", "a commit is accepted from a former member", "GR3", **BUSY)
 def _no_member(plant: Plant) -> None:
-    def refusal(original: Any, group: Any, request: Any, version: int) -> ErrorCode:
+    def refusal_of_commit(original: Any, group: Any, request: Any, version: int) -> ErrorCode:
         code: ErrorCode = original(group, request, version)
         if code is ErrorCode.UNKNOWN_MEMBER_ID:
             plant.hit()
             return ErrorCode.NONE
         return code
 
-    plant.patch(shard, "refusal_of_commit", refusal)
+    plant.patch(shard, "refusal_of_commit", refusal_of_commit)
 
 
 @bug(
@@ -120,13 +132,15 @@ def _no_member(plant: Plant) -> None:
     static_share=1.0,
 )
 def _static_not_logged(plant: Plant) -> None:
-    def keep(original: Any, rebalancer: Any, one: Any, member: Any, old_leader: str, update: Any) -> None:
+    def keep_place(
+        original: Any, rebalancer: Any, joining: Any, member: Any, old_leader: str, update: Any
+    ) -> None:
         count = len(update.rows)
-        original(rebalancer, one, member, old_leader, update)
+        original(rebalancer, joining, member, old_leader, update)
         plant.hit()
         del update.rows[count:]
 
-    plant.patch(join, "_keep_place", keep)
+    plant.patch(join, "_keep_place", keep_place)
 
 
 @bug(
@@ -138,15 +152,15 @@ def _static_not_logged(plant: Plant) -> None:
     **BUSY,
 )
 def _pending_for_ever(plant: Plant) -> None:
-    def joins(original: Any, rebalancer: Any, one: Any, update: Any) -> None:
-        pending_before = set(one.group.pending)
-        original(rebalancer, one, update)
-        for member_id in one.group.pending:
+    def on_join(original: Any, rebalancer: Any, joining: Any, update: Any) -> None:
+        pending_before = set(joining.group.pending)
+        original(rebalancer, joining, update)
+        for member_id in joining.group.pending:
             if member_id not in pending_before:
                 plant.hit()
-                rebalancer.alarms.clear(("pending", one.group.group_id, member_id))
+                rebalancer.alarms.clear(("pending", joining.group.group_id, member_id))
 
-    plant.patch(shard, "on_join", joins)
+    plant.patch(shard, "on_join", on_join)
 
 
 @bug("G09", "KAFKA-16973 class", "a commit is answered before its record is committed", "GR3")
@@ -168,13 +182,13 @@ def _answers_early(plant: Plant) -> None:
     "LV",
 )
 def _no_sessions(plant: Plant) -> None:
-    def fold(original: Any, one: Any, group_id: str, stored: Any, now: Now) -> None:
-        original(one, group_id, stored, now)
-        for member_id in one.groups[group_id].members if group_id in one.groups else ():
+    def fold_group(original: Any, group_shard: Any, group_id: str, stored: Any, now: Now) -> None:
+        original(group_shard, group_id, stored, now)
+        for member_id in group_shard.groups[group_id].members if group_id in group_shard.groups else ():
             plant.hit()
-            one.rebalancer.alarms.clear(("session", group_id, member_id))
+            group_shard.rebalancer.alarms.clear(("session", group_id, member_id))
 
-    plant.patch(GroupShard, "_fold_group", fold)
+    plant.patch(GroupShard, "_fold_group", fold_group)
 
 
 @bug(
@@ -219,7 +233,7 @@ def _same_assignment(plant: Plant) -> None:
 def _sync_of_any(plant: Plant) -> None:
     from rafka.core.coordinator.group import sync
 
-    def refusal(original: Any, group: Any, request: Any) -> ErrorCode:
+    def refusal_of_sync(original: Any, group: Any, request: Any) -> ErrorCode:
         code: ErrorCode = original(group, request)
         if code is ErrorCode.ILLEGAL_GENERATION:
             plant.hit()
@@ -227,7 +241,7 @@ def _sync_of_any(plant: Plant) -> None:
             return ErrorCode(original(group, request))
         return code
 
-    plant.patch(sync, "_refusal_of_sync", refusal)
+    plant.patch(sync, "_refusal_of_sync", refusal_of_sync)
 
 
 @bug("G14", "here", "a group that is loaded forgets its generation", "GR3", "GR1", "LV", **BUSY)
@@ -281,7 +295,7 @@ def _fetch_overtakes(plant: Plant) -> None:
     def starts(original: Any, order: Any, api_key: int) -> bool:
         if original(order, api_key):
             return True
-        if api_key == 9:
+        if api_key == 9:  # OffsetFetch
             plant.hit()
             return True
         return False
@@ -291,13 +305,13 @@ def _fetch_overtakes(plant: Plant) -> None:
 
 @bug("G19", "here", "a shard serves before its records are loaded", "GR1", "GR3", "LV", "assertion", "crash")
 def _serves_unloaded(plant: Plant) -> None:
-    def preloaded(original: Any, runtime: Any, partition: Any, one: Any, now: Now) -> None:
-        if one is not None and one.offsets.of:
+    def preloaded(original: Any, runtime: Any, partition: Any, group_shard: Any, now: Now) -> None:
+        if group_shard is not None and group_shard.offsets.of:
             plant.hit()
-            one.offsets.of.clear()
-            one.groups.clear()
-            one.rebalancer.alarms._due.clear()
-        original(runtime, partition, one, now)
+            group_shard.offsets.of.clear()
+            group_shard.groups.clear()
+            group_shard.rebalancer.alarms._due.clear()
+        original(runtime, partition, group_shard, now)
 
     plant.patch(CoordinatorRuntime, "_preloaded", preloaded)
 
@@ -316,13 +330,13 @@ def _serves_unloaded(plant: Plant) -> None:
     journal_bytes=0,
 )
 def _waits_for_less(plant: Plant) -> None:
-    def wait(original: Any, waiters: Any, reached: int, waiter: Any) -> None:
+    def wait_with_the_last(original: Any, waiters: Any, reached: int, waiter: Any) -> None:
         del original
         if waiters._queue and waiters._queue[-1][0] > reached:
             plant.hit()
         waiters.wait(reached, waiter)
 
-    plant.patch(OffsetWaiters, "wait_with_the_last", wait)
+    plant.patch(OffsetWaiters, "wait_with_the_last", wait_with_the_last)
 
 
 @bug("G21", "here", "__consumer_offsets can get more partitions", "GR3", groups=2, has_admin=True)

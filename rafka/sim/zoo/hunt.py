@@ -145,10 +145,10 @@ def failed_run(bug: Bug) -> tuple[Case, Outcome] | None:
 def planted_in_cases(bug: Bug) -> Iterator[None]:
     """Plant a bug afresh in every run that `shrink.py` makes within the context, to minimize or report a failure."""
 
-    def run_case(original: Callable[..., Outcome], *what: Any, **how: Any) -> Outcome:
+    def run_case(original: Callable[..., Outcome], *args: Any, **options: Any) -> Outcome:
         with planted(bug) as plant:
             _shorten_limits(plant)
-            return original(*what, **how)
+            return original(*args, **options)
 
     outer = Plant()
     outer.patch(shrink, "run", run_case)

@@ -2,6 +2,10 @@
 
 Each command has a tag, and is completed once by a line with that tag. A standing command, such as a subscription,
 delivers records until it is stopped. A conditional append names the position at which the log must end.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any

@@ -3,12 +3,16 @@
 A log's state of a producer is a tuple: the producer epoch, the last batches (oldest first), and the time of the
 last append. Each batch is its first sequence, its last sequence and its base offset. `Producers.check` returns None
 for the next batch in sequence, a `Duplicate` for a retry, or an error code.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any
 
 from rafka.core.errors import ErrorCode
-from rafka.core.log import producers as module
+from rafka.core.log import producers as producer_state
 from rafka.core.log import roll
 from rafka.core.log.formats import producer_snapshot
 from rafka.core.log.producers import SEQUENCES, Duplicate, Producers
@@ -45,9 +49,12 @@ def _narrow_window(plant: Plant) -> None:
     def update(original: Any, producers: Any, header: Any, base_offset: int, wall_ms: int) -> None:
         original(producers, header, base_offset, wall_ms)
         state = producers._states.get(header.producer_id)
-        if state is not None and len(state[1]) > 1:
+        if state is None:
+            return
+        epoch, batches, appended_ms = state
+        if len(batches) > 1:
             plant.hit()
-            producers._states[header.producer_id] = (state[0], state[1][-1:], state[2])
+            producers._states[header.producer_id] = (epoch, batches[-1:], appended_ms)
 
     plant.patch(Producers, "update", update)
 
@@ -55,12 +62,14 @@ def _narrow_window(plant: Plant) -> None:
 @bug("T04", "KAFKA-7692", "the sequence after 2^31 - 1 is expected to be 2^31", "TX1", "LO2")
 def _no_wrap(plant: Plant) -> None:
     def check(original: Any, producers: Any, header: Any) -> Any:
-        found = original(producers, header)
+        verdict = original(producers, header)
         state = producers._states.get(header.producer_id)
-        if found is None and state is not None and state[1] and state[1][-1][1] == SEQUENCES - 1:
-            plant.hit()
-            return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-        return found
+        if verdict is None and state is not None and state[1]:
+            _, last_sequence, _ = state[1][-1]
+            if last_sequence == SEQUENCES - 1:
+                plant.hit()
+                return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+        return verdict
 
     plant.patch(Producers, "check", check)
 
@@ -72,9 +81,14 @@ def _offset_after_reload(plant: Plant) -> None:
         if not states:
             return states
         plant.hit()
+        # Each batch gets its last offset in place of its base offset.
         return {
-            producer: (epoch, tuple((a, b, offset + (b - a) % SEQUENCES) for a, b, offset in batches), at)
-            for producer, (epoch, batches, at) in states.items()
+            producer: (
+                epoch,
+                tuple((first, last, offset + (last - first) % SEQUENCES) for first, last, offset in batches),
+                appended_ms,
+            )
+            for producer, (epoch, batches, appended_ms) in states.items()
         }
 
     plant.patch(loader, "states_in", states_in)
@@ -102,14 +116,14 @@ def _takes_gaps(plant: Plant) -> None:
 
 @bug("T27", "here", "a producer snapshot lacks the batches before the last", "TX1", "LO5", "LO2")
 def _snapshot_of_last(plant: Plant) -> None:
-    def add(original: Any, states: Any, content: Any, at: int) -> None:
+    def add_former(original: Any, states: Any, content: Any, position: int) -> None:
         states_before = dict(states)
-        original(states, content, at)
+        original(states, content, position)
         if states != states_before:
             plant.hit()
             states.update(states_before)
 
-    plant.patch(producer_snapshot, "_add_former", add)
+    plant.patch(producer_snapshot, "_add_former", add_former)
 
 
 @bug("T28", "here", "producer ids are reused after a restart", "TX1", "LO2", "TX2")
@@ -164,13 +178,13 @@ def _early_duplicate(plant: Plant) -> None:
 
 @bug("T30", "here", "producer state is lost at every segment roll", "TX1", "LO2", "LO5")
 def _forgets_at_roll(plant: Plant) -> None:
-    def begin(original: Any, log: Any, offset: int) -> Any:
+    def begin_segment(original: Any, log: Any, offset: int) -> Any:
         if len(log.segments) and log.producers.states():
             plant.hit()
             log.producers.load({})
         return original(log, offset)
 
-    plant.patch(roll, "_begin_segment", begin)
+    plant.patch(roll, "_begin_segment", begin_segment)
 
 
 @bug("T31", "here", "active producers expire", "TX1", "LO5", "LO2")
@@ -184,7 +198,7 @@ def _expires_active(plant: Plant) -> None:
 
 
 # The description of T02 names this number.
-assert module.BATCHES_KEPT == 5
+assert producer_state.BATCHES_KEPT == 5
 
 
 @bug(
@@ -220,8 +234,8 @@ def _cleans_the_former(plant: Plant) -> None:
     def needs(original: Any, producers: Any, header: Any, durable_offset: int) -> Any:
         if not original(producers, header, durable_offset):
             return False
-        state = producers._states[header.producer_id]
-        if any(header.base_offset < seen[2] < durable_offset for seen in state[1]):
+        _, batches, _ = producers._states[header.producer_id]
+        if any(header.base_offset < base_offset < durable_offset for _, _, base_offset in batches):
             plant.hit()
             return False
         return True

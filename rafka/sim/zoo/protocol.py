@@ -1,4 +1,9 @@
-"""Planted bugs of request handling, responses, and parked requests, which wait in the purgatory."""
+"""Planted bugs of request handling, responses, and parked requests, which wait in the purgatory.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
+"""
 
 from typing import Any
 
@@ -115,11 +120,11 @@ def _acks_one_early(plant: Plant) -> None:
                 produces.purgatory.finish(request.ticket)
                 produces.out.effects.append(Reply(request.conn, request.correlation, request.response))
 
-    def plain(original: Any, produces: Any, one: Any, now: Now) -> Any:
-        return one.head.acks != 1 and original(produces, one, now)
+    def try_plain(original: Any, produces: Any, produce: Any, now: Now) -> Any:
+        return produce.head.acks != 1 and original(produces, produce, now)
 
     plant.patch(ProduceHandler, "handle", handle)
-    plant.patch(ProduceFastPath, "try_plain", plain)
+    plant.patch(ProduceFastPath, "try_plain", try_plain)
 
 
 @bug("P07", "here", "a batch larger than the fetch limit is never returned", "LV", fetch_bytes=1)

@@ -2,6 +2,10 @@
 
 They are planted in `rafka.core.raft` and hunted by `sim/raft`, which simulates only the quorum and its packets.
 Where the original bug needs pushed appends or joint configurations, its closest equivalent is planted.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any
@@ -32,16 +36,16 @@ ABSENT = {
 """The ids of known Raft bugs that are not planted, each with the reason."""
 CHURNING = ("churn",)
 """The fault that keeps changing the set of voters."""
-STALE = {"propose_ns": 1_000_000, "clock_spread": 0.3}
+STALE_LEADERS = {"propose_ns": 1_000_000, "clock_spread": 0.3}
 """Knobs under which deposed leaders get many requests and step down late."""
-PATIENT = {
+LONG_TIMEOUTS = {
     "voters": 3,
     "is_late": True,
     "election_timeout_ns": 50_000_000,
     "fetch_timeout_ns": 200_000_000,
 }
 """Knobs under which an old leader still leads after its successor has committed, and receives delayed messages."""
-HASTY = {
+SLOW_SNAPSHOTS = {
     "voters": 3,
     "snapshot_every": 3,
     "propose_ns": 20_000_000,
@@ -60,7 +64,7 @@ HASTY = {
 
 @bug("R01", "Xraft#33 class", "a voter votes twice in one epoch", "RA9", "RA1", "RA6")
 def _votes_twice(plant: Plant) -> None:
-    def grants(original: Any, raft: Any, message: Any) -> bool:
+    def grants_vote(original: Any, raft: Any, message: Any) -> bool:
         granted = bool(original(raft, message))
         if (
             not granted
@@ -71,7 +75,7 @@ def _votes_twice(plant: Plant) -> None:
             return True
         return granted
 
-    plant.patch(election, "grants_vote", grants)
+    plant.patch(election, "grants_vote", grants_vote)
 
 
 @bug("R02", "KAFKA-10533", "messages are sent before epoch and vote are durable", "RA9")
@@ -154,13 +158,13 @@ def _stands_again(plant: Plant) -> None:
 
 @bug("R19", "DaosRaft PR70", "a leader grants a vote in its own epoch", "RA9", "RA1")
 def _leader_votes(plant: Plant) -> None:
-    def grants(original: Any, raft: Any, message: Any) -> bool:
+    def grants_vote(original: Any, raft: Any, message: Any) -> bool:
         if isinstance(raft.role, Leader) and message.epoch == raft.epoch:
             plant.hit()
             return True
         return bool(original(raft, message))
 
-    plant.patch(election, "grants_vote", grants)
+    plant.patch(election, "grants_vote", grants_vote)
 
 
 # ---- reads ---------------------------------------------------------------------------------------------
@@ -185,8 +189,8 @@ def _reads_early(plant: Plant) -> None:
     "a read is confirmed by acknowledgements of earlier requests",
     "J",
     faults=("isolate",),
-    **STALE,
-    **PATIENT,
+    **STALE_LEADERS,
+    **LONG_TIMEOUTS,
 )
 def _read_shares_context(plant: Plant) -> None:
     def read(original: Any, raft: Any, ticket: int) -> None:
@@ -206,7 +210,7 @@ def _read_shares_context(plant: Plant) -> None:
     "a leader answers reads as long as it believes that it leads",
     "J",
     faults=("isolate", "pause"),
-    **STALE,
+    **STALE_LEADERS,
 )
 def _lease(plant: Plant) -> None:
     def read(original: Any, raft: Any, ticket: int) -> None:
@@ -294,7 +298,7 @@ def _proposes_again(plant: Plant) -> None:
     faults=CHURNING,
 )
 def _changes_early(plant: Plant) -> None:
-    def not_now(original: Any, raft: Any) -> ErrorCode:
+    def change_refusal(original: Any, raft: Any) -> ErrorCode:
         code: ErrorCode = original(raft)
         role = raft.role
         if code is not ErrorCode.NONE and isinstance(role, Leader) and role.change is None:
@@ -302,7 +306,7 @@ def _changes_early(plant: Plant) -> None:
             return ErrorCode.NONE
         return code
 
-    plant.patch(membership, "change_refusal", not_now)
+    plant.patch(membership, "change_refusal", change_refusal)
 
 
 @bug(
@@ -347,7 +351,7 @@ def _same_id(plant: Plant) -> None:
     "RA3",
     "assertion",
     faults=("slow_disk", "crash", "isolate"),
-    **HASTY,
+    **SLOW_SNAPSHOTS,
 )
 def _stands_installing(plant: Plant) -> None:
     def tick(original: Any, raft: Any, now: int) -> None:

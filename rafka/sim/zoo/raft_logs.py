@@ -2,6 +2,10 @@
 
 They are hunted by `sim/raft`, which simulates only the quorum and its packets. A divergence is a pair of an epoch
 and its end offset, as in a fetch response (KIP-595).
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any
@@ -24,18 +28,18 @@ CHURNING = ("churn",)
 
 @bug("R03", "KAFKA-10533", "a follower acknowledges unsynced records", "RA9")
 def _acks_early(plant: Plant) -> None:
-    def waits(original: Any, raft: Any) -> bool:
+    def waits_for_disk(original: Any, raft: Any) -> bool:
         if original(raft) and not raft.is_installing:
             plant.hit()
         return bool(raft.is_installing)
 
-    def request(original: Any, raft: Any, to: int, correlation: int, wait_ns: int) -> Any:
+    def fetch_request(original: Any, raft: Any, to: int, correlation: int, wait_ns: int) -> Any:
         fetch = original(raft, to, correlation, wait_ns)
         fetch.fetch_offset, fetch.last_epoch = raft.log.end_offset, raft.log.last_epoch
         return fetch
 
-    plant.patch(follower, "waits_for_disk", waits)
-    plant.patch(follower, "fetch_request", request)
+    plant.patch(follower, "waits_for_disk", waits_for_disk)
+    plant.patch(follower, "fetch_request", fetch_request)
 
 
 @bug("R04", "RaftFsync", "a leader counts its own unsynced records", "RA8", "RA3")
@@ -54,7 +58,7 @@ def _counts_unsynced(plant: Plant) -> None:
     plant.patch(leader, "advance", advance)
 
 
-def _with_start(plant: Plant, moved: Any) -> None:
+def _shift_epoch_start(plant: Plant, moved: Any) -> None:
     """Let a leader commit as if its epoch began at the offset `moved(true start)`.
 
     A correct leader commits nothing until a majority has the first record of its own epoch.
@@ -83,14 +87,14 @@ def _with_start(plant: Plant, moved: Any) -> None:
     "RA8",
 )
 def _figure_eight(plant: Plant) -> None:
-    _with_start(plant, lambda _: -1)
+    _shift_epoch_start(plant, lambda _: -1)
 
 
 @bug(
     "R20", "KAFKA-12619", "the high watermark is exposed before the leader change record is committed", "RA10"
 )
 def _shown_too_early(plant: Plant) -> None:
-    _with_start(plant, lambda start: start - 1)
+    _shift_epoch_start(plant, lambda start: start - 1)
 
 
 @bug("R07", "KAFKA-16531", "a commit needs one replica fewer than a majority", "RA8")
@@ -112,7 +116,7 @@ def _small_majority(plant: Plant) -> None:
     "RA7",
 )
 def _takes_old_answers(plant: Plant) -> None:
-    def expected(original: Any, raft: Any, sender: int, epoch: int, correlation: int) -> bool:
+    def is_expected(original: Any, raft: Any, sender: int, epoch: int, correlation: int) -> bool:
         del original, correlation
         role = raft.role
         return isinstance(role, Follower) and epoch == raft.epoch and sender == role.leader_id
@@ -123,7 +127,7 @@ def _takes_old_answers(plant: Plant) -> None:
             raft.log.truncate(message.fetch_offset)
         original(raft, message)
 
-    plant.patch(follower, "is_expected", expected)
+    plant.patch(follower, "is_expected", is_expected)
     plant.patch(follower, "append", append)
 
 
@@ -147,31 +151,29 @@ def _unclamped(plant: Plant) -> None:
 
 @bug("R11", "textbook", "a fetch is answered without looking at its epoch", "RA2", "RA7", "RA4", "RA8")
 def _no_previous_epoch(plant: Plant) -> None:
-    def place_of(original: Any, log: Any, offset: int, epoch: int) -> Any:
-        found = original(log, offset, epoch)
-        if (
-            found is not None
-            and not isinstance(found, ErrorCode)
-            and found[1] is None
-            and log.is_batch_end(offset)
-        ):
+    def validate_fetch_offset(original: Any, log: Any, offset: int, epoch: int) -> Any:
+        mismatch = original(log, offset, epoch)
+        if mismatch is None or isinstance(mismatch, ErrorCode):
+            return mismatch
+        _, snapshot_id = mismatch
+        if snapshot_id is None and log.is_batch_end(offset):
             plant.hit()
             return None
-        return found
+        return mismatch
 
-    plant.patch(leader, "validate_fetch_offset", place_of)
+    plant.patch(leader, "validate_fetch_offset", validate_fetch_offset)
 
 
 @bug("R12", "Redpanda d0e45c0b", "a diverging fetch counts up to its fetch offset", "RA7", "RA8", "RA3")
 def _counts_diverging(plant: Plant) -> None:
-    def answer(original: Any, raft: Any, role: Any, message: Any, diverging: Any, name: Any) -> None:
+    def answer_fetch(original: Any, raft: Any, role: Any, message: Any, diverging: Any, name: Any) -> None:
         if diverging is not None:
             plant.hit()
             progress = leader.progress_of(role, message.replica)
             leader.acknowledge(raft, role, progress, min(message.fetch_offset, raft.log.end_offset), 0)
         original(raft, role, message, diverging, name)
 
-    plant.patch(leader, "answer_fetch", answer)
+    plant.patch(leader, "answer_fetch", answer_fetch)
 
 
 @bug("R14", "PySyncObj#167", "a fetch of an earlier epoch counts", "RA7", "RA8")
@@ -206,7 +208,7 @@ def _progress_falls(plant: Plant) -> None:
     "R17", "PySyncObj#166", "a follower adopts the leader's last high watermark unchecked", "RA6", "assertion"
 )
 def _watermark_falls(plant: Plant) -> None:
-    def expected(original: Any, raft: Any, sender: int, epoch: int, correlation: int) -> bool:
+    def is_expected(original: Any, raft: Any, sender: int, epoch: int, correlation: int) -> bool:
         del original, correlation
         role = raft.role
         return isinstance(role, Follower) and epoch == raft.epoch and sender == role.leader_id
@@ -217,20 +219,20 @@ def _watermark_falls(plant: Plant) -> None:
             raft.high_watermark = high_watermark
         original(raft, high_watermark)
 
-    plant.patch(follower, "is_expected", expected)
+    plant.patch(follower, "is_expected", is_expected)
     plant.patch(follower, "advance", advance)
 
 
 @bug("R18", "PySyncObj#167", "a response that reports divergence lowers the replica's offset", "RA6")
 def _progress_parts(plant: Plant) -> None:
-    def answer(original: Any, raft: Any, role: Any, message: Any, diverging: Any, name: Any) -> None:
+    def answer_fetch(original: Any, raft: Any, role: Any, message: Any, diverging: Any, name: Any) -> None:
         progress = leader.progress_of(role, message.replica)
         if diverging is not None and progress.end_offset > diverging[1]:
             plant.hit()
             progress.end_offset = diverging[1]
         original(raft, role, message, diverging, name)
 
-    plant.patch(leader, "answer_fetch", answer)
+    plant.patch(leader, "answer_fetch", answer_fetch)
 
 
 @bug("R21", "KAFKA-12460", "a follower truncates below the divergence, into committed records", "RA5")
@@ -288,7 +290,7 @@ def _counts_itself(plant: Plant) -> None:
     fetch_batches_max=1,
 )
 def _no_hint(plant: Plant) -> None:
-    def place_of(original: Any, log: Any, offset: int, epoch: int) -> Any:
+    def validate_fetch_offset(original: Any, log: Any, offset: int, epoch: int) -> Any:
         # Unless the logs match or the offset is invalid, the result is a pair: a divergence, and a snapshot to
         # fetch.
         mismatch = original(log, offset, epoch)
@@ -297,7 +299,7 @@ def _no_hint(plant: Plant) -> None:
             return (log.last_epoch, log.end_offset), None
         return mismatch
 
-    plant.patch(leader, "validate_fetch_offset", place_of)
+    plant.patch(leader, "validate_fetch_offset", validate_fetch_offset)
 
 
 @bug(

@@ -2,6 +2,10 @@
 
 Each replica keeps a Merkle tree with one leaf per committed batch. Retention and compaction must wait until the
 hashes of the records that they remove are saved.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any
@@ -15,7 +19,7 @@ from rafka.sim.zoo.registry import Plant, family
 BUGS, bug = family("receipts", "receipts")
 
 
-def _instead(plant: Plant, right: Any, wrong: Any) -> Any:
+def _wrong_result(plant: Plant, right: Any, wrong: Any) -> Any:
     """Return the wrong result, and count a hit if it differs from the right one."""
     if wrong != right:
         plant.hit()
@@ -24,8 +28,8 @@ def _instead(plant: Plant, right: Any, wrong: Any) -> Any:
 
 @bug("RE01", "RFC 9162", "a tree takes batches that are not committed", "RE2", "RE3", "RE5", "RE6", nodes=3)
 def _hashes_uncommitted(plant: Plant) -> None:
-    def limit(original: Any, one: TreeKeeper) -> Any:
-        return _instead(plant, original(one), one.log.recoverable_offset())
+    def limit(original: Any, keeper: TreeKeeper) -> Any:
+        return _wrong_result(plant, original(keeper), keeper.log.recoverable_offset())
 
     plant.patch_property(TreeKeeper, "limit", limit)
 
@@ -39,7 +43,7 @@ def _hashes_uncommitted(plant: Plant) -> None:
 )
 def _compacts_early(plant: Plant) -> None:
     plant.patch_property(
-        LogState, "compactable_offset", lambda original, log: _instead(plant, original(log), NEVER)
+        LogState, "compactable_offset", lambda original, log: _wrong_result(plant, original(log), NEVER)
     )
 
 
@@ -57,7 +61,7 @@ def _compacts_early(plant: Plant) -> None:
 )
 def _deletes_early(plant: Plant) -> None:
     plant.patch_property(
-        LogState, "removable_offset", lambda original, log: _instead(plant, original(log), NEVER)
+        LogState, "removable_offset", lambda original, log: _wrong_result(plant, original(log), NEVER)
     )
 
 
@@ -66,7 +70,7 @@ def _proves_open_transactions(plant: Plant) -> None:
     def awaited(original: Any, prover: Prover, request: Any) -> Any:
         right = original(prover, request)
         # The result says what the request still waits for, or is None.
-        return _instead(plant, right, None if right and "transaction" in right else right)
+        return _wrong_result(plant, right, None if right and "transaction" in right else right)
 
     plant.patch(Prover, "_awaited", awaited)
 
@@ -85,5 +89,5 @@ def _proves_open_transactions(plant: Plant) -> None:
 )
 def _hashes_compacted(plant: Plant) -> None:
     plant.patch_property(
-        Header, "is_intact", lambda original, header: _instead(plant, original(header), True)
+        Header, "is_intact", lambda original, header: _wrong_result(plant, original(header), True)
     )

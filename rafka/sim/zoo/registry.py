@@ -32,7 +32,9 @@ class Plant:
 
     def __init__(self) -> None:
         self.hits = 0
+        """How often the bug took effect."""
         self.undo: list[tuple[Any, str, Any]] = []
+        """The owner, name and original value of each patched attribute, oldest first."""
 
     def hit(self) -> None:
         """Count one occasion on which the bug took effect."""

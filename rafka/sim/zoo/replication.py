@@ -2,6 +2,10 @@
 
 Those that need only one partition's state machine are also planted in `tests/core/replication/planted.py`. A
 partition's `leading` and `following` are its state as a leader and as a follower; each is None in the other role.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any
@@ -24,7 +28,7 @@ from rafka.core.types import Now
 from rafka.sim.zoo.registry import BUSY, UNANSWERED, Plant, family
 
 BUGS, bug = family("replication", "sound-disks", **BUSY)
-DEAF = ("part.pair",)
+HIDDEN_LEADER = ("part.pair",)
 """Faults that hide a new leader from a follower, which keeps fetching from the old one."""
 LOST_ANSWERS = ("proc.trigger", "node.quorum-leader")
 """Faults that keep the controller's responses from leaders."""
@@ -43,7 +47,7 @@ def _cuts_to_watermark(plant: Plant) -> None:
         known[replicas.image.node_id, partition.topic_id, partition.index] = partition.high_watermark
         original(replicas, partition, now)
 
-    def play(original: Any, replicas: Any, partition: Any, image: Any, now: Now) -> Any:
+    def apply_role(original: Any, replicas: Any, partition: Any, image: Any, now: Now) -> Any:
         former = partition.following
         result = original(replicas, partition, image, now)
         following, log = partition.following, partition.log
@@ -60,7 +64,7 @@ def _cuts_to_watermark(plant: Plant) -> None:
         return result
 
     plant.patch(ReplicaManager, "moved", moved)
-    plant.patch(ReplicaManager, "_apply_role", play)
+    plant.patch(ReplicaManager, "_apply_role", apply_role)
 
 
 @bug(
@@ -109,13 +113,13 @@ def _counts_the_past(plant: Plant) -> None:
         original: Any, fetches: Any, fetch: Any, key: Any, partition: Any, wanted: Any, *rest: Any
     ) -> Any:
         if 0 <= wanted.current_leader_epoch < partition.leader_epoch:
-            _count(plant, fetch, partition, wanted, rest[-1])
+            _count_fetch(plant, fetch, partition, wanted, rest[-1])
         return original(fetches, fetch, key, partition, wanted, *rest)
 
     plant.patch(FetchHandler, "_copy", copy)
 
 
-def _count(plant: Plant, fetch: Any, partition: Any, wanted: Any, now: Now | None) -> None:
+def _count_fetch(plant: Plant, fetch: Any, partition: Any, wanted: Any, now: Now | None) -> None:
     """Count a fetch as progress although it proves nothing about this log."""
     leading, state = partition.leading, fetch.request.replica_state
     if now is None or leading is None or fetch.replica_id not in leading.copies:
@@ -153,7 +157,7 @@ def _early_expansion(plant: Plant) -> None:
     "LV",
     "IS6",
     "IS3",
-    faults=(*DEAF, "node.deaf", "disk.slow", "proc.power"),
+    faults=(*HIDDEN_LEADER, "node.deaf", "disk.slow", "proc.power"),
     factor=2,
     copy_bytes=300,
     least_in_sync=0,
@@ -161,10 +165,13 @@ def _early_expansion(plant: Plant) -> None:
 )
 def _same_leader(plant: Plant) -> None:
     blind: dict[Any, None] = {}
+    """The follower states that fetch without their last epoch, so that the leader cannot report a divergence."""
 
-    def become_follower(original: Any, partition: Any, leader_id: int, leader_epoch: int, **how: Any) -> Any:
+    def become_follower(
+        original: Any, partition: Any, leader_id: int, leader_epoch: int, **options: Any
+    ) -> Any:
         former = partition.following
-        waiters = original(partition, leader_id, leader_epoch, **how)
+        waiters = original(partition, leader_id, leader_epoch, **options)
         following = partition.following
         is_same = former is not None and former.leader_id == leader_id
         if is_same and following is not former and leader_epoch > former.leader_epoch + 1:
@@ -205,9 +212,9 @@ def _empty_epochs_stay(plant: Plant) -> None:
         end, epoch = original(following)
         return end, following.log.epochs.latest if epoch >= 0 else epoch
 
-    def become_follower(original: Any, partition: Any, *args: Any, **how: Any) -> Any:
+    def become_follower(original: Any, partition: Any, *args: Any, **options: Any) -> Any:
         entries = list(partition.log.epochs.entries)
-        waiters = original(partition, *args, **how)
+        waiters = original(partition, *args, **options)
         if partition.log.epochs.entries != entries:
             plant.hit()
             partition.log.epochs.entries = entries
@@ -255,7 +262,7 @@ def _watermark_before_cut(plant: Plant) -> None:
     "IS3",
     "IS5",
     "IS6",
-    faults=DEAF,
+    faults=HIDDEN_LEADER,
 )
 def _counts_the_diverged(plant: Plant) -> None:
     def copy(
@@ -266,7 +273,7 @@ def _counts_the_diverged(plant: Plant) -> None:
             is_current
             and partition.diverging_epoch(wanted.last_fetched_epoch, wanted.fetch_offset) is not None
         ):
-            _count(plant, fetch, partition, wanted, rest[-1])
+            _count_fetch(plant, fetch, partition, wanted, rest[-1])
         return original(fetches, fetch, key, partition, wanted, *rest)
 
     plant.patch(FetchHandler, "_copy", copy)
@@ -575,18 +582,18 @@ def _unproven(plant: Plant) -> None:
     "IS8",
     "LO2",
     profile="calm",
-    faults=DEAF,
+    faults=HIDDEN_LEADER,
     segment_bytes=250,
     readers=2,
     silent_share=0.5,
 )
 def _reads_ended_segments(plant: Plant) -> None:
-    def slices(original: Any, log: Any, place: Any, max_bytes: int, end_offset: int, **how: Any) -> Any:
+    def slices(original: Any, log: Any, place: Any, max_bytes: int, end_offset: int, **options: Any) -> Any:
         segment = next(candidate for candidate in log.segments if candidate.file == place.file)
         if segment is not log.segments[-1] and log.end_of(segment) > end_offset:
             plant.hit()
             end_offset = log.end_of(segment)
-        return original(log, place, max_bytes, end_offset, **how)
+        return original(log, place, max_bytes, end_offset, **options)
 
     plant.patch(Log, "slices", slices)
 

@@ -3,6 +3,10 @@
 A log's `unnamed` segment is a new one whose directory entry is not synced yet. The hash chain is a running checksum
 over the log's batches, and each stored entry of it is a link. The journal is a write-ahead log that all logs of a
 broker share.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from itertools import count
@@ -30,26 +34,26 @@ BUGS, bug = family("storage")
 
 @bug("L21", "etcd#14370", "a record is acknowledged once it is written, before it is synced", "LO1")
 def _acks_before_sync(plant: Plant) -> None:
-    def promise(original: Any, log: Any) -> None:
+    def advance_durable_offset(original: Any, log: Any) -> None:
         original(log)
         if log.durable_offset < log.written_offset and not log.is_offline:
             plant.hit()
             log.durable_offset = log.written_offset
             log.out.moved.append(log)
 
-    plant.patch(writer, "_advance_durable_offset", promise)
+    plant.patch(writer, "_advance_durable_offset", advance_durable_offset)
 
 
 @bug("L11", "ALICE", "a record in a new segment is acknowledged before the directory is synced", "LO1")
 def _name_not_waited_for(plant: Plant) -> None:
-    def promise(original: Any, log: Any) -> None:
+    def advance_durable_offset(original: Any, log: Any) -> None:
         unnamed, log.unnamed = log.unnamed, None
         if unnamed is not None:
             plant.hit()
         original(log)
         log.unnamed = unnamed
 
-    plant.patch(writer, "_advance_durable_offset", promise)
+    plant.patch(writer, "_advance_durable_offset", advance_durable_offset)
 
 
 @bug(
@@ -65,7 +69,7 @@ def _name_not_waited_for(plant: Plant) -> None:
     journal_bytes=0,
 )
 def _retries_sync(plant: Plant) -> None:
-    def fail(original: Any, log: Any, event: Any, now: Now) -> None:
+    def on_failed(original: Any, log: Any, event: Any, now: Now) -> None:
         if event.op != "sync" or event.token != log.sync_token:
             original(log, event, now)
             return
@@ -73,7 +77,7 @@ def _retries_sync(plant: Plant) -> None:
         log.sync_token = NO_ANSWER
         log.syncing_offset = log.synced_offset
 
-    plant.patch(disk_errors, "on_failed", fail)
+    plant.patch(disk_errors, "on_failed", on_failed)
 
 
 @bug(
@@ -85,14 +89,14 @@ def _retries_sync(plant: Plant) -> None:
     "LO1",
 )
 def _keeps_producers(plant: Plant) -> None:
-    def take_back(original: Any, producers: Any, offset: int) -> None:
+    def roll_back(original: Any, producers: Any, offset: int) -> None:
         states = producers.states()
         original(producers, offset)
         if producers.states() != states:
             plant.hit()
             producers._states = states
 
-    plant.patch(Producers, "roll_back", take_back)
+    plant.patch(Producers, "roll_back", roll_back)
 
 
 @bug("L06", "KAFKA-17181", "a short write is treated as complete", "LO1", "LV", "LO3", "GR3", "MD1")
@@ -143,15 +147,15 @@ def _links_too_early(plant: Plant) -> None:
     "LO7",
     faults=("disk.full", "proc.power"),
 )
-def _aba(plant: Plant) -> None:
-    def take_back(original: Any, log: Any, now: Now) -> None:
+def _keeps_synced_offset(plant: Plant) -> None:
+    def roll_back(original: Any, log: Any, now: Now) -> None:
         synced, syncing = log.synced_offset, log.syncing_offset
         original(log, now)
         if syncing > log.syncing_offset:
             plant.hit()
         log.synced_offset, log.syncing_offset = synced, syncing
 
-    plant.patch(disk_errors, "_roll_back", take_back)
+    plant.patch(disk_errors, "_roll_back", roll_back)
 
 
 @bug("S01", "here", "a segment is started before its predecessor is synced", "LB1", "LO1", "LV")
@@ -234,12 +238,12 @@ def _takes_torn_tail(plant: Plant) -> None:
     flush_os=True,
 )
 def _leaves_torn_tail(plant: Plant) -> None:
-    def keep(original: Any, segment: Any, directory: Any, *, cut: bool) -> Any:
+    def make_durable(original: Any, segment: Any, directory: Any, *, cut: bool) -> Any:
         if cut:
             plant.hit()
         return original(segment, directory, cut=False)
 
-    plant.patch(loader, "make_durable", keep)
+    plant.patch(loader, "make_durable", make_durable)
 
 
 @bug("S05", "fsyncgate", "recovered data is synced, but not written again", "LO1", "LO5", journal_bytes=0)
@@ -254,11 +258,11 @@ def _does_not_write_again(plant: Plant) -> None:
 
 @bug("S06", "here", "recovered data counts as durable without a sync", "LO1", "LO2", journal_bytes=0)
 def _promises_what_it_finds(plant: Plant) -> None:
-    def keep(original: Any, segment: Any, directory: Any, *, cut: bool) -> Any:
+    def make_durable(original: Any, segment: Any, directory: Any, *, cut: bool) -> Any:
         plant.hit()
         return without(original(segment, directory, cut=cut), Sync, SyncDir, Write)
 
-    plant.patch(loader, "make_durable", keep)
+    plant.patch(loader, "make_durable", make_durable)
 
 
 @bug(
@@ -295,7 +299,7 @@ def _lost_snapshot(plant: Plant) -> None:
     flush_os=True,
 )
 def _cuts_too_much(plant: Plant) -> None:
-    def keep(original: Any, segment: Any, directory: Any, *, cut: bool) -> Any:
+    def make_durable(original: Any, segment: Any, directory: Any, *, cut: bool) -> Any:
         size = segment.size_bytes
         if cut and segment.positions:
             plant.hit()
@@ -303,7 +307,7 @@ def _cuts_too_much(plant: Plant) -> None:
         yield from original(segment, directory, cut=cut)
         segment.size_bytes = size
 
-    plant.patch(loader, "make_durable", keep)
+    plant.patch(loader, "make_durable", make_durable)
 
 
 # ---- checkpoints ---------------------------------------------------------------------------------------

@@ -1,4 +1,9 @@
-"""Planted bugs of streams groups (KIP-1071), whose coordinator assigns active and standby tasks."""
+"""Planted bugs of streams groups (KIP-1071), whose coordinator assigns active and standby tasks.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
+"""
 
 from typing import Any
 
@@ -13,7 +18,7 @@ from rafka.sim.zoo.registry import Plant, family
 BUGS, bug = family("streams groups", "streams")
 
 
-def _instead(plant: Plant, right: Any, wrong: Any) -> Any:
+def _wrong_result(plant: Plant, right: Any, wrong: Any) -> Any:
     """Return the wrong result, and count a hit if it differs from the right one."""
     if wrong != right:
         plant.hit()
@@ -23,7 +28,7 @@ def _instead(plant: Plant, right: Any, wrong: Any) -> Any:
 @bug("SG01", "KIP-1071", "a heartbeat that reports no tasks counts as a revocation", "SG1", "SG2")
 def _silence_revokes(plant: Plant) -> None:
     def still_runs(original: Any, revoking: Any, kept: Any, owned: Any) -> Any:
-        return _instead(plant, original(revoking, kept, owned), original(revoking, kept, owned or {}))
+        return _wrong_result(plant, original(revoking, kept, owned), original(revoking, kept, owned or {}))
 
     plant.patch(reconciliation, "still_runs", still_runs)
 
@@ -31,7 +36,7 @@ def _silence_revokes(plant: Plant) -> None:
 @bug("SG02", "KIP-1071", "a task counts as a standby before its member has demoted it", "SG1")
 def _demotes_early(plant: Plant) -> None:
     def held(original: Any, tasks: MemberTasks) -> Any:
-        return _instead(plant, original(tasks), {**tasks.revoking, **tasks.assigned})
+        return _wrong_result(plant, original(tasks), {**tasks.revoking, **tasks.assigned})
 
     plant.patch(MemberTasks, "held", held)
 
@@ -40,7 +45,7 @@ def _demotes_early(plant: Plant) -> None:
 def _shares_a_directory(plant: Plant) -> None:
     def is_blocked(original: Any, group: StreamsGroup, member_id: str, task: TaskId, role: int) -> Any:
         right = original(group, member_id, task, role)
-        return _instead(plant, right, right and role == ACTIVE)
+        return _wrong_result(plant, right, right and role == ACTIVE)
 
     plant.patch(StreamsGroup, "is_blocked", is_blocked)
 
@@ -49,7 +54,7 @@ def _shares_a_directory(plant: Plant) -> None:
 def _any_older_epoch(plant: Plant) -> None:
     def refusal_of_commit(original: Any, *arguments: Any) -> Any:
         code = original(*arguments)
-        return _instead(plant, code, ErrorCode.NONE if code is ErrorCode.STALE_MEMBER_EPOCH else code)
+        return _wrong_result(plant, code, ErrorCode.NONE if code is ErrorCode.STALE_MEMBER_EPOCH else code)
 
     plant.patch(StreamsGroupManager, "refusal_of_commit", refusal_of_commit)
 

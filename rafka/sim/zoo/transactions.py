@@ -1,4 +1,9 @@
-"""Planted bugs of transactions: in the coordinator, at partition leaders, in logs and in groups."""
+"""Planted bugs of transactions: in the coordinator, at partition leaders, in logs and in groups.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
+"""
 
 from typing import Any
 
@@ -25,30 +30,35 @@ from rafka.core.stored.producer_ids_record import ProducerIdsRecord
 from rafka.sim.zoo.registry import Plant, family
 
 BUGS, bug = family("transactions", "transactions")
-_TORN = ("TX3", "TX4", "TX6", "LV")
+_BROKEN_TRANSACTION = ("TX3", "TX4", "TX6", "LV")
 """The invariants that a transaction breaks if it is shown in part, lost, or never ended."""
 
 
 # ---- the coordinator ---------------------------------------------------------------------------------
 
 
-@bug("T07", "KAFKA-17754 (Jepsen)", "a delayed EndTxn ends the next transaction", "TX2", *_TORN)
+@bug("T07", "KAFKA-17754 (Jepsen)", "a delayed EndTxn ends the next transaction", "TX2", *_BROKEN_TRANSACTION)
 def _late_end(plant: Plant) -> None:
-    def end(original: Any, state: Any, producer: Any, *rest: Any, **options: Any) -> Any:
+    def end_transaction(original: Any, state: Any, producer: Any, *rest: Any, **options: Any) -> Any:
         if state.status is TransactionStatus.ONGOING and producer.epoch == state.epoch - 1:
             plant.hit()
             producer = ProducerIdAndEpoch(producer.producer_id, state.epoch)
         return original(state, producer, *rest, **options)
 
-    plant.patch(transitions, "end_transaction", end)
+    plant.patch(transitions, "end_transaction", end_transaction)
 
 
-@bug("T18", "KIP-890", "a timeout aborts without a new epoch, and the producer commits the rest", *_TORN)
+@bug(
+    "T18",
+    "KIP-890",
+    "a timeout aborts without a new epoch, and the producer commits the rest",
+    *_BROKEN_TRANSACTION,
+)
 def _abort_keeps_epoch(plant: Plant) -> None:
     plant.replace_result(transitions, "fence", lambda new, old, _: evolve(new, epoch=old.epoch, version=0))
 
 
-@bug("T21", "textbook", "a transaction completes although a marker has failed", *_TORN)
+@bug("T21", "textbook", "a transaction completes although a marker has failed", *_BROKEN_TRANSACTION)
 def _ignores_marker_errors(plant: Plant) -> None:
     def back_off(_original: Any, pending: Any, _now: Any) -> None:
         plant.hit()
@@ -57,7 +67,13 @@ def _ignores_marker_errors(plant: Plant) -> None:
     plant.patch(PendingMarkers, "_back_off", back_off)
 
 
-@bug("T24", "Redpanda chaos tests", "the coordinator checks a producer's id but not its epoch", "TX2", *_TORN)
+@bug(
+    "T24",
+    "Redpanda chaos tests",
+    "the coordinator checks a producer's id but not its epoch",
+    "TX2",
+    *_BROKEN_TRANSACTION,
+)
 def _ignores_epochs(plant: Plant) -> None:
     plant.replace_result(
         transitions,
@@ -66,7 +82,7 @@ def _ignores_epochs(plant: Plant) -> None:
     )
 
 
-@bug("T40", "textbook", "a new coordinator takes prepared transactions for complete", *_TORN)
+@bug("T40", "textbook", "a new coordinator takes prepared transactions for complete", *_BROKEN_TRANSACTION)
 def _forgets_markers(plant: Plant) -> None:
     def started(original: Any, shard: Any, now: Any) -> None:
         for key, state in list(shard.states.items()):
@@ -78,7 +94,7 @@ def _forgets_markers(plant: Plant) -> None:
     plant.patch(TransactionShard, "started", started)
 
 
-@bug("T41", "textbook", "adding a partition drops the earlier ones", *_TORN)
+@bug("T41", "textbook", "adding a partition drops the earlier ones", *_BROKEN_TRANSACTION)
 def _drops_partitions(plant: Plant) -> None:
     def wrong(new: Any, *_: Any) -> Any:
         return new if isinstance(new, ErrorCode) else evolve(new, partitions=new.partitions[-1:])
@@ -86,15 +102,15 @@ def _drops_partitions(plant: Plant) -> None:
     plant.replace_result(transitions, "add_partitions", wrong)
 
 
-@bug("T42", "textbook", "a new producer does not abort its predecessor's transaction", *_TORN)
+@bug("T42", "textbook", "a new producer does not abort its predecessor's transaction", *_BROKEN_TRANSACTION)
 def _init_without_abort(plant: Plant) -> None:
-    def init(original: Any, state: Any, *rest: Any) -> Any:
+    def init_producer(original: Any, state: Any, *rest: Any) -> Any:
         if state is not None and state.status is TransactionStatus.ONGOING:
             plant.hit()
             state = evolve(state, status=TransactionStatus.EMPTY)
         return original(state, *rest)
 
-    plant.patch(transitions, "init_producer", init)
+    plant.patch(transitions, "init_producer", init_producer)
 
 
 @bug(
@@ -102,7 +118,7 @@ def _init_without_abort(plant: Plant) -> None:
     "textbook",
     "the commit of a transaction that timed out passes for a retry",
     "TX2",
-    *_TORN,
+    *_BROKEN_TRANSACTION,
     transactors=8,
     faults=("client.zombie", "disk.stuck", "proc.kill", "disk.full"),
     journal_bytes=0,
@@ -129,7 +145,7 @@ def _no_timeout(plant: Plant) -> None:
     "T45",
     "textbook",
     "a partition without a leader is taken for deleted, and gets no marker",
-    *_TORN,
+    *_BROKEN_TRANSACTION,
     nodes=3,
     factor=1,
 )
@@ -140,7 +156,7 @@ def _skips_leaderless(plant: Plant) -> None:
 # ---- partitions and logs -----------------------------------------------------------------------------
 
 
-@bug("T06", "KAFKA-14402", "a late write is accepted after its transaction's marker", *_TORN)
+@bug("T06", "KAFKA-14402", "a late write is accepted after its transaction's marker", *_BROKEN_TRANSACTION)
 def _accepts_late_writes(plant: Plant) -> None:
     def finish(original: Any, verifier: Any, write: Any, verdicts: Any, now: Any) -> None:
         if any(verdicts.values()):
@@ -171,7 +187,8 @@ def _misses_overlap(plant: Plant) -> None:
     plant.replace_result(
         AbortIndex,
         "overlapping",
-        lambda found, _, start, __: [one for one in found if one[1] >= start],
+        # Element 1 of an aborted transaction is its first offset.
+        lambda aborts, _, start, __: [abort for abort in aborts if abort[1] >= start],
     )
 
 
@@ -184,11 +201,11 @@ def _misses_overlap(plant: Plant) -> None:
     faults=("disk.full",),
 )
 def _does_not_reopen(plant: Plant) -> None:
-    def truncate(original: Any, known: Any, offset: int) -> None:
-        while known.ended and known.ended[-1][0] >= offset:
+    def truncate(original: Any, transactions: Any, offset: int) -> None:
+        while transactions.ended and transactions.ended[-1][0] >= offset:
             plant.hit()
-            known.ended.pop()
-        original(known, offset)
+            transactions.ended.pop()
+        original(transactions, offset)
 
     plant.patch(LogTransactions, "truncate", truncate)
 
@@ -211,7 +228,7 @@ def _compacts_by_aborted(plant: Plant) -> None:
     "here; Kafka does so",
     "a follower continues its log across tombstones and markers that compaction has removed",
     "IS13",
-    *_TORN,
+    *_BROKEN_TRANSACTION,
     profile="calm",
     nodes=3,
     transactors=2,
@@ -273,7 +290,12 @@ def _drops_offsets(plant: Plant) -> None:
 # ---- repeats -----------------------------------------------------------------------------------------
 
 
-@bug("T50", "here", "a batch with the sequence of an aborted or a delayed one is taken for its retry", *_TORN)
+@bug(
+    "T50",
+    "here",
+    "a batch with the sequence of an aborted or a delayed one is taken for its retry",
+    *_BROKEN_TRANSACTION,
+)
 def _trusts_sequences(plant: Plant) -> None:
     def same_records(original: Any, *arguments: Any) -> Any:
         if not (yield from original(*arguments)):

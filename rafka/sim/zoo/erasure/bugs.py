@@ -3,6 +3,10 @@
 The copies include the journal (the write-ahead log that a broker's logs share) and the objects of a tiered topic.
 An erasure covers only the records of earlier leader epochs. Before a batch is rewritten, its hashes must be saved
 for receipts, the signed proofs that a record is at an offset.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any
@@ -21,21 +25,21 @@ from rafka.core.script import Script
 from rafka.sim.zoo.registry import Plant, family
 
 BUGS, bug = family("erasure", "erasure")
-_OWN = "design"
+_DESIGN = "design"
 """The source of these bugs: each breaks a rule of the feature's design."""
 
 
-@bug("ES01", _OWN, "the journal keeps its copies of erased records", "ER1", journal_bytes=4000)
+@bug("ES01", _DESIGN, "the journal keeps its copies of erased records", "ER1", journal_bytes=4000)
 def _keeps_journal(plant: Plant) -> None:
     plant.patch(Journal, "purge", lambda *_: plant.hit())
 
 
-@bug("ES02", _OWN, "readers get erased records until the replica is rewritten", "ER2")
+@bug("ES02", _DESIGN, "readers get erased records until the replica is rewritten", "ER2")
 def _shows_erased(plant: Plant) -> None:
     plant.replace_result(offsets, "hides_erased", lambda *_: False)
 
 
-@bug("ES03", _OWN, "an erasure also takes the later records of its key", "ER3")
+@bug("ES03", _DESIGN, "an erasure also takes the later records of its key", "ER3")
 def _ignores_epochs(plant: Plant) -> None:
     def erased(original: Any, erasures: Erasures, keys: Any, index: int, leader_epoch: int) -> Any:
         # Leader epoch -1 is older than every erasure, so every erasure covers the record.
@@ -46,7 +50,7 @@ def _ignores_epochs(plant: Plant) -> None:
     plant.patch(Erasures, "erased", erased)
 
 
-@bug("ES04", _OWN, "replaced segments wait for file.delete.delay.ms", "ER1")
+@bug("ES04", _DESIGN, "replaced segments wait for file.delete.delay.ms", "ER1")
 def _keeps_replaced(plant: Plant) -> None:
     def nothing(*_: Any) -> Script[None]:
         plant.hit()
@@ -56,21 +60,21 @@ def _keeps_replaced(plant: Plant) -> None:
     plant.patch(Eraser, "_clear", nothing)
 
 
-@bug("ES06", _OWN, "batches are rewritten before their hashes are kept", "ER5")
+@bug("ES06", _DESIGN, "batches are rewritten before their hashes are kept", "ER5")
 def _passes_receipts(plant: Plant) -> None:
-    def erasable(_original: Any, log: Any) -> int:
+    def erasable_offset(_original: Any, log: Any) -> int:
         if log.config.receipts and log.hold(RECEIPTS_HOLD).compact_to < log.erasure.wanted_offset:
             plant.hit()
         log.erasure.wanted_offset = 0
         return NEVER
 
-    plant.patch(cleaner, "erasable_offset", erasable)
-    plant.patch(eraser, "erasable_offset", erasable)
+    plant.patch(cleaner, "erasable_offset", erasable_offset)
+    plant.patch(eraser, "erasable_offset", erasable_offset)
 
 
 @bug(
     "ES08",
-    _OWN,
+    _DESIGN,
     "the store is done while replaced objects remain",
     "ER1",
     faults=("store.undeleted", "store.conflict"),
@@ -90,7 +94,7 @@ def _forgets_old_objects(plant: Plant) -> None:
     plant.patch(StoreEraser, "_unlisted", unlisted)
 
 
-@bug("ES09", _OWN, "objects are not rewritten", "ER1", "ER2")
+@bug("ES09", _DESIGN, "objects are not rewritten", "ER1", "ER2")
 def _skips_objects(plant: Plant) -> None:
     def has_hit(original: Any, *args: Any) -> Script[bool]:
         if (yield from original(*args)):

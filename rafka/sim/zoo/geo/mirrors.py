@@ -3,6 +3,10 @@
 A promotion makes a mirror writable after it has copied everything, and a failover does so without waiting. A
 reversal then turns the former source into a mirror, and saves the records that it has to cut off. In a chain, a
 mirror is the source of another.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any
@@ -29,14 +33,14 @@ BUGS, bug = family("mirrors", "calm", mirrors=True, nodes=3, segment_bytes=500)
     mirror_step=FAILOVER,
 )
 def _keeps_producers(plant: Plant) -> None:
-    def harmless(original: Any, marker: TransactionMarker, wall: int) -> Any:
+    def build_marker(original: Any, marker: TransactionMarker, wall: int) -> Any:
         if marker is PRODUCER_RESET:
             plant.hit()
             # A commit marker of an unused producer id takes the offset, but resets no producer.
             marker = TransactionMarker(ProducerIdAndEpoch(1 << 40, 0), True, 0)
         return original(marker, wall)
 
-    plant.patch(handover, "build_marker", harmless)
+    plant.patch(handover, "build_marker", build_marker)
 
 
 @bug("MR02", "redpanda#30785", "a mirror's new leader starts its log at its end", "MR3", mirror_step=OUTAGE)
@@ -160,13 +164,13 @@ def _follows_the_name(plant: Plant) -> None:
     mirror_step=TRIM,
 )
 def _drops_epochs(plant: Plant) -> None:
-    def request(original: Any, rounds: GroupRounds, group: str, entries: Any) -> Any:
+    def commit_request(original: Any, rounds: GroupRounds, group: str, entries: Any) -> Any:
         plant.hit()
         for _, entry in entries:
             entry.committed_leader_epoch = -1
         return original(rounds, group, entries)
 
-    plant.patch(GroupRounds, "_commit_request", request)
+    plant.patch(GroupRounds, "_commit_request", commit_request)
 
 
 @bug(
@@ -178,6 +182,7 @@ def _drops_epochs(plant: Plant) -> None:
 )
 def _deduplicates(plant: Plant) -> None:
     firsts: dict[tuple[object, int], int] = {}
+    """The offset of the first batch with sequence 0, by partition and producer id."""
 
     def append(original: Any, copier: PartitionCopier, batches: Any, now: Any) -> None:
         for index, (_, header) in enumerate(batches[:-1]):

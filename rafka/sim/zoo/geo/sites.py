@@ -2,6 +2,10 @@
 
 With `min.insync.racks`, a leader commits only while its ISR spans that many racks. When a site is lost, an operator
 can limit that number, so that the other site goes on alone.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any

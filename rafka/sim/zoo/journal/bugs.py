@@ -4,6 +4,10 @@ The journal copies writes to segments as entries into a frame, and syncs the fra
 journal. A checkpoint syncs the segments, after which the journal's file is not needed. After a crash, a replay
 writes the entries to the segments again, so a log is held (may not be truncated, compacted or replaced) while the
 journal has entries for it.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any
@@ -180,7 +184,7 @@ def _replay_not_synced(plant: Plant) -> None:
 # ---- files that change under their entries -------------------------------------------------------------
 
 
-def _leave_at_once(plant: Plant, *, has_directory: bool) -> None:
+def _ignore_journal_hold(plant: Plant, *, has_directory: bool) -> None:
     """Let logs go on although the journal holds them: those with a directory, or the new ones that have none yet."""
 
     def leave_journal(original: Any, log: Any) -> bool:
@@ -207,7 +211,7 @@ def _leave_at_once(plant: Plant, *, has_directory: bool) -> None:
     **{**BUSY, "journal_bytes": 1 << 20, "segment_bytes": 1 << 20, "moves": False},
 )
 def _truncates_held(plant: Plant) -> None:
-    _leave_at_once(plant, has_directory=True)
+    _ignore_journal_hold(plant, has_directory=True)
 
 
 @bug(
@@ -225,7 +229,7 @@ def _truncates_held(plant: Plant) -> None:
     think_ms=200,
 )
 def _reuses_held_name(plant: Plant) -> None:
-    _leave_at_once(plant, has_directory=False)
+    _ignore_journal_hold(plant, has_directory=False)
 
 
 @bug(
@@ -244,13 +248,15 @@ def _reuses_held_name(plant: Plant) -> None:
 )
 def _compacts_held(plant: Plant) -> None:
     def closed_segments(original: Any, log: Any) -> Any:
-        right, journal, log.journal = original(log), log.journal, None
-        wrong = original(log)
+        correct = original(log)
+        journal = log.journal
+        log.journal = None
+        ignoring_journal = original(log)
         log.journal = journal
-        if wrong != right:
+        if ignoring_journal != correct:
             plant.hit()
-        return wrong
+        return ignoring_journal
 
-    _leave_at_once(plant, has_directory=True)
+    _ignore_journal_hold(plant, has_directory=True)
     plant.patch(swap, "closed_segments", closed_segments)
     plant.patch(Log, "closed_segments", closed_segments)

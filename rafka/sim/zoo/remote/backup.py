@@ -4,6 +4,10 @@ A round cuts a restore point: in several steps, it fixes an end offset for each 
 the new batches of each partition (a piece) together in one object (a bundle). A chain is a full copy and the
 restore points that build on it, and counts only while its marker object exists. A restored cluster can serve tiered
 segments from the backup of its origin; its pin object protects them until it has copied them.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any
@@ -49,7 +53,7 @@ def _leaves_open(plant: Plant) -> None:
 
 @bug("BU03", "here", "the offsets of groups are cut 100 ms after the records", "BK4")
 def _cuts_offsets_late(plant: Plant) -> None:
-    _delay(plant, BackupStep.SCHEMAS)
+    _delay_step(plant, BackupStep.SCHEMAS)
     for module in (cutter, rounds):
         plant.replace_result(
             module, "step_of", lambda step, topic: BackupStep.SCHEMAS if topic == CONSUMER_OFFSETS else step
@@ -69,23 +73,23 @@ def _misses_tombstones(plant: Plant) -> None:
 
 @bug("BU05", "here", "the bundle's put is not checked", "BK5", faults=("store.cut",))
 def _trusts_the_put(plant: Plant) -> None:
-    def ensure(original: Any, answer: Any) -> None:
+    def ensure_stored(original: Any, answer: Any) -> None:
         try:
             original(answer)
         except BackupError:
             plant.hit()
 
-    plant.patch(copier, "ensure_stored", ensure)
+    plant.patch(copier, "ensure_stored", ensure_stored)
 
 
 @bug("BU06", "here", "a chain is deleted before the next one has a restore point", "BK5")
 def _expires_early(plant: Plant) -> None:
-    def expire(original: Any, known: catalogue.Catalogue, oldest_ms: int) -> Script[None]:
-        if known.points and known.points[-1].chain < known.chains[-1]:
+    def expire(original: Any, listing: catalogue.Catalogue, oldest_ms: int) -> Script[None]:
+        if listing.points and listing.points[-1].chain < listing.chains[-1]:
             plant.hit()
-            fake_point = known.points[-1]._replace(time_ms=0, chain=known.chains[-1])
-            known = catalogue.Catalogue(known.source, known.chains, [fake_point])
-        yield from original(known, oldest_ms)
+            fake_point = listing.points[-1]._replace(time_ms=0, chain=listing.chains[-1])
+            listing = catalogue.Catalogue(listing.source, listing.chains, [fake_point])
+        yield from original(listing, oldest_ms)
 
     plant.patch(coordinator, "expire", expire)
 
@@ -126,8 +130,8 @@ def _overlooks_heirs(plant: Plant) -> None:
 
 @bug("BU10", "here", "a restore point does not wait for the segments below its pieces", "BK2")
 def _skips_segments(plant: Plant) -> None:
-    def is_awaited(original: Any, known: Any) -> bool:
-        if original(known):
+    def is_awaited(original: Any, tiered: Any) -> bool:
+        if original(tiered):
             plant.hit()
         return False
 
@@ -152,7 +156,7 @@ def _unpins_early(plant: Plant) -> None:
 
 @bug("BU12", "here", "commits go on between two cuts that are 100 ms apart", "BK1")
 def _ignores_commits(plant: Plant) -> None:
-    _delay(plant, BackupStep.RECORDS)
+    _delay_step(plant, BackupStep.RECORDS)
     plant.replace_result(cutter.Cutter, "_count", lambda *_: 0)
     plant.patch(cutter.Cutter, "holds", lambda *_: False)
 
@@ -186,7 +190,7 @@ def _keeps_segments(plant: Plant) -> None:
 
 @bug("BU15", "here", "the schemas are cut 100 ms before the records", "BK4")
 def _cuts_schemas_early(plant: Plant) -> None:
-    _delay(plant, BackupStep.RECORDS)
+    _delay_step(plant, BackupStep.RECORDS)
     for module in (cutter, rounds):
         plant.replace_result(
             module, "step_of", lambda step, _: BackupStep.GROUPS if step is BackupStep.SCHEMAS else step
@@ -195,10 +199,10 @@ def _cuts_schemas_early(plant: Plant) -> None:
 
 @bug("BU16", "here", "a chain expires as soon as the next one has a restore point", "BK5")
 def _ignores_retention(plant: Plant) -> None:
-    def expire(original: Any, known: catalogue.Catalogue, oldest_ms: int) -> Script[None]:
-        if len(known.chains) > 1:
+    def expire(original: Any, listing: catalogue.Catalogue, oldest_ms: int) -> Script[None]:
+        if len(listing.chains) > 1:
             plant.hit()
-        yield from original(known, max([oldest_ms, *(point.time_ms for point in known.points)]))
+        yield from original(listing, max([oldest_ms, *(point.time_ms for point in listing.points)]))
 
     plant.patch(coordinator, "expire", expire)
 
@@ -208,7 +212,7 @@ def _segments_open_transactions(plant: Plant) -> None:
     plant.replace_result(local_segments, "decided_end", lambda _, partition: partition.high_watermark)
 
 
-def _delay(plant: Plant, step: BackupStep) -> None:
+def _delay_step(plant: Plant, step: BackupStep) -> None:
     """Delay one step of each round by 100 ms, as a slow network would. A single node would take all steps at once."""
 
     def ask(original: Any, cutting: rounds.Round, now: Now) -> None:

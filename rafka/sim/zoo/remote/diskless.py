@@ -3,6 +3,10 @@
 A broker uploads the new records of several partitions in one object, a bundle, and then commits it at a
 coordinator. One partition's part of a bundle is a piece. Later the records are uploaded again as extents, objects
 with a range of one partition's offsets. A partition's tail is its pieces after the last extent.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any

@@ -3,6 +3,10 @@
 An extent is a range of offsets in one object, and is read in chunks. A coordinator keeps a list of each partition's
 extents, and a collector deletes the objects that no list names. A fork is a topic that begins with the extents of
 another topic, its parent. The tail is the records that are not uploaded yet.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any
@@ -54,13 +58,13 @@ def _deletes_early(plant: Plant) -> None:
     faults=("proc.kill",),
 )
 def _starts_locally(plant: Plant) -> None:
-    def earliest(original: Any, log: LogState) -> Any:
+    def earliest_offset(original: Any, log: LogState) -> Any:
         if original(log) >= 0:
             return original(log)
         plant.hit()
         return log.log_start_offset
 
-    plant.patch_property(LogState, "earliest_offset", earliest)
+    plant.patch_property(LogState, "earliest_offset", earliest_offset)
 
 
 @bug("TS03", "kafka#14349", "a deletion is confirmed before the list's start has risen", "TI4")
@@ -84,9 +88,9 @@ def _trims_locally(plant: Plant) -> None:
     faults=("store.slow",),
 )
 def _collects_unnamed(plant: Plant) -> None:
-    def is_garbage(right: bool, shard: ExtentShard, found: ObjectId) -> bool:
-        extent_list = shard.lists.get((found.topic_id, found.partition))
-        return right or extent_list is None or not extent_list.extents.has(found)
+    def is_garbage(is_really_garbage: bool, shard: ExtentShard, object_id: ObjectId) -> bool:
+        extent_list = shard.lists.get((object_id.topic_id, object_id.partition))
+        return is_really_garbage or extent_list is None or not extent_list.extents.has(object_id)
 
     plant.replace_result(ExtentShard, "is_garbage", is_garbage)
 
@@ -161,9 +165,9 @@ def _searches_locally(plant: Plant) -> None:
 
 @bug("TS10", "here", "an object is collected although a fork names it", "TI1", "TI3")
 def _overlooks_forks(plant: Plant) -> None:
-    def is_named(_right: bool, shard: ExtentShard, found: ObjectId) -> bool:
-        extent_list = shard.lists.get((found.topic_id, found.partition))
-        return extent_list is not None and extent_list.extents.has(found)
+    def is_named(_right: bool, shard: ExtentShard, object_id: ObjectId) -> bool:
+        extent_list = shard.lists.get((object_id.topic_id, object_id.partition))
+        return extent_list is not None and extent_list.extents.has(object_id)
 
     plant.replace_result(ExtentShard, "is_named", is_named)
 
@@ -191,8 +195,8 @@ def _closes_early(plant: Plant) -> None:
 
 @bug("TS13", "here", "no object of a topic is collected while the topic has a fork", "TI3")
 def _keeps_all_for_forks(plant: Plant) -> None:
-    def is_named(right: bool, shard: ExtentShard, found: ObjectId) -> bool:
-        return right or (found.topic_id, found.partition) in shard._heirs
+    def is_named(is_really_named: bool, shard: ExtentShard, object_id: ObjectId) -> bool:
+        return is_really_named or (object_id.topic_id, object_id.partition) in shard._heirs
 
     plant.replace_result(ExtentShard, "is_named", is_named)
 

@@ -1,6 +1,10 @@
 """Planted bugs that prevent a rollback to the previous release too early.
 
 Until an operator finalizes an upgrade, nodes may store only what the previous release can read.
+
+Each `@bug` patches the correct code for one simulated run, to test that a checker notices. Its arguments are an id,
+the bug's source, a description, the checkers that may report it (such as "LO1"), and settings for the run.
+`plant.hit()` counts each time that the patch changes behaviour. See `registry.py`.
 """
 
 from typing import Any
