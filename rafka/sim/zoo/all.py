@@ -5,10 +5,15 @@ the known bugs that are not planted, and the planted bugs that no seed has found
 """
 
 from rafka.sim.zoo import (
+    backup,
     consumer_groups,
     controllers,
+    diskless,
+    erasure,
     files,
     groups,
+    journal,
+    mirrors,
     native,
     producers,
     protocol,
@@ -17,16 +22,14 @@ from rafka.sim.zoo import (
     receipts,
     replication,
     share_groups,
+    sites,
     storage,
     streams,
+    tiering,
     transactions,
+    upgrade,
 )
-from rafka.sim.zoo.erasure import bugs as erasure
-from rafka.sim.zoo.geo import mirrors, sites
-from rafka.sim.zoo.journal import bugs as journal
 from rafka.sim.zoo.registry import Bug, Bugs
-from rafka.sim.zoo.remote import backup, diskless, tiering
-from rafka.sim.zoo.upgrade import bugs as upgrade
 
 FAMILIES: tuple[Bugs, ...] = (
     storage.BUGS,

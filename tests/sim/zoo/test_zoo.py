@@ -16,9 +16,8 @@ from rafka.core.log.producers import Producers
 from rafka.sim.oracles.history_check import history_violation
 from rafka.sim.run import run
 from rafka.sim.shrink import case_from
-from rafka.sim.zoo import controllers, hunt, replication
+from rafka.sim.zoo import backup, controllers, hunt, mirrors, replication, sites
 from rafka.sim.zoo.all import ABSENT, BUGS, OPEN
-from rafka.sim.zoo.geo import mirrors, sites
 from rafka.sim.zoo.hunt import (
     TIME_MS,
     Catch,
@@ -31,7 +30,6 @@ from rafka.sim.zoo.hunt import (
     seeds_from,
 )
 from rafka.sim.zoo.registry import planted
-from rafka.sim.zoo.remote import backup
 from rafka.sim.zoo.table import as_dict, lines, markdown
 
 ROOT = Path(__file__).parents[3]
