@@ -25,7 +25,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from rafka.core.config import LogConfig
-from rafka.core.config.log import Hold
+from rafka.core.config.log import TIER_HOLD, Hold
 from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent
 from rafka.core.log.compaction.removals import LogErasure, Removals
@@ -359,6 +359,37 @@ class LogState:
         """The first offset that clients can read, in the object store or here; -1: not known yet."""
         start = self.log_start_offset
         return start if self.config.tiering is None or not start else min(self.remote_start, start)
+
+    @property
+    def awaits_remote(self) -> bool:
+        """Whether the object store may have records of this log, and their list has not been loaded."""
+        return self.remote is None and self.config.tiering is not None
+
+    @property
+    def store_only_bytes(self) -> int:
+        """The size of the records that are only in the object store; -1: not known yet."""
+        remote = self.remote
+        if self.config.tiering is None:
+            return 0
+        if remote is None:
+            return -1
+        return max(remote.extents.size_bytes + remote.local_only_bytes - self.size_bytes, 0)
+
+    @property
+    def may_outlive_files(self) -> bool:
+        """Whether records may stay readable after their local files are deleted."""
+        return self.config.tiering is not None
+
+    def visible_start(self, replicas_start: int, deleted_before: int) -> int:
+        """Return the start to report after a deletion, given the lowest local start among the replicas."""
+        if self.config.tiering is None:
+            return replicas_start
+        return min(replicas_start, max(self.earliest_offset, deleted_before))
+
+    def follow_leader_start(self, start: int) -> None:
+        """Let a follower delete what its leader has deleted. The leader keeps all that it has yet to upload."""
+        if self.config.tiering is not None:
+            self.move_hold(TIER_HOLD, keep_from=start, compact_to=0)
 
     @property
     def size_bytes(self) -> int:

@@ -30,6 +30,16 @@ if TYPE_CHECKING:
 
 
 @mutable(repr=False)
+class PolicyContext:
+    """What a service's `PartitionPolicy` gets of the node."""
+
+    image: Image
+    partitions: Partitions
+    assign_role: Callable[[Partition, Now], None]
+    """Gives a partition the role that follows from the metadata and from its policy."""
+
+
+@mutable(repr=False)
 class NodeContext:
     """One for each node. authorization: None unless requests are checked against ACLs."""
 
@@ -41,8 +51,6 @@ class NodeContext:
     partitions: Partitions
     is_opening: Callable[[Partition], bool]
     """Whether a log is being recovered, so that its content is not known yet."""
-    apply_role: Callable[[Partition, Now], None]
-    """Gives a diskless partition the role that follows from the metadata and from its `stored`."""
     purgatory: Purgatory
     router: Router
     served: dict[int, tuple[int, int]]

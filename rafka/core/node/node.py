@@ -44,7 +44,7 @@ from rafka.core.metadata.features import RELEASE
 from rafka.core.metadata.image import Image
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.config.dynamic import DynamicConfig
-from rafka.core.node.context import NodeContext
+from rafka.core.node.context import NodeContext, PolicyContext
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.hooks import Hooks
 from rafka.core.node.log_events import LogEvents
@@ -71,7 +71,7 @@ from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.routes import add_routes
 from rafka.core.node.routing.router import Router
 from rafka.core.node.routing.stages import RequestStages
-from rafka.core.node.services import ServiceBuilder
+from rafka.core.node.services import PolicyChooser, ServiceBuilder
 from rafka.core.node.shutdown import Shutdown
 from rafka.core.node.startup import Stage, Startup
 from rafka.core.node.transactions.routes import TransactionRoutes
@@ -154,6 +154,8 @@ class Node:
         self.replicas = replicas_of(
             settings, out, self.partitions, self.image, self.events.leadership_changed
         )
+        policies = PolicyChooser(PolicyContext(self.image, self.partitions, self.replicas.apply_role))
+        self.partitions.choose_policy = policies.choose
         self.context = self._context(codecs)
         self.services = ServiceBuilder(self.context)
         add_routes(self)
@@ -163,7 +165,7 @@ class Node:
     def _add_handlers(self, codecs: Codecs, clients: dict[ConnId, ClientIdentity]) -> None:
         """Build the parts that serve the requests of every node, and the router before them."""
         settings, out, partitions, purgatory = self.settings, self.out, self.partitions, self.purgatory
-        stages, hints = RequestStages(out), LeaderHints(self.image)
+        stages, hints = RequestStages(out), LeaderHints(self.image, partitions)
         errors: Counter[int] = Counter()
         self.authorization = stage = authorization_stage(settings, stages, clients, self.quorum, errors)
         self.transactions = TransactionRoutes(self.coordinators, settings)
@@ -200,7 +202,6 @@ class Node:
             self.image,
             self.partitions,
             self.replicas.is_opening,
-            self.replicas.apply_role,
             self.purgatory,
             self.router,
             self.served,

@@ -6,7 +6,7 @@ at once when its name is needed.
 """
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from rafka.core.config import LogConfig
 from rafka.core.effects import Rename, SyncDir
@@ -20,6 +20,7 @@ from rafka.core.record.batch import Batch
 from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import NO_KEYS, Keyring
 from rafka.core.replication.partition import Partition
+from rafka.core.replication.policy import ORDINARY, PartitionPolicy
 from rafka.core.script import run
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, File, Now, Uuid
@@ -46,6 +47,8 @@ class Partitions:
     """The topic id and index of the new partitions that wait for their turn to be opened."""
     codecs: Codecs | None = None
     """For the erasures of their logs."""
+    choose_policy: Callable[[LogConfig], PartitionPolicy] | None = None
+    """None makes every partition an ordinary one."""
     _dirty: list[Partition] = field(factory=list)
     """The partitions to flush at the end of this turn."""
     _by_name: dict[str, dict[int, Partition]] = field(factory=dict)
@@ -90,7 +93,14 @@ class Partitions:
         log.keyring, log.erasure.codecs = self.keyring, self.codecs
         log.journal = None if self.journal is None else self.journal.queue
         log.traffic = self._traffic.setdefault(topic_id, log.traffic)
-        return Partition(topic, topic_id, index, log)
+        partition = Partition(topic, topic_id, index, log)
+        partition.policy = self.policy_for(config)
+        return partition
+
+    def policy_for(self, config: LogConfig) -> PartitionPolicy:
+        """Return the policy of the partitions that have these settings."""
+        choose = self.choose_policy
+        return ORDINARY if choose is None else choose(config)
 
     def destroy(self, directory: File) -> None:
         """Begin to delete the log of a doomed partition."""
@@ -135,6 +145,7 @@ class Partitions:
 
     def configure(self, topic: str, config: LogConfig) -> None:
         """Apply a new configuration to a topic's logs."""
+        policy = self.policy_for(config)
         for partition in self._by_name.get(topic, {}).values():
             log = partition.log
             if partition.leading is not None and (
@@ -143,6 +154,7 @@ class Partitions:
             ):
                 self.out.moved.append(log)  # more may be committed now
             log.config = config
+            partition.policy = policy
 
     def append(self, partition: Partition, batches: Sequence[Batch], now: Now) -> int:
         """Append checked batches, to be flushed at the end of the turn; return the first record's offset."""

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, TypedDict
 
 from rafka.core.api_rules import API_KEYS, ApiRule, Family
 from rafka.core.client_identity import ANONYMOUS, ClientIdentity
+from rafka.core.config.log import LogConfig
 from rafka.core.config.loggers import REQUEST_LOGGER, LoggerLevels
 from rafka.core.config.observability import LAG_INTERVAL_ROW, LOGGER_LEVELS, number_of
 from rafka.core.config.quorum import TRANSPORT, UCX
@@ -34,10 +35,11 @@ from rafka.core.metadata.image import BROKER_LOGGER, Image
 from rafka.core.metadata.opaque_records import QUOTA
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.channels import PARTITION_LAG
-from rafka.core.node.context import NodeContext
+from rafka.core.node.context import NodeContext, PolicyContext
 from rafka.core.node.routing.router import CheckChain, RequestHandler
 from rafka.core.receipts.documents import ProofKind
-from rafka.core.shape import mutable, value
+from rafka.core.replication.policy import ORDINARY, PartitionPolicy
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import ConnId, Now
 
 if TYPE_CHECKING:
@@ -202,6 +204,36 @@ SERVICES: Final = {
 }
 
 
+POLICIES: Final[dict[str, Callable[[LogConfig], bool]]] = {
+    "tiering.diskless.policy:DisklessPolicy": lambda config: config.is_diskless,
+    "mirrors.policy:MirroredPolicy": lambda config: config.is_mirrored,
+}
+"""The partition policies that services supply, each with the settings that select it. No topic may have two."""
+
+
+def _class_at(path: str) -> Any:
+    """Import the class that "module:class" names, with the module relative to this package."""
+    module, _, class_name = path.partition(":")
+    return getattr(import_module(f"rafka.core.node.{module}"), class_name)
+
+
+@mutable(repr=False)
+class PolicyChooser:
+    """Chooses the policy of a partition from its settings. A policy is in force before its service is built."""
+
+    context: PolicyContext
+    _policies: dict[str, PartitionPolicy] = field(factory=dict)
+
+    def choose(self, config: LogConfig) -> PartitionPolicy:
+        """Return the policy for these settings. All partitions of one kind share it."""
+        for path, applies in POLICIES.items():
+            if applies(config):
+                if path not in self._policies:
+                    self._policies[path] = _class_at(path)(self.context)
+                return self._policies[path]
+        return ORDINARY
+
+
 class VisibleServices(TypedDict):
     """The services that code outside the node reads. None: not built."""
 
@@ -248,9 +280,8 @@ class ServiceBuilder:
         context = self.context
         service = context.services[name]
         if service is None:
-            module, _, class_name = SERVICES[name].path.partition(":")
             dependencies = [self.built(dependency, now) for dependency in SERVICES[name].uses]
-            service = getattr(import_module(f"rafka.core.node.{module}"), class_name)(context, *dependencies)
+            service = _class_at(SERVICES[name].path)(context, *dependencies)
             context.add(name, service)
             if self.has_begun and hasattr(service, "on_begin"):
                 service.on_begin(now)

@@ -23,6 +23,7 @@ from rafka.core.record.compression import ZSTD
 from rafka.core.replication.follower import FollowerState
 from rafka.core.replication.isr import Isr
 from rafka.core.replication.leader import LeaderState, LiveBrokers, StoreCommits
+from rafka.core.replication.policy import ORDINARY, PartitionPolicy
 from rafka.core.script import Script
 from rafka.core.shape import value
 from rafka.core.types import Now, Ticket, Uuid
@@ -82,6 +83,7 @@ class Partition:
         "log",
         "lost",
         "once_committed",
+        "policy",
         "purges",
         "readers",
         "replicas",
@@ -98,6 +100,8 @@ class Partition:
         self.topic_id = topic_id
         self.index = index
         self.log = log
+        self.policy: PartitionPolicy = ORDINARY
+        """The rules of its kind. `Partitions` keeps this in step with the log's settings."""
         self.leader_epoch = 0
         self.leader_id = NO_NODE
         """-1 if there is no leader, or if this node is the only replica."""
@@ -271,11 +275,9 @@ class Partition:
         if self.following is not None:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         refusal, config = self.log.refuses(now), self.log.config
-        if config.is_diskless:
-            if self.stored is None:
-                return ErrorCode.NOT_LEADER_OR_FOLLOWER
-            return ErrorCode.NOT_ENOUGH_REPLICAS if self.stored.is_stalled(now) else refusal
-        if config.tiering is not None and not self.log.log_end_offset and self.log.remote is None:
+        if not self.policy.commits_by_replication:
+            return self.policy.append_refusal(self.stored, now) or refusal
+        if not self.log.log_end_offset and self.log.awaits_remote:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER  # it may have to continue records in the object store
         may_lack = self.replicas < config.min_insync_replicas or config.min_insync_racks > 1
         if refusal is None and acks == -1 and may_lack:

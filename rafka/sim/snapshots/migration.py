@@ -51,6 +51,7 @@ from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
 from rafka.core.node.replicas.fetcher import ReplicaFetcher
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
 from rafka.core.node.requests.delayed_fetch import DelayedFetch
+from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.partition_queries import DelayedDeleteRecords
 from rafka.core.node.requests.produce import DelayedProduce, PartitionAppend
 from rafka.core.node.requests.produce_fast_path import Cohort
@@ -193,10 +194,20 @@ def _converted(server: StandIn, converter: Converter, quorum_config: str) -> tup
         if isinstance(new, LogConfig):
             new.__attrs_post_init__()  # finds its shortcuts
     renew_fetches(converter, node.fetches)
+    _give_policies(converter, node)
     context = node.context
     context.entropy, context.served, context.is_stopping = node.entropy, node.served, node.shutdown.has_begun
     node.services.has_begun = node.startup.stage is Stage.SERVING
     return machine, node
+
+
+def _give_policies(converter: Converter, node: Node) -> None:
+    """Give each partition the policy that its settings select. The releases had no policies."""
+    for new in converter.objects.values():
+        if isinstance(new, Partition):
+            new.policy = node.partitions.policy_for(new.log.config)
+        elif isinstance(new, LeaderHints):
+            new.partitions = node.partitions
 
 
 def _renew_containers(new: object) -> None:
@@ -285,6 +296,7 @@ def _migrate_third(server: StandIn, recorded: Settings | None) -> Machine:
     for name in SERVICES:
         node.context.services.setdefault(name, None)
     renew_senders(converter, node)
+    _give_policies(converter, node)
     converter.complete(NativeCommand, PlainProduce)
     return machine
 

@@ -493,7 +493,7 @@ class ReplicaFetcher:
                 wanted = _FetchEntry(partition, following)
                 self._list_offsets(_OffsetLookup(self, wanted, is_restart=True), now)
                 return
-            level = "warning" if partition.log.config.tiering is None else "info"
+            level = "info" if partition.log.may_outlive_files else "warning"
             self.out.note(level, "log begins anew", log=partition.log.directory, offset=outcome.offset)
             truncation = Truncation(partition, is_restart=True, given=given)
             start = partition.log.log_start_offset

@@ -193,41 +193,40 @@ class ReplicaManager:
             return []
         if partition in self._opening or partition.log.is_truncating:
             return []
-        if partition.log.config.is_mirrored and not _has_failed(partition):
-            from rafka.core.metadata.mirrors.model import MirrorFact, fact
-
-            for offset in fact(self.image, topic.name, index, MirrorFact.REWIND):
-                if offset < partition.log.log_end_offset:
-                    return self._rewind(partition, offset, now)
-            partition.log.forget_deleted_transactions()  # recovery and truncation bring them back
-        if partition.log.config.is_diskless:
-            return self._apply_diskless_role(partition, image, now)
+        policy, log = partition.policy, partition.log
+        rewind_offset = None if _has_failed(partition) else policy.prepare_for_role(topic.name, index, log)
+        if rewind_offset is not None:
+            return self._rewind(partition, rewind_offset, now)
+        if policy.needs_takeover:
+            return self._apply_role_after_takeover(partition, image, now)
         return self._apply_role(partition, image, now)
 
     def apply_role(self, partition: Partition, now: Now) -> None:
         """Follow the image again for one partition."""
         self.on_leadership(self._apply_deferred(partition, now), now)
 
-    def _apply_diskless_role(
+    def _apply_role_after_takeover(
         self, partition: Partition, image: PartitionImage, now: Now
     ) -> list[LeadershipChange]:
-        """Lead only with a log that was rebuilt in this epoch (`tiering/diskless`). A failed log is deleted."""
+        """Lead alone, once the policy allows it. The log is only a cache, so a failed one is deleted."""
         if _has_failed(partition) and self._may_renew(partition, now):
             return self._renew(partition, now, is_copied=True)
-        stored, was_leader = partition.stored, partition.following is None
+        was_leader = partition.following is None
         self.out.moved.append(partition.log)
-        if stored is None or (image.leader, image.leader_epoch) != (self.image.node_id, stored.leader_epoch):
+        if image.leader != self.image.node_id or not partition.policy.may_lead(
+            partition.stored, image.leader_epoch
+        ):
             waiters = partition.become_follower(NO_NODE, max(image.leader_epoch, partition.leader_epoch))
             return [LeadershipChange(partition, is_leader=False, waiters=waiters)] if was_leader else []
         if was_leader:
             return []
         isr = Isr(image.replicas, image.partition_epoch)
-        partition.become_leader(stored.leader_epoch, isr, image.replicas, self.brokers, now)
-        self._leads.append({"log": partition.log.directory, "epoch": stored.leader_epoch})
+        partition.become_leader(image.leader_epoch, isr, image.replicas, self.brokers, now)
+        self._leads.append({"log": partition.log.directory, "epoch": image.leader_epoch})
         return [LeadershipChange(partition, is_leader=True, waiters=[])]
 
     def _rewind(self, partition: Partition, offset: int, now: Now) -> list[LeadershipChange]:
-        """Truncate a mirrored log as its operator has decided. It has no role until that is done."""
+        """Truncate a log as its policy demands. It has no role until that is done."""
         log, was_leader = partition.log, partition.following is None
         waiters = partition.become_follower(NO_NODE, partition.leader_epoch, is_unclean=True)
         self._led.pop(partition, None)
@@ -450,10 +449,7 @@ class ReplicaManager:
         is_due = partition.log.log_start_offset < start <= following.high_watermark
         if is_due and following.is_ready and partition not in self._raising:
             self._raising[partition] = None
-            if (
-                partition.log.config.tiering is not None
-            ):  # the leader deletes only what it no longer needs to upload
-                partition.log.move_hold(TIER_HOLD, keep_from=start, compact_to=0)
+            partition.log.follow_leader_start(start)
             run(partition.log.delete_before(start, now), self.out, bind(self._start_raised, partition))
 
     def tick(self, now: Now) -> None:

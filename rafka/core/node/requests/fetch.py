@@ -56,7 +56,7 @@ from rafka.core.node.requests.fetch_results import (
     offset_refusal,
     records_size,
     refused_partition,
-    show_remote_start,
+    show_earliest_offset,
     topic_entry,
     with_diverging_epoch,
 )
@@ -311,7 +311,7 @@ class FetchHandler:
             elif entry.is_caught_up(partition) and self.nearest is None:
                 entry.rest(partition, None)
                 continue
-            elif wanted.fetch_offset < partition.log.log_start_offset and partition.log.config.tiering:
+            elif wanted.fetch_offset < partition.log.log_start_offset and partition.log.may_outlive_files:
                 from rafka.core.node.requests.remote_reads import read_remote
 
                 data = read_remote(fetch, partition, wanted, min(room, LOADED_BYTES_MAX), taken)
@@ -499,8 +499,8 @@ class FetchHandler:
                 log_start_offset=data.log_start_offset,
                 has_parted=has_parted,
             )
-            if row.partition is not None and row.partition.log.config.tiering is not None:
-                show_remote_start(row.partition, data, fetch.replica_id)
+            if data.log_start_offset > 0 and fetch.replica_id < 0 and row.partition is not None:
+                show_earliest_offset(row.partition, data)
             if told or data.preferred_read_replica != NO_NODE:
                 topic_entry(topics, entry.key).partitions.append(data)
             if not (size_bytes or data.error_code or has_parted) and entry.session is not None:

@@ -58,9 +58,9 @@ def empty_partition(partition: Partition, wanted: FetchPartition) -> PartitionDa
     return data
 
 
-def show_remote_start(partition: Partition, data: PartitionData, replica_id: int) -> None:
-    """Tell a consumer the start of a whole tiered log. Sessions and followers go by that of the local files."""
-    if replica_id < 0 and not data.error_code:
+def show_earliest_offset(partition: Partition, data: PartitionData) -> None:
+    """Tell a consumer where the whole log starts. Sessions and followers go by the start of the local files."""
+    if not data.error_code:
         data.log_start_offset = partition.log.earliest_offset
 
 

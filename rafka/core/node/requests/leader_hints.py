@@ -6,6 +6,7 @@ Source: KIP-951; Kafka's `KafkaApis.getCurrentLeader`.
 from rafka.core.api.produce_response import LeaderIdAndEpoch, NodeEndpoint, ProduceResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.image import Image, PartitionImage
+from rafka.core.node.partitions import Partitions
 from rafka.core.shape import mutable
 from rafka.core.types import Uuid
 
@@ -26,6 +27,7 @@ class LeaderHints:
     """
 
     image: Image
+    partitions: Partitions
 
     def refusal(self, topic: str | bytes, index: int) -> ErrorCode:
         """Return the error for a partition without a local replica: it is elsewhere, or does not exist."""
@@ -35,13 +37,15 @@ class LeaderHints:
         return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if is_name_or_known_id else ErrorCode.UNKNOWN_TOPIC_ID
 
     def leader(self, topic: str | bytes, index: int) -> Hint:
-        """Return a partition's leader and leader epoch. A broker that rebuilds a diskless log does not name itself."""
+        """Return a partition's leader and leader epoch. A broker that must still take it over does not name itself."""
         partition, image = self._find(topic, index), self.image
         topic_image = image.topic(topic) if isinstance(topic, str) else image.topic_by_id(Uuid(topic))
         if partition is None or topic_image is None:
             return -1, -1
-        is_own_diskless = partition.leader == image.node_id and image.log_config(topic_image.name).is_diskless
-        return (-1, -1) if is_own_diskless else (partition.leader, partition.leader_epoch)
+        is_own = partition.leader == image.node_id
+        if is_own and self.partitions.policy_for(image.log_config(topic_image.name)).needs_takeover:
+            return -1, -1
+        return partition.leader, partition.leader_epoch
 
     def add_to(self, response: ProduceResponse) -> None:
         """Name the leaders of the partitions that a Produce must go to instead."""

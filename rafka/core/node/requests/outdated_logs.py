@@ -24,7 +24,7 @@ def outdated_refusal(
     """Return the response to a follower that is behind and cannot continue its log; None if it can."""
     log, leading, node_id = partition.log, partition.leading, fetch.replica_id
     assert leading is not None
-    if log.config.is_mirrored and node_id in leading.isr.maximal:
+    if not partition.policy.has_local_writers and node_id in leading.isr.maximal:
         return None  # the gaps ahead of it are the source's
     broker_epoch, offset = fetch.request.replica_state.replica_epoch, wanted.fetch_offset
     is_empty = offset == wanted.log_start_offset

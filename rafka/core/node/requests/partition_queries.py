@@ -6,8 +6,6 @@ raises the log start offset (KIP-107) on the leader, then waits up to its timeou
 and DescribeProducers follow KIP-113, KIP-827 and KIP-664.
 """
 
-from typing import TYPE_CHECKING
-
 from rafka.core.api import APIS
 from rafka.core.api.delete_records_request import DeleteRecordsRequest
 from rafka.core.api.delete_records_response import (
@@ -65,9 +63,6 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run, run_inline
 from rafka.core.shape import field, mutable
 from rafka.core.types import Now, Ticket
-
-if TYPE_CHECKING:
-    from rafka.core.log.tiered.chunk import RemoteLog
 
 LATEST = -1
 EARLIEST = -2
@@ -303,10 +298,7 @@ class PartitionQueries:
 
     def _deleted_everywhere(self, deletion: DelayedDeleteRecords) -> None:
         partition = deletion.partition
-        low_watermark, start = partition.low_watermark, max(partition.log.earliest_offset, deletion.target)
-        deletion.result.low_watermark = (
-            low_watermark if partition.log.config.tiering is None else min(low_watermark, start)
-        )
+        deletion.result.low_watermark = partition.log.visible_start(partition.low_watermark, deletion.target)
         deletion.partial.missing -= 1
         self._answer(deletion.partial)
 
@@ -407,11 +399,11 @@ class PartitionQueries:
         high_watermark = partition.high_watermark
         target = high_watermark if offset == LATEST else offset
         config = partition.log.config
-        if config.is_mirrored or (config.cleanup_compact and not config.cleanup_delete):
+        if not partition.policy.has_local_writers or (config.cleanup_compact and not config.cleanup_delete):
             result.error_code = ErrorCode.POLICY_VIOLATION
         elif not 0 <= target <= high_watermark:
             result.error_code = ErrorCode.OFFSET_OUT_OF_RANGE
-        elif config.tiering is not None and partition.log.remote is None:
+        elif partition.log.awaits_remote:
             result.error_code = ErrorCode.LEADER_NOT_AVAILABLE
         else:
             partial.missing += 1
@@ -459,13 +451,8 @@ def _described(partition: Partition, now: Now) -> DescribeLogDirsPartition:
         refusal=refusal_of(partition, now),
         missing_start=missing_start,
         missing_end=missing_end,
-        store_only_bytes=0 if log.config.tiering is None else _store_only_bytes(log.remote, log.size_bytes),
+        store_only_bytes=log.store_only_bytes,
     )
-
-
-def _store_only_bytes(remote: "RemoteLog | None", local_bytes: int) -> int:
-    """Return the size of a tiered log's records that are not on this disk; -1 without its list of extents."""
-    return -1 if remote is None else max(remote.extents.size_bytes + remote.local_only_bytes - local_bytes, 0)
 
 
 def _blank_offset(index: int) -> ListOffsetsPartitionResponse:
@@ -494,7 +481,7 @@ def _refusal(
     is_local = timestamp == EARLIEST_LOCAL or (
         timestamp == LATEST and (log.log_end_offset or replica_id >= 0)
     )
-    if log.config.tiering is not None and log.remote is None and not is_local:
+    if not is_local and log.awaits_remote:
         return ErrorCode.LEADER_NOT_AVAILABLE  # the list of extents is on its way
     return _not_yet(partition, version) if timestamp == LATEST and replica_id < 0 else None
 
@@ -525,9 +512,8 @@ def _special(
         result.offset = (
             _readable_end(partition, request) if request.replica_id < 0 else partition.log.log_end_offset
         )
-        is_mirrored = partition.log.config.is_mirrored  # its next records have lower epochs than its leader
-        result.leader_epoch = (
-            partition.log.epochs.at(result.offset - 1) if is_mirrored else partition.leader_epoch
+        result.leader_epoch = partition.policy.epoch_at_end(
+            partition.log, partition.leader_epoch, result.offset
         )
     elif timestamp in (EARLIEST, EARLIEST_LOCAL):
         log = partition.log
@@ -535,7 +521,11 @@ def _special(
         if request.replica_id >= 0 and timestamp == EARLIEST_LOCAL:
             result.producer_snapshot = snapshot_of(log.producers.durable(result.offset))
         result.leader_epoch = log.epochs.at(result.offset)
-        if result.leader_epoch < 0 and result.offset == log.log_end_offset and not log.config.is_mirrored:
+        if (
+            result.leader_epoch < 0
+            and result.offset == log.log_end_offset
+            and partition.policy.has_local_writers
+        ):
             result.leader_epoch = partition.leader_epoch
     elif (remote := partition.log.remote) is not None:
         if timestamp == EARLIEST_PENDING_UPLOAD:
@@ -569,8 +559,8 @@ def _epoch_end(
 def _producers(partition: Partition | None, index: int, missing: ErrorCode) -> PartitionResponse:
     if partition is None:
         return PartitionResponse(partition_index=index, error_code=missing)
-    # A mirrored log's transactions have their coordinators in another cluster, and would look as if they hung.
-    transactions = None if partition.log.config.is_mirrored else partition.log.transactions
+    # Transactions whose coordinators are in another cluster would look as if they hung.
+    transactions = partition.log.transactions if partition.policy.has_local_writers else None
     active = [
         ProducerState(
             producer_id=producer_id,

@@ -348,8 +348,8 @@ class ProduceHandler:
             waiter = PendingRepeat(
                 self._checker, partition, partition.leader_epoch, batch, offset, on_verdict
             )
-        is_diskless = partition.log.config.is_diskless
-        kept = partition.log.durable_offset if acks == 1 and not is_diskless else partition.high_watermark
+        needs_only_disk = acks == 1 and partition.policy.commits_by_replication
+        kept = partition.log.durable_offset if needs_only_disk else partition.high_watermark
         if offset + batch[1].last_offset_delta >= kept:
             part.request.expect(part)
             partition.lines[acks].wait(partition.log.log_end_offset, waiter)

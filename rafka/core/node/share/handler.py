@@ -94,7 +94,9 @@ class ShareFetchHandler:
         context = ShareContext(node.out, node.image, node.brokers, node.codecs, node.partitions.history)
         self._access = None if node.authorization is None else node.authorization.records
         self.context = context
-        self.manager = SharePartitionManager(context, node.partitions, LeaderHints(node.image), self._wake)
+        self.manager = SharePartitionManager(
+            context, node.partitions, LeaderHints(node.image, node.partitions), self._wake
+        )
         self._purgatory = node.purgatory
         self._bytes_max = node.settings.fetch_max_bytes
         self._loaded = LoadedReplies(context.out)

@@ -229,7 +229,7 @@ class TailReplay:
 
     def _resume(self, now: Now) -> None:
         """Apply a change of role that may have waited for the truncation, and continue."""
-        self.node.apply_role(self.partition, now)
+        self.partition.policy.takeover_changed(self.partition.log, now)
         self.on_changed(self.partition)
 
     def append(self, data: memoryview, now: Now) -> tuple[int, int]:

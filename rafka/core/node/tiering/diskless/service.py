@@ -128,7 +128,7 @@ class DisklessService:
         if partition.stored is None:
             self._tail_bytes.pop(partition, None)
             if is_here and partition.following is None:
-                node.apply_role(partition, now)
+                partition.policy.takeover_changed(partition.log, now)
         is_due = partition.stored is None and self._is_serving and self._is_named(partition)
         if replay is not None and not (is_due and replay.is_current):
             self.replays.pop(partition).close()
@@ -173,7 +173,7 @@ class DisklessService:
         on_doubt = bind(self.writer.add, partition)
         partition.stored = StoreCommits(replay.leader_epoch, partition.log.log_end_offset, on_doubt)
         self._tail_bytes[partition] = partition.log.size_bytes
-        self._node.apply_role(partition, now)
+        partition.policy.takeover_changed(partition.log, now)
         self._takeovers.wake()
 
     def _refused(self, piece: BundlePiece) -> None:
