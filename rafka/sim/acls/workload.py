@@ -102,7 +102,11 @@ class AclClients(WorkloadClients):
     def _read(
         self, user: str, name: str, _name: str, route: BrokerRoute, chance: RandomStream
     ) -> WorkloadScript:
-        """Wait at the end of a topic, in a session whose requests name it only when the offset has moved."""
+        """Fetch the topic `name` as `user`, always at its end.
+
+        The fetch session names the topic only when the offset has moved, so that a change of rights also meets
+        incremental fetches.
+        """
         route.client.principal = f"User:{user}"
         offset = 0
         while not self._shared.is_over:

@@ -74,7 +74,10 @@ class AuditClients(WorkloadClients):
             yield Wait(chance.below(500))
 
     def _use_one_connection(self, route: BrokerRoute, requests: int) -> WorkloadSubscript:
-        """Send requests without a pause, in which the connection could be replaced unnoticed."""
+        """Send requests on a new connection, and return the numbers of those that succeeded.
+
+        There is no pause between them, because the connection could be replaced unnoticed during one.
+        """
         succeeded: list[int] = []
         self._connections.append(succeeded)
         yield DropConnection()
@@ -93,6 +96,7 @@ class AuditClients(WorkloadClients):
             yield from self._read(route, verifier)
 
     def _check(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        """Send more requests after the faults, read the log until it has them, and check the earlier ones (AL2)."""
         verifier, final_requests = AuditVerifier(dict(self._heads)), set[int]()
         while len(final_requests) < 2 * self._shared.knobs.nodes:
             final_requests.update((yield from self._use_one_connection(route, 1)))
@@ -105,6 +109,7 @@ class AuditClients(WorkloadClients):
             yield from self._read(route, verifier)
         for numbers in self._connections:
             is_logged = [number in self._logged for number in numbers]
+            # A connection's logged requests must all come before its missing ones.
             if is_logged != sorted(is_logged, reverse=True):
                 raise Violation(
                     "AL2", f"request {numbers[is_logged.index(False)]} is missing, unlike a later one"

@@ -40,6 +40,7 @@ from rafka.sim.world.host import Host
 
 BY_PLAIN, BY_SCRAM = SaslCredentials("PLAIN", *USER), SaslCredentials(SCRAM, *USER)
 ROUNDING_MS = 2
+"""The margin for rounding when the time that a token has left is computed."""
 
 
 def node_on(host: Host) -> Node | None:
@@ -97,7 +98,7 @@ class LoginClient:
             yield from self._outlast(response.session_lifetime_ms, SESSION_MS)
 
     def bearer_token(self) -> WorkloadSubscript:
-        """Use a bearer token that expires soon, or just has. Return like `_outlast`."""
+        """Use a bearer token that expires soon, or has just expired. The result is that of `_use_token`."""
         expires_ms = self._wall_ms + self.chance.one_of(-1, 5, 200, 600)
         credentials = SaslCredentials("OAUTHBEARER", "", self.issuer.token(USER[0], expires_ms))
         return (yield from self._use_token(credentials, expires_ms))
@@ -171,6 +172,9 @@ class LoginClient:
         return None if response is None or response.error_code else credentials
 
     def _use_token(self, credentials: SaslCredentials, expires_ms: int) -> WorkloadSubscript:
+        """Log in with a token, and stay beyond its session. Return the result of `_outlast`, or None without a
+        login.
+        """
         process = self.host.process
         left_ms = expires_ms - self._wall_ms + ROUNDING_MS
         response = yield from self._log_in(credentials)

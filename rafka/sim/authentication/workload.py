@@ -95,6 +95,11 @@ class AuthenticationClients(WorkloadClients):
             yield DropConnection()
 
     def _outlast_tokens(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """Check at each broker that a fetch is answered although its token expires while it waits (AU5).
+
+        An attempt counts only if the session was long enough for the fetch to arrive, and the broker did not
+        restart.
+        """
         for host in self._world.hosts:
             lifetime_ms, is_answered, process = 0, False, None
             while lifetime_ms < AMPLE_MS or process is not host.process:

@@ -55,7 +55,11 @@ TOPICS: Final[dict[str, dict[str, str]]] = {
 
 
 def counted(number: int) -> tuple[bytes, bytes | None]:
-    """Return the key and value of a record. A few keys recur, and each of the others is deleted once."""
+    """Return the key and value of the record with a number.
+
+    Every third record overwrites one of four keys. The record after it has a new key, and the one after that is a
+    tombstone for an earlier such key.
+    """
     if number % 3 == 0:
         return b"often-%d" % (number % 4), b"%d" % number
     return (b"once-%d" % number, b"%d" % number) if number % 3 == 1 else (b"once-%d" % (number - 7), None)
@@ -123,6 +127,7 @@ class Counters:
         self.whole_reads += 1
 
     def _append(self, route: BrokerRoute, topic: str, producer_id: int) -> WorkloadScript:
+        """Write a topic's next record, and retry until it is acknowledged. Producer id -1 means no idempotence."""
         number, is_plain = self.acknowledged[topic], producer_id < 0
         batch = build_batch(
             [Record(*counted(number))],

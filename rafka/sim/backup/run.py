@@ -9,7 +9,9 @@ running.
        be unchanged
     5  the restored cluster must still have its tiered records when the origin's segments are gone
 
-A moment is the number of chain markers and points stored so far; it serves as the backup's clock.
+Each chain has a marker object in the store. A moment is the number of markers and points stored so far; it serves
+as the backup's clock. A restored cluster may borrow tiered segments, which means that it serves them from the
+origin's backup, and protects them by a pin object until it has copied them.
 """
 
 from collections.abc import Callable
@@ -108,6 +110,7 @@ class BackupRun(RestoreRun):
         self._clients.start("second-transactor", partial(self._transact, "txn-2"), 700)
 
     def _read_clocks(self) -> None:
+        """Tell the oracle up to which time points may have expired, by the most advanced clock of any host."""
         retention_ms = int(self._backup_settings[store.BACKUP_RETENTION])
         times = [
             host.process.now.wall - retention_ms for host in self.world.hosts if host.process is not None
@@ -167,7 +170,7 @@ class BackupRun(RestoreRun):
         self._await("the deletion of expired chains", lambda: not self.world.store.objects.keys() & expired)
 
     def _compare_unclean(self) -> None:
-        """A topic that may lose records is backed up as it is in the end."""
+        """Check that a topic which may lose records gets a restore point that equals one of its final replicas."""
         directory = f"{counters.UNCLEAN}-0"
 
         def records_on(files: DiskCopy) -> list[Record] | None:

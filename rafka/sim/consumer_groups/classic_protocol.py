@@ -67,6 +67,9 @@ class JoinScript:
         return None
 
     def _join(self) -> WorkloadScript:
+        """Join and sync. A cooperative member that has to give up partitions takes a while, and must then join
+        again.
+        """
         member = self.member
         if not self.is_cooperative:
             member.own(())
@@ -115,6 +118,7 @@ class JoinScript:
 
 def _assignments(joined: JoinGroupResponse) -> list[SyncGroupRequestAssignment]:
     """Assign ranges as the leader, but withhold the partitions that another member still owns."""
+    # The metadata begins with the two bytes of its version.
     subscriptions = {
         member.member_id: decode(ConsumerProtocolSubscription, 2, member.metadata[2:])
         for member in joined.members

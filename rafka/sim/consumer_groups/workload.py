@@ -99,6 +99,9 @@ class ConsumerGroupClients(WorkloadClients):
     def _come_and_go(
         self, client: str, name: str, route: BrokerRoute, chance: RandomStream
     ) -> WorkloadScript:
+        """Be one member after another. Each sends some heartbeats, sometimes sleeps past its session, and usually
+        leaves.
+        """
         for life in count():
             script = self._scripts[client] = self._next_member(client, f"{name}.{life}", route, chance)
             for _ in range(2 + chance.below(40)):
@@ -157,6 +160,7 @@ class ConsumerGroupClients(WorkloadClients):
     def _carry_on(
         self, script: HeartbeatScript | JoinScript, _name: str, route: BrokerRoute, chance: RandomStream
     ) -> WorkloadScript:
+        """Keep a member in the group after the faults, until `_audit` clears the scripts."""
         script.member.route = route
         while self._scripts:
             yield from script.step()

@@ -1,7 +1,8 @@
 """The simulator's workload for diskless topics: writers, readers, and an operator who trims, moves and deletes.
 
-Each client is a script: a generator that yields requests and receives the responses. `oracle.py` has the
-invariants, and defines bundles and extents.
+A diskless topic's records are durable in an object store. A broker first uploads the new batches of several
+partitions in one object, a bundle, and later again as extents, objects with a range of one partition's offsets.
+`oracle.py` has the invariants, and describes the four topics.
 """
 
 from collections.abc import Callable
@@ -163,6 +164,7 @@ class DisklessClients(WorkloadClients):
     def _batch(
         self, name: str, topic: str, chance: RandomStream, mark: bytes = b"", fields: Any = None
     ) -> bytes:
+        """Build a batch of unique values that begin with `mark`. `fields` has the producer's fields, if any."""
         shared = self._shared
         self._batches[topic] += 1
         time_ms = _FUTURE_MS + _TICK_MS * self._batches[topic]
@@ -256,6 +258,7 @@ class DisklessClients(WorkloadClients):
     # ---- the end -------------------------------------------------------------------------------------
 
     def _check_all(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """Check that each topic takes a write and can be read on another broker, and that the store is cleaned up."""
         until = self._world.time_ns + _PATIENCE_NS
         for topic in (*KEPT, TRIMMED):
             while (yield from self._append(route, topic, self._batch(name, topic, chance))) is None:

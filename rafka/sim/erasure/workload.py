@@ -1,7 +1,8 @@
 """The simulator's workload for erasure: clients write, read and erase keys, and an operator moves and trims topics.
 
-Each client is a script: a generator that yields requests and receives the responses. `oracle.py` has the
-invariants, and defines erasures and copies.
+An erasure removes all records of a key from a topic. Each place that holds the records, such as a replica, is a
+copy, and is reported as pending until it is done. A receipt is a signed proof that a record is at an offset.
+`oracle.py` has the invariants.
 """
 
 from collections.abc import Callable
@@ -194,6 +195,7 @@ class ErasureClients(WorkloadClients):
             yield Wait(100 + chance.below(900) + self._shared.rest_ms)
 
     def _learn_epoch(self, route: BrokerRoute, erasure: AskedErasure) -> WorkloadSubscript:
+        """Ask from which leader epoch an erasure applies. `count` is the topic's number of erasures, with this one."""
         response = yield from route.ask(
             DescribeErasuresRequest(topic=erasure.topic, list_from=erasure.count - 1)
         )
@@ -247,6 +249,7 @@ class ErasureClients(WorkloadClients):
     # ---- the end -------------------------------------------------------------------------------------
 
     def _check_all(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """Wait for all erasures, search the disks and the store, and check the other records and their receipts."""
         until = self._world.time_ns + _PATIENCE_NS
         self._oracle.search()
         # Only the latest erasure of each topic is awaited.

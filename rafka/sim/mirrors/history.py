@@ -16,6 +16,7 @@ from rafka.core.types import File
 from rafka.sim.world.disk import SimDisk
 
 _ABORT = bytes(4)
+"""The key of an abort marker."""
 
 
 class StoredRecord(NamedTuple):

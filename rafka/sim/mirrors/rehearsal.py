@@ -87,6 +87,7 @@ def rehearse(layout: MirrorLayout, round_trip_ms: int, cut_ms: int) -> Rehearsal
         )
         for topic in topics
     }
+    # Applications now write at the target. The writers run in the world, so no reference is needed.
     _Writers(target, layout)
     world.links.heal_all()
     world.start()

@@ -99,6 +99,7 @@ class MirrorRun:
         self._knobs = knobs.changed({"nodes": nodes})
         self._segment_bytes = min(knobs.segment_bytes, SEGMENT_BYTES_MAX)
         order = chance.fork("sizes")
+        # Choose the clusters with three nodes at random. The north is the least likely one.
         large = sorted(NAMES, key=lambda name: order.draw() + (name == "north") / 2)[: (nodes - 3) // 2]
         boots = {name: self._boots(name, 3 if name in large else 1, wrap) for name in NAMES}
         levels = levels_of(profile, chance.fork("levels"), nodes)
@@ -165,6 +166,8 @@ class MirrorRun:
         )
         round_trip_ms, bytes_per_s = links["east", "west"]
         response_bytes = min(fetch_bytes, self._segment_bytes)  # a fetch ends with its segment
+        # The link carries no more than its bandwidth, the mirror's limit, or one response per round trip. 0 is no
+        # limit.
         rates = bytes_per_s, limit, response_bytes * 1000 // round_trip_ms
         settings = {
             "refresh.interval.ms": interval_ms,
@@ -215,6 +218,7 @@ class MirrorRun:
         )
         if self._chance.fork("empty").happens(0.5):
             operator.delete_records(IDLE)
+        # The group MOVED gets offset 1 in the east, and then 2 in the west. The mirror must never move it back.
         east.admin("alter_group_offsets", MOVED, {BUSY: 1})
         operator.create_mirrors()
         operator.wait(lambda: "" if operator.history(west, BUSY).end > 2 else "nothing is copied")
@@ -227,6 +231,7 @@ class MirrorRun:
             )
 
     def _step(self, name: str, delay_ms: int) -> None:
+        """Have the operator take the step with a name, `delay_ms` after the faults have begun."""
         self._phase, world = name, self.world
         world.book.quiet = False
         for nemesis in self._nemeses.values():
@@ -280,6 +285,7 @@ class MirrorRun:
         return self._unequal_logs() or self._unequal_groups() or self._unequal_logs()
 
     def _unequal_logs(self) -> str:
+        """Describe the first replica that has not caught up with the cluster that takes the writes; "" if none."""
         operator = self._operator
         for partition in PLACES:
             last = operator.history(operator.writer, partition)
@@ -311,11 +317,13 @@ class MirrorRun:
         return ""
 
     def _unequal_groups(self) -> str:
+        """Describe the first mirror that has a problem, or lacks the group offsets of its source; "" if none."""
         operator = self._operator
         for site, source in operator.sources.items():
             status = site.status()
             mirror_offsets, source_offsets = (side.admin("group_offsets", READERS) for side in (site, source))
             is_reported = any(f"group {READERS} " in notice for notice in status.notices)
+            # An offset that is ahead at the mirror stays, if the mirror reports that.
             kept = {
                 partition
                 for partition, offset in source_offsets.items()

@@ -92,7 +92,7 @@ class OperatedCluster:
         self._poll_ms = poll_ms
 
     def run(self, make: Callable[..., Any], user: ClientUser[T], **settings: object) -> T:
-        """Run the user of a new client's machine, and return its result."""
+        """Make a client's state machine with `make`, run the application `user` on it, and return its result."""
         with closing(_Command(self, make, settings)) as command:
             return command.call(user)
 
@@ -118,7 +118,11 @@ class OperatedCluster:
         source: "OperatedCluster | None" = None,
         patience_ms: int = 20_000,
     ) -> T:
-        """Run a procedure with this cluster as its target."""
+        """Run a procedure of `rafka mirror` with this cluster as its target, and return its result.
+
+        A procedure yields visits, which are scripts to run at the target or the source, and pauses. It raises
+        TimedOut if it still pauses after `patience_ms`.
+        """
         until_ns = self.world.time_ns + patience_ms * MS
 
         def visit(step: Visit) -> object:

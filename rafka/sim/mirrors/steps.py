@@ -1,7 +1,12 @@
-"""What the operator of three clusters does to them, with the procedures of `rafka mirror`.
+"""What the simulated operator of three clusters does to them, with the procedures of `rafka mirror`.
 
-The east and the west take the writes in turn, and each follows the other meanwhile. The north always follows the same
-one, so it is the end of a chain or a second mirror. A command that fails is repeated, as a person would repeat it.
+The clusters are named east, west and north. The east and the west take the writes in turn, and each mirrors the
+other meanwhile. The north always mirrors the same one, so it is the end of a chain or a second mirror. A command
+that fails is repeated, as a person would repeat it.
+
+A promotion makes a mirror writable after it has copied everything, and a failover does so without waiting. A
+reversal then makes the former source a mirror: it rewinds (truncates) its logs to where the histories part, and
+saves the records that it cuts off.
 """
 
 from collections.abc import Callable

@@ -105,6 +105,7 @@ def work(actor: NativeActor) -> User:
     partitions = places_of(shared)
     credit = 100 if actor.is_last else chance.one_of(1, 4, 32)
     member = actor.machine.share(NATIVE_SHARE_GROUP, [partitions[0].topic], credit)
+    # The member that starts after the faults works until no record is left. The others stop when the faults do.
     while oracle.lacks(oracle.answered, list(map(str, partitions))) if actor.is_last else not shared.is_over:
         records = yield from actor.poll(member)
         for record in records:

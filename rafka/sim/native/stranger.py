@@ -59,6 +59,7 @@ class NativeStranger:
             yield from self._try("after its session")
 
     def _try(self, when: str, *before: str) -> User:
+        """Send the lines `before` and a command with the tag "x", and check that the command is refused."""
         command = self._chance.one_of(*_COMMANDS).format(next(iter(self._shared.topics)))
         self._terminal.say(*before, f"x {command}")
         answer = yield from self._terminal.hear("x ", "* x ")

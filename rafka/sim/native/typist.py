@@ -55,6 +55,7 @@ class NativeTypist:
         process = shared.process(f"{name}.{self._calls}")
         shared.ledger.sends(key, values)
         shared.note(process, "invoke", "send", [["send", key, value] for value in values])
+        # A literal is its length in braces, and then its bytes. The "+" says that they follow at once.
         literals = " ".join(f"{{{len(value) + 1}+}}\r\n{value}\0" for value in values)
         self._terminal.lines.clear()
         self._terminal.say(f"a1 APPEND {partition.topic}/{partition.partition} {literals}")
@@ -62,10 +63,11 @@ class NativeTypist:
         if not answer.startswith("a1 OK "):
             shared.note(process, "info", "send")
             return False
-        first, last, time, digits = answer.removesuffix("]").split()[3:]
+        # The answer ends with the first and the last offset, the time and the hash.
+        first, last, time, record_hash = answer.removesuffix("]").split()[3:]
         shared.note(
             process, "ok", "send", [["send", key, list(pair)] for pair in enumerate(values, int(first))]
         )
-        stored = Appended(partition.topic, partition.partition, int(first), int(last), int(time), digits)
+        stored = Appended(partition.topic, partition.partition, int(first), int(last), int(time), record_hash)
         self._oracle.acknowledged(stored, values, name)
         return True

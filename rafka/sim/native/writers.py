@@ -116,6 +116,7 @@ def race(actor: NativeActor) -> User:
 
 
 def _check_failure(actor: NativeActor, error: ClientError) -> None:
+    """Count a failed call. It is a violation unless it is a timeout of a client with a short timeout."""
     cause = error.cause if isinstance(error, MaybeStored) else error
     actor.shared.ledger.count(f"native: {type(error).__name__}")
     if actor.is_patient or not isinstance(cause, TimedOut):

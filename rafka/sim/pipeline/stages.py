@@ -134,6 +134,9 @@ class TransactionalStage:
             self._restart()
 
     def _input(self) -> list[tuple[int, bytes | None]]:
+        """Return the partition and the original value of each record to write. The source's records have no
+        original.
+        """
         chance, consumer = self._chance, self._consumer
         if consumer is None:
             return [(chance.below(PIPELINE_PARTITIONS), None) for _ in range(1 + chance.below(4))]

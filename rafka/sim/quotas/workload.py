@@ -28,6 +28,7 @@ _TOPIC: Final = "greedy"
 _BATCH: Final = bytes(build_batch([b"greedy"], timestamp=1))
 _BATCHES_PER_S: Final = 2
 _LOWEST: Final = {PRODUCER_BYTE_RATE: 1000, CONSUMER_BYTE_RATE: 2000, REQUEST_PERCENTAGE: 0.2}
+"""The lowest value of each quota."""
 HAS_QUOTAS: Final = Knob(
     "has_quotas", "Whether the clients are under quotas that keep changing.", default=False
 )
@@ -75,6 +76,9 @@ class QuotaClients(WorkloadClients):
             yield Wait(2000)
 
     def _measure(self, name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        """Produce as fast as the broker allows, and compare the rate of 12 throttled responses with the quota
+        (QU1).
+        """
         times: list[int] = []
         while len(times) < 12:
             yield from _until_done(
@@ -97,6 +101,7 @@ class QuotaClients(WorkloadClients):
 
 
 def _alteration(client_id: str | None, quotas: dict[str, float]) -> AlterClientQuotasRequest:
+    """Return the request that sets the quotas of a client id, or with None the defaults. 0 removes a quota."""
     ops = [OpData(key=key, value=quota, remove=not quota) for key, quota in quotas.items()]
     return AlterClientQuotasRequest(
         entries=[EntryData(entity=[EntityData(entity_type=CLIENT_ID, entity_name=client_id)], ops=ops)]

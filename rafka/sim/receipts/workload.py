@@ -1,8 +1,8 @@
 """The simulator's workload for receipts, which are signed proofs that a record is at an offset.
 
-Producers ask for receipts, an auditor checks that the hash trees only grow, and an operator trims, moves and
-reconfigures the topics. Each client is a script: a generator that yields requests and receives the responses.
-`oracle.py` has the invariants, and defines heads and consistency proofs.
+Each partition has a hash tree over its batches. A head is the tree's signed root at some size, and a consistency
+proof shows that a head extends an earlier one. Producers ask for receipts, an auditor checks that the trees only
+grow, and an operator trims, moves and reconfigures the topics. `oracle.py` has the invariants.
 """
 
 from collections.abc import Callable
@@ -155,6 +155,7 @@ class ReceiptClients(WorkloadClients):
             yield Wait(50 + chance.below(300) + self._shared.rest_ms)
 
     def _records(self, name: str, mark: bytes, chance: RandomStream) -> list[Record]:
+        """Return records whose values begin with `mark`. Without a mark, some are tombstones or have lasting keys."""
         records = []
         for _ in range(chance.one_of(1, 2, 5)):
             content = mark + self._shared.value(name).encode()
@@ -249,6 +250,7 @@ class ReceiptClients(WorkloadClients):
             yield Wait(chance.below(150))
 
     def _audit_all(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """After the faults, wait until the remaining records have receipts, and check the keys that have signed."""
         oracle, until = self._oracle, self._world.time_ns + _PATIENCE_NS
         while (yield from self._switch(route, "on")) is None:
             yield Wait(RETRY_MS)

@@ -69,7 +69,7 @@ class RestoreRun(ReplicatedRun):
         return super()._node_settings(number) | SETTINGS
 
     def turned(self, broker: MonitoredBroker) -> None:
-        """Leave a node to its own invariants."""
+        """Skip the checks of replication after a node's turn. The node still asserts its own invariants."""
 
     def _crashed(self, host: Host, how: str) -> None:
         """Skip the check of the replicas."""
@@ -95,6 +95,7 @@ class RestoreRun(ReplicatedRun):
         for key in KEYS:
             self._oracle.restored(key, replicas_of(backups, key), replicas_of(discarded, key))
         for host, files in zip(hosts, backups, strict=True):
+            # The file RESTORED tells the node that its data directory is a copy.
             host.disk.hold({**files, RESTORED: b""})
         self.ledger.count("backups restored")
         self._live(Era.AFTER_RESTORE)

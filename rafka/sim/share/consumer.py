@@ -33,6 +33,7 @@ def heartbeats(
         names = None if has_coordinator and epoch else [QUEUE]
         if not has_coordinator and not (yield from route.to_coordinator(SHARE_GROUP)):
             continue
+        # Member epoch -1 leaves the group.
         sent_epoch = -1 if epoch and chance.happens(0.03) else epoch
         response = yield from route.ask(
             ShareGroupHeartbeatRequest(
@@ -181,6 +182,7 @@ class _ScriptedSession:
         )
 
     def _take(self, result: Any, kinds: dict[QueuePlace, int], exchange: ShareExchange) -> None:
+        """Report one partition's confirmed acknowledgements and acquired records to the oracle, and update `held`."""
         oracle, code = self.queue.oracle, getattr(result, "acknowledge_error_code", result.error_code)
         if ErrorCode.UNKNOWN_SERVER_ERROR in (code, result.error_code):
             raise Violation("AP1", f"an assigned share partition answers {result}")

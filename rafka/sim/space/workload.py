@@ -175,6 +175,7 @@ class SpaceClients(WorkloadClients):
         return len(logs) - full < self._shared.knobs.min_isr and all(end > committed for end in ends)
 
     def _await_stable(self, route: BrokerRoute) -> WorkloadScript:
+        """Wait until the last stable offset has left 0, which shows that the open transaction has its marker."""
         latest = [ListOffsetsTopic(name=BULK, partitions=[ListOffsetsPartition(timestamp=-1)])]
         for _ in range(_PATIENCE_MS // _RETRY_MS):
             request = ListOffsetsRequest(replica_id=-1, isolation_level=1, topics=latest)
@@ -187,7 +188,11 @@ class SpaceClients(WorkloadClients):
     def _insist(
         self, route: BrokerRoute, topic: str | None, request: Message, version: int, invariant: str
     ) -> WorkloadSubscript:
-        """Repeat a request until it succeeds, and return the response."""
+        """Repeat a request until it succeeds, and return the response. If that takes too long, `invariant` is
+        broken.
+
+        The request goes to the leader of `topic`, or with None to the transaction coordinator.
+        """
         until = self._world.time_ns + _PATIENCE_MS * MS
         while not (response := (yield from _send(route, topic, request, version))):
             if self._world.time_ns > until:

@@ -88,6 +88,7 @@ class ScriptedStreamThread:
     def leave(self) -> WorkloadScript:
         """Stop all tasks and say so, once."""
         self._stop()
+        # Member epoch -1 leaves the group, and -2 says that a static member will return.
         yield from self.route.ask(self._request(-1 if self.instance_id is None else -2))
 
     def _stop(self) -> None:
@@ -112,6 +113,7 @@ class ScriptedStreamThread:
         return request
 
     def _take(self, response: StreamsGroupHeartbeatResponse, lease_end_ns: int) -> None:
+        """Apply a successful response. A member adopts a new assignment only sometimes, as if revoking took time."""
         view = self.view
         self.oracle.told_epoch(view, response.member_epoch)
         self._is_in_sync = response.active_tasks is None

@@ -147,6 +147,7 @@ class StretchRun(ReplicatedRun):
         super()._applied(number, image, is_news=is_news)
 
     def _acknowledged(self, key: str, end: int) -> None:
+        """Check that both sites have an acknowledged record on disk, unless there has been a limit (SI1)."""
         if self._limited:
             return
         self.ledger.count("SI1")
@@ -194,6 +195,7 @@ class StretchRun(ReplicatedRun):
         self.world.book.quiet = is_quiet or not self.nemesis.is_active
 
     def _core(self) -> list[Host]:
+        """Return the hosts that must make progress on their own after the faults: those of the site that is kept."""
         return self.sites[self._kept]
 
     def _check_core_liveness(self) -> None:

@@ -60,6 +60,7 @@ class ForkOracle:
         """
         parent, min_end = self.forks.get(fork.parent), fork.stable
         start = 0 if fork.parent == KEPT else first.start
+        # A fork of a fork starts where its parent's inherited offsets do.
         if parent is not None and parent.first is not None:
             start, min_end = parent.first.start, parent.first.stop if parent.is_doomed else min_end
         if first.stop < min_end or first.start != start:

@@ -1,7 +1,8 @@
 """The simulator's workload for tiered storage: writers, readers, and an operator.
 
-The operator trims, moves, forks and deletes topics, and switches their tiering on and off. Each client is a script:
-a generator that yields requests and receives the responses. `oracle.py` and `forks.py` have the invariants.
+The operator trims, moves, forks and deletes topics, and switches their tiering on and off. A fork is a new topic
+that begins with the records of its parent, and a receipt is a signed proof that a record is at an offset.
+`oracle.py` describes the topics; it and `forks.py` have the invariants.
 """
 
 from collections.abc import Callable
@@ -258,10 +259,14 @@ class TieringClients(WorkloadClients):
             self._oracle.searched(timestamp, offset)
 
     def _check_all(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """After the faults, move KEPT, read all topics and forks, and wait until the uploads and deletions are
+        done.
+        """
         until = self._world.time_ns + _PATIENCE_NS
         while not (metadata := (yield from route.to_leader(KEPT, 0))):
             yield from self._bear(Violation("TI1", f"{KEPT} has no leader"), until)
         knobs, replicas = self._shared.knobs, metadata.partitions[0].replica_nodes
+        # Prefer the nodes that have no replica yet.
         nodes = sorted(range(1, knobs.nodes + 1), key=replicas.__contains__)[: knobs.replicas]
         while violation := (yield from self._unmoved(route, nodes)):
             yield from self._bear(violation, until)

@@ -179,6 +179,7 @@ class ScriptedTransactor:
         self.shared.ledger.count("batches abandoned")
 
     def _end(self, transaction: SimulatedTransaction, *, is_whole: bool) -> WorkloadScript:
+        """Commit or abort, and perhaps keep requests of this transaction to send them late, during the next one."""
         transaction.may_commit = self.chance.happens(0.65) and is_whole
         was_fenced = self.oracle.is_fenced(self._id, self._epoch)
         request = EndTxnRequest(**self._identity, committed=transaction.may_commit)

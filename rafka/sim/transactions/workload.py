@@ -37,6 +37,7 @@ _PATIENCE_NS: Final = 45_000_000_000
 _SESSIONS: Final = "sessions"
 """A compacted topic of a cluster, whose replicas `oracles/compacted_replicas.py` compares."""
 _SESSIONS_OPEN: Final = 3
+"""The number of keys in that topic that are not deleted yet."""
 TRANSACTORS: Final = Knob(
     "transactors", "The transactional ids, which have topics and a consumer of their own."
 )

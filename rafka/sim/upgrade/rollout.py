@@ -33,9 +33,11 @@ from rafka.sim.world.host import Host
 PAUSE_MS: Final = 900
 """The longest pause between two restarts."""
 TURNING: Final = 0.15
+"""The probability that a step reverses the direction of the rollout."""
 KILLING: Final = 0.4
+"""The probability that a restart is a crash, and no clean shutdown."""
 FINALIZING: Final = 0.1
-"""The shares of steps that turn round, of restarts that kill, and of complete upgrades that are finalized."""
+"""The probability that a step finalizes an upgrade that is complete."""
 
 
 def is_serving(host: Host) -> bool:
@@ -94,6 +96,7 @@ class Rollout:
                 raise Violation("UP1", f"{host.name} has {name} before the upgrade is finalized")
 
     def _new_node(self, host: Host) -> Node | None:
+        """Return a host's node if it serves with today's release, or else None."""
         node = getattr(host.process and host.process.machine, "core", None)
         return node if isinstance(node, Node) and is_serving(host) else None
 
@@ -109,6 +112,7 @@ class Rollout:
         self.begin()
         self.check()
         hosts, chance, last = self._world.hosts, self._chance, self._restarting
+        # The last host does not run the version that is installed on it yet.
         if last is not None and (last in self.upgraded) != (self._new_node(last) is not None):
             self._restart(last)
         elif self._may_be_final:

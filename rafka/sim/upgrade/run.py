@@ -107,7 +107,7 @@ class _OutsideLedger(Ledger):
         return wanted
 
     def may_rewind(self, key: str, position: int) -> bool:
-        """Allow a reset behind a deletion: the next leader may not have heard of it, and starts earlier."""
+        """Allow a consumer to get deleted records again: a new leader may not have heard of the deletion."""
         return self.allows(REWIND_AFTER_DELETION, when=self.deletes or position < self.book(key).may_delete)
 
     def may_repeat(self, book: PartitionLedger, offset: int) -> bool:
@@ -159,7 +159,9 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
         Run._chaos(self)  # noqa: SLF001 – without the faults that look into nodes
 
     def _check_core_liveness(self) -> None:
-        """Skip the phase: without a view into nodes, nothing tells which partitions a core could lead."""
+        """Skip the phase in which a healthy majority must work alone. Its checks need the internals of today's
+        nodes.
+        """
 
     def _verify(self) -> None:
         self._end_rollout()
