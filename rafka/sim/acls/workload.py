@@ -2,6 +2,10 @@
 
 The users keep their connections open, so that changes hit existing connections and fetch sessions. `oracle.py` does
 the checking.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from collections.abc import Callable
@@ -94,7 +98,7 @@ class AclClients(WorkloadClients):
             while topic is not None and not self._shared.is_over:
                 topics = [TopicProduceData(name=user, topic_id=topic.topic_id, partition_data=data)]
                 request = ProduceRequest(acks=chance.one_of(1, -1), timeout_ms=500, topic_data=topics)
-                response = yield from route.ask(request, chance.one_of(3, 9, 13))
+                response = yield from route.ask(request, version=chance.one_of(3, 9, 13))
                 yield Wait(chance.one_of(1, RETRY_MS, 150))
                 if response is None or response.responses[0].partition_responses[0].error_code not in _STAY:
                     break
@@ -164,3 +168,4 @@ WORKLOAD: Final = Workload(
     settings=BROKER_SETTINGS,
     oracle=lambda count: AclOracle(count).watching,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -4,6 +4,10 @@ Nodes crash meanwhile. The invariants are:
 
     AL1  The log's hash chain verifies, and the log still has every record that an auditor has read.
     AL2  A crash loses only the last requests of a connection, and after the faults none is lost.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 import re
@@ -151,3 +155,4 @@ WORKLOAD: Final = Workload(
     clients=AuditClients,
     settings={"audit.log.enable": "true", **ACL_SETTINGS},
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -1,6 +1,10 @@
 """The simulator's workload for SASL: clients try all kinds of credentials, and OAuth keys arrive late.
 
 `client.py` has the scenarios and their invariants.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from collections.abc import Callable
@@ -106,9 +110,8 @@ class AuthenticationClients(WorkloadClients):
                 yield DropConnection()
                 yield Wait(AMPLE_MS)
                 process = host.process
-                lifetime_ms, is_answered = (
-                    yield from self._client_at(host, route, chance).bearer_token()
-                ) or (0, False)
+                outcome = yield from self._client_at(host, route, chance).bearer_token()
+                lifetime_ms, is_answered = outcome or (0, False)
             self._shared.ledger.count("AU5")
             if not is_answered:
                 raise Violation("AU5", f"{host.name} drops a fetch whose token expires while it waits")
@@ -134,3 +137,4 @@ WORKLOAD: Final = Workload(
     stream="logins",
     listeners=with_sasl_listener,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

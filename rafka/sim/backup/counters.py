@@ -109,7 +109,7 @@ class Counters:
             request = FetchRequest(
                 topics=[FetchTopic(topic=TIERED, partitions=[partition])], max_wait_ms=300, min_bytes=1
             )
-            response = (yield from route.to_leader(TIERED, 0)) and (yield from route.ask(request, 12))
+            response = (yield from route.to_leader(TIERED, 0)) and (yield from route.ask(request, version=12))
             data = response.responses[0].partitions[0] if response and response.responses else None
             if data is not None and data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
                 raise Violation("BK8", f"the restored {TIERED} lacks offset {offset}")
@@ -140,10 +140,11 @@ class Counters:
         while not self.is_over:
             if (yield from route.to_leader(topic, 0)):
                 response = yield from route.ask(
-                    ProduceRequest(acks=-1, timeout_ms=600, topic_data=[data]), 12
+                    ProduceRequest(acks=-1, timeout_ms=600, topic_data=[data]), version=12
                 )
                 if response and not response.responses[0].partition_responses[0].error_code:
-                    self.acknowledged[topic] += not self.is_over
+                    if not self.is_over:
+                        self.acknowledged[topic] += 1
                     return
                 yield Wait(RETRY_MS)
 
@@ -154,7 +155,7 @@ class Counters:
             group_id=GROUP, topics=[OffsetCommitRequestTopic(name=READ, partitions=partitions)]
         )
         if (yield from route.to_coordinator(GROUP)) and not self.is_over:
-            response = yield from route.ask(request, 8)
+            response = yield from route.ask(request, version=8)
             self.has_offset |= bool(response) and not response.topics[0].partitions[0].error_code
 
     def _trim(self, route: BrokerRoute, offset: int) -> WorkloadScript:

@@ -94,9 +94,8 @@ class BackupRun(RestoreRun):
         self._tiers_late = bool(segment_bytes) and chance.happens(0.6)
         """Whether TIERED becomes tiered only with the restore."""
         self._counters = Counters()
-        for (
-            host
-        ) in self.world.hosts:  # a start takes the age of a producer with old timestamps from its segment
+        # A starting broker takes the age of a producer with old timestamps from its segment's modification time.
+        for host in self.world.hosts:
             host.disk.wall_ms = lambda: WALL_MS + self.world.time_ns // MS
         super()._begin()
         self._backups = BackupOracle(self.world.store, self._oracle, self._counters)
@@ -106,8 +105,8 @@ class BackupRun(RestoreRun):
         self._clients.start("backup-operator", self._enable)
         self.world.run(limit_ms=SETTLE_MS)
         for topics in _WRITTEN_TOGETHER:
-            self._clients.start(f"counter-{topics[0]}", partial(self._counters.count, topics), 700)
-        self._clients.start("second-transactor", partial(self._transact, "txn-2"), 700)
+            self._clients.start(f"counter-{topics[0]}", partial(self._counters.count, topics), timeout_ms=700)
+        self._clients.start("second-transactor", partial(self._transact, "txn-2"), timeout_ms=700)
 
     def _read_clocks(self) -> None:
         """Tell the oracle up to which time points may have expired, by the most advanced clock of any host."""
@@ -133,7 +132,7 @@ class BackupRun(RestoreRun):
         self._await("the store to be idle", lambda: not self.world.store.in_flight)
         origin = self._backups.origin = dict(self.world.store.objects)
         read_tiered = partial(self._counters.read_restored, self._restore(first_moment))
-        self._clients.start("first-reader", read_tiered, 700)
+        self._clients.start("first-reader", read_tiered, timeout_ms=700)
         self._clients.start("backup-operator", self._enable)
         self._live(Era.AFTER_RESTORE)
         self.shared.rest_ms = 300
@@ -144,7 +143,7 @@ class BackupRun(RestoreRun):
             raise Violation("BK7", f"the restored cluster has changed {changed[0]}")
         self.ledger.count("BK7", len(origin))
         self._backups.lose_segments()
-        self._clients.start("last-reader", read_tiered, 700)
+        self._clients.start("last-reader", read_tiered, timeout_ms=700)
         self._await("its own copy of a tiered topic", lambda: self._counters.whole_reads > 1, "BK8")
 
     def _await(self, what: str, is_done: Callable[[], object], promise: str = "BK6") -> None:
@@ -217,7 +216,7 @@ class BackupRun(RestoreRun):
             raise Violation("BK5", "expiry has left no recent restore point")
         point, brokers = chance.one_of(*usable), [host.number for host in hosts]
         discarded, disks = [host.disk.copy() for host in hosts], []
-        borrower = b"restored" * chance.happens(0.8)
+        borrower = b"restored" if chance.happens(0.8) else b""  # without a name, no segment is borrowed
         for host in hosts:
             restoration, files = self._backups.restore(point, host.number, brokers, borrower=borrower)
             voters = self._first_voters if len(hosts) > 1 else NO_VOTERS

@@ -43,3 +43,4 @@ WORKLOAD: Final = Workload(
     run=_backup_run,
     is_in_all=False,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

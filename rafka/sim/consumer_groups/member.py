@@ -84,7 +84,9 @@ class PartitionOwner:
         ledger = self.oracle.shared.ledger
         (topic, index), since = self.chance.one_of(*sorted(self.owned)), ledger.instant()
         request_topic = OffsetFetchRequestTopic(name=topic, partition_indexes=[index])
-        fetched = yield from self.route.ask(OffsetFetchRequest(group_id=GROUP_ID, topics=[request_topic]), 7)
+        fetched = yield from self.route.ask(
+            OffsetFetchRequest(group_id=GROUP_ID, topics=[request_topic]), version=7
+        )
         if (
             not fetched
             or any(error_codes(fetched))
@@ -119,7 +121,7 @@ class PartitionOwner:
             topics=[OffsetCommitRequestTopic(name=topic, partitions=[request_partition])],
         )
         attempts = ledger.commits(GROUP_ID, {key: offset}, epoch)
-        response = yield from self.route.ask(request, 9)
+        response = yield from self.route.ask(request, version=9)
         code = response and response.topics[0].partitions[0].error_code
         if code == ErrorCode.NONE:
             ledger.committed(attempts)

@@ -1,7 +1,11 @@
 """The simulator's workload for consumer groups: members of both protocols come and go while topics grow.
 
-After the faults the members carry on, and must share out all partitions: at once, after a topic has grown, and
-after a new topic has matched a pattern. `oracle.py` has the invariants that hold throughout.
+After the faults the members carry on, and must share out all partitions: at once, after a topic has grown, and after
+a new topic has matched a pattern. `oracle.py` has the invariants that hold throughout.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from collections.abc import Callable
@@ -222,3 +226,4 @@ WORKLOAD: Final = Workload(
     settings=BROKER_SETTINGS,
     stream="consumers",
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -3,12 +3,17 @@
 A diskless topic's records are durable in an object store. A broker first uploads the new batches of several
 partitions in one object, a bundle, and later again as extents, objects with a range of one partition's offsets.
 `oracle.py` has the invariants, and describes the four topics.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+from rafka.client.group.requests import TRANSACTION_KEY
 from rafka.core.api.end_txn_request import EndTxnRequest
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
@@ -93,7 +98,10 @@ class DisklessClients(WorkloadClients):
             scripts["dl-mover"] = self._move
         if not self._shared.ledger.allows(UNSYNCED_TRANSACTIONS, when=knobs.flush_os):
             scripts |= {"dl-transactor": self._transact, "dl-repeater": self._repeat}
-        return {name: partial(self._clients.start, name, script, 900) for name, script in scripts.items()}
+        return {
+            name: partial(self._clients.start, name, script, timeout_ms=900)
+            for name, script in scripts.items()
+        }
 
     def drain(self) -> None:
         """Start the client that moves and reads everything, and waits for the store to be tidy."""
@@ -102,7 +110,7 @@ class DisklessClients(WorkloadClients):
     def _set_up(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not (yield from route.to_leader(BRIEF, 0)):
             yield from route.ask(creation(_TOPICS, *_TOPICS))
-        while not (yield from route.to_coordinator(FIRST, 1)):
+        while not (yield from route.to_coordinator(FIRST, TRANSACTION_KEY)):
             yield Wait(RETRY_MS)
         while (yield from self._append(route, FIRST, self._batch(name, FIRST, chance))) is None:
             yield Wait(RETRY_MS)
@@ -128,7 +136,7 @@ class DisklessClients(WorkloadClients):
             if self._repeats and chance.happens(0.6):
                 yield from self._append(route, *chance.one_of(self._repeats[-1], *self._repeats))
                 continue
-            granted = yield from route.ask(InitProducerIdRequest(transactional_id=None), 4)
+            granted = yield from route.ask(InitProducerIdRequest(transactional_id=None), version=4)
             if granted and not granted.error_code:
                 topic = chance.one_of(*KEPT, TRIMMED)
                 fields = {"producer_id": granted.producer_id, "producer_epoch": 0, "base_sequence": 0}
@@ -138,7 +146,9 @@ class DisklessClients(WorkloadClients):
     def _transact(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
             request = InitProducerIdRequest(transactional_id=FIRST, transaction_timeout_ms=2500)
-            granted = (yield from route.to_coordinator(FIRST, 1)) and (yield from route.ask(request, 5))
+            granted = (yield from route.to_coordinator(FIRST, TRANSACTION_KEY)) and (
+                yield from route.ask(request, version=5)
+            )
             if granted and not granted.error_code:
                 producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
                 yield from self._run_transaction(name, route, chance, producer)
@@ -157,7 +167,9 @@ class DisklessClients(WorkloadClients):
             values += [self._oracle.records[topic][offset].value] if topic in KEPT else []
         yield Wait(chance.one_of(0, 100, 700))
         request = EndTxnRequest(transactional_id=FIRST, committed=commits, **producer)
-        ended = (yield from route.to_coordinator(FIRST, 1)) and (yield from route.ask(request, 5))
+        ended = (yield from route.to_coordinator(FIRST, TRANSACTION_KEY)) and (
+            yield from route.ask(request, version=5)
+        )
         if commits and ended and not ended.error_code:
             self._oracle.committed.update(values)
 
@@ -215,7 +227,7 @@ class DisklessClients(WorkloadClients):
         topics = [FetchTopic(topic=topic, partitions=[partition])]
         is_kept = topic in KEPT and offset in self._oracle.records[topic]  # before the fetch is sent
         response = yield from route.ask(
-            FetchRequest(topics=topics, max_wait_ms=300, min_bytes=1, isolation_level=isolation), 12
+            FetchRequest(topics=topics, max_wait_ms=300, min_bytes=1, isolation_level=isolation), version=12
         )
         if not response:
             return None
@@ -262,42 +274,41 @@ class DisklessClients(WorkloadClients):
         until = self._world.time_ns + _PATIENCE_NS
         for topic in (*KEPT, TRIMMED):
             while (yield from self._append(route, topic, self._batch(name, topic, chance))) is None:
-                yield from self._bear(Violation("DL8", f"{topic} takes no write"), until)
+                yield from self._pause_or_raise(Violation("DL8", f"{topic} takes no write"), until)
             metadata = yield from route.to_leader(topic, 0)
             leader = metadata.partitions[0].leader_id if metadata else 0
             yield from route.ask(moves(topic, [leader % self._shared.knobs.nodes + 1])[0])
-            while violation := (yield from self._unread(route, topic, chance)):
-                yield from self._bear(violation, until)
+            while violation := (yield from self._check_readable(route, topic, chance)):
+                yield from self._pause_or_raise(violation, until)
         self._oracle.all_read()
         for topic, batch in self._repeats[:: 1 + len(self._repeats) // _SAMPLES]:
             yield from self._append(route, topic, batch)
         while violation := next(self._oracle.unsettled(), None):
-            yield from self._bear(violation, until)
+            yield from self._pause_or_raise(violation, until)
         self._shared.ledger.count("DL7", len(self._world.store.names))
         self._shared.ledger.count("DL8")
 
-    def _bear(self, violation: Violation, until: int) -> WorkloadSubscript:
+    def _pause_or_raise(self, violation: Violation, until: int) -> WorkloadSubscript:
         """Pause before another attempt, or raise the violation if the deadline has passed."""
         if self._world.time_ns > until:
             raise violation
         yield Wait(300)
 
-    def _unread(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:
+    def _check_readable(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:
         """Read a whole topic, in which no transaction may be open. Return a Violation if that fails, else None."""
         offset = start = (yield from route.to_leader(topic, 0)) and (
             yield from listed(route, topic, EARLIEST)
         )
         end = None if start is None else (yield from listed(route, topic, LATEST))
-        if end is None or (yield from listed(route, topic, LATEST, 1)) != end:
+        if end is None or (yield from listed(route, topic, LATEST, isolation=1)) != end:
             return Violation("DL8", f"{topic} does not list its offsets, or has an open transaction")
         self._oracle.started(topic, start)
         self._oracle.ended(topic, start, end)
         empty_fetches = 0
         while offset < end:
             next_offset = yield from self._fetch(route, topic, offset, chance, 1)
-            empty_fetches = (
-                empty_fetches + 1 if next_offset == offset else 0
-            )  # the store may take longer than a fetch waits
+            # A few fetches may be empty, because the store may take longer than a fetch waits.
+            empty_fetches = empty_fetches + 1 if next_offset == offset else 0
             if next_offset is None or empty_fetches > _EMPTY_FETCHES_MAX:
                 return Violation("DL8", f"{topic} cannot be read at offset {offset} of {start} to {end}")
             offset = next_offset
@@ -332,3 +343,4 @@ WORKLOAD: Final = Workload(
     clients=DisklessClients,
     settings=BROKER_SETTINGS,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

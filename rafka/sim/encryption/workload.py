@@ -1,6 +1,10 @@
 """The simulator's workload for encryption: an operator keeps rotating the keys of the other clients' topics.
 
 `oracle.py` checks what the brokers write meanwhile.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from collections.abc import Callable
@@ -71,3 +75,4 @@ WORKLOAD: Final = Workload(
     oracle=lambda count: EncryptionOracle(count).watching,
     read_segment=decrypted_segment,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -1,8 +1,12 @@
 """The simulator's workload for erasure: clients write, read and erase keys, and an operator moves and trims topics.
 
-An erasure removes all records of a key from a topic. Each place that holds the records, such as a replica, is a
-copy, and is reported as pending until it is done. A receipt is a signed proof that a record is at an offset.
-`oracle.py` has the invariants.
+An erasure removes all records of a key from a topic. Each place that holds the records, such as a replica, is a copy,
+and is reported as pending until it is done. A receipt is a signed proof that a record is at an offset. `oracle.py`
+has the invariants.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from collections.abc import Callable
@@ -10,6 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 from rafka.client.erasure import copies_of
+from rafka.client.group.requests import TRANSACTION_KEY
 from rafka.client.receipts import parse_document
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.delete_records_request import (
@@ -93,7 +98,10 @@ class ErasureClients(WorkloadClients):
         scripts |= {f"er-eraser-{number}": self._erase for number in range(self._shared.knobs[ERASERS])}
         if not self._shared.knobs.flush_os:  # otherwise a coordinator may grant an epoch twice
             scripts["er-transactor"] = self._transact
-        return {name: partial(self._clients.start, name, script, 900) for name, script in scripts.items()}
+        return {
+            name: partial(self._clients.start, name, script, timeout_ms=900)
+            for name, script in scripts.items()
+        }
 
     def drain(self) -> None:
         """Start the client that waits for all erasures, and reads everything."""
@@ -105,7 +113,7 @@ class ErasureClients(WorkloadClients):
                 yield from route.ask(_creation())
             for _ in range(4):
                 yield from self._append(route, topic, chance)
-        while not (yield from route.to_coordinator(KEPT, 1)):
+        while not (yield from route.to_coordinator(KEPT, TRANSACTION_KEY)):
             yield Wait(RETRY_MS)
         for _ in range(8 if (yield from route.to_leader(TIERED, 0)) else 0):
             yield from self._append(route, TIERED, chance)
@@ -123,15 +131,17 @@ class ErasureClients(WorkloadClients):
     def _transact(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
             request = InitProducerIdRequest(transactional_id=KEPT, transaction_timeout_ms=1200)
-            granted = (yield from route.to_coordinator(KEPT, 1)) and (yield from route.ask(request, 5))
+            granted = (yield from route.to_coordinator(KEPT, TRANSACTION_KEY)) and (
+                yield from route.ask(request, version=5)
+            )
             topic = chance.one_of(KEPT, COMPACTED)
             if granted and not granted.error_code and (yield from route.to_leader(topic, 0)):
                 producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
                 yield from self._append(route, topic, chance, transactional=True, base_sequence=0, **producer)
                 yield Wait(chance.one_of(0, 100, 500))
-                if (yield from route.to_coordinator(KEPT, 1)):
+                if (yield from route.to_coordinator(KEPT, TRANSACTION_KEY)):
                     end = EndTxnRequest(transactional_id=KEPT, committed=chance.happens(0.5), **producer)
-                    yield from route.ask(end, 5)
+                    yield from route.ask(end, version=5)
             yield Wait(100 + chance.below(500) + self._shared.rest_ms)
 
     def _append(
@@ -153,9 +163,11 @@ class ErasureClients(WorkloadClients):
         while not self._shared.is_over:
             yield Wait(chance.below(150) + self._shared.rest_ms)
             recent = [erasure.topic for erasure in self._oracle.asked[-2:]]
-            yield from self._unread(route, chance.one_of(*_TOPICS, *recent, *recent), chance, fetches=5)
+            yield from self._check_readable(
+                route, chance.one_of(*_TOPICS, *recent, *recent), chance, fetches=5
+            )
 
-    def _unread(
+    def _check_readable(
         self, route: BrokerRoute, topic: str, chance: RandomStream, fetches: int
     ) -> WorkloadSubscript:
         """Read a topic from its start in at most `fetches` fetches. Return a Violation if the end is not reached."""
@@ -172,7 +184,7 @@ class ErasureClients(WorkloadClients):
             request = FetchRequest(
                 topics=[FetchTopic(topic=topic, partitions=[partition])], max_wait_ms=300, min_bytes=1
             )
-            response = yield from route.ask(request, 12)
+            response = yield from route.ask(request, version=12)
             if not response or (data := response.responses[0].partitions[0]).error_code:
                 break
             offset = self._oracle.fetched(topic, offset, epoch, data)
@@ -208,9 +220,9 @@ class ErasureClients(WorkloadClients):
             if waiting := [
                 erasure for erasure in self._oracle.asked if erasure.count and not erasure.is_done
             ]:
-                yield from self._unfinished(route, chance.one_of(*waiting), chance)
+                yield from self._check_erased(route, chance.one_of(*waiting), chance)
 
-    def _unfinished(
+    def _check_erased(
         self, route: BrokerRoute, erasure: AskedErasure, chance: RandomStream
     ) -> WorkloadSubscript:
         """Ask every broker about an erasure. Return a Violation while a copy is pending, else mark it as done."""
@@ -253,25 +265,23 @@ class ErasureClients(WorkloadClients):
         until = self._world.time_ns + _PATIENCE_NS
         self._oracle.search()
         # Only the latest erasure of each topic is awaited.
-        for erasure in {
-            candidate.topic: candidate
-            for candidate in sorted(self._oracle.asked, key=lambda candidate: candidate.count)
-        }.values():
-            while erasure.count and (violation := (yield from self._unfinished(route, erasure, chance))):
+        by_count = sorted(self._oracle.asked, key=lambda candidate: candidate.count)
+        for erasure in {candidate.topic: candidate for candidate in by_count}.values():
+            while erasure.count and (violation := (yield from self._check_erased(route, erasure, chance))):
                 self._remove_named(str(violation))
-                yield from self._bear(violation, until)
+                yield from self._pause_or_raise(violation, until)
         for erasure in self._oracle.asked:
             erasure.is_done = erasure.count > 0
         while violation := self._oracle.late_object():
-            yield from self._bear(violation, until)
+            yield from self._pause_or_raise(violation, until)
         self._oracle.search()
         for topic in _TOPICS:
-            while violation := (yield from self._unread(route, topic, chance, fetches=1000)):
-                yield from self._bear(violation, until)
+            while violation := (yield from self._check_readable(route, topic, chance, fetches=1000)):
+                yield from self._pause_or_raise(violation, until)
         kept = list(self._oracle.kept[KEPT].values())
         for record in kept[:: 1 + len(kept) // _SAMPLES]:
-            while violation := (yield from self._unproved(route, record)):
-                yield from self._bear(violation, until)
+            while violation := (yield from self._check_receipt(route, record)):
+                yield from self._pause_or_raise(violation, until)
 
     def _remove_named(self, report: str) -> None:
         """Do as a report tells an operator: remove a stray directory, or a copy that a power failure has torn."""
@@ -281,13 +291,13 @@ class ErasureClients(WorkloadClients):
                 if (top.endswith(STRAY) and top in report) or (name and f" {name} cannot be read" in report):
                     host.disk.perform(Unlink(File(name)))
 
-    def _bear(self, violation: Violation, until: int) -> WorkloadSubscript:
+    def _pause_or_raise(self, violation: Violation, until: int) -> WorkloadSubscript:
         """Pause before another attempt, or raise the violation if the deadline has passed."""
         if self._world.time_ns > until:
             raise violation
         yield Wait(300)
 
-    def _unproved(self, route: BrokerRoute, record: Record) -> WorkloadSubscript:
+    def _check_receipt(self, route: BrokerRoute, record: Record) -> WorkloadSubscript:
         """Request a record's receipt. Return a Violation unless it is right, or the record was aborted."""
         request = proof_request(ProofKind.RECEIPT, (KEPT, 0), wait_ms=500, offset=record.offset)
         response = (yield from route.to_leader(KEPT, 0)) and (yield from route.ask(request))
@@ -339,3 +349,4 @@ WORKLOAD: Final = Workload(
     clients=ErasureClients,
     settings=BROKER_SETTINGS,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -80,7 +80,7 @@ class ClusterApplications:
             if not (yield from route.to_leader(*partition)):
                 continue
             if response := (
-                yield from route.ask(ProduceRequest(acks=-1, timeout_ms=600, topic_data=topics), 12)
+                yield from route.ask(ProduceRequest(acks=-1, timeout_ms=600, topic_data=topics), version=12)
             ):
                 result = response.responses[0].partition_responses[0]
                 if not result.error_code:
@@ -121,7 +121,9 @@ class ClusterApplications:
                     committed_leader_epoch=last.header.leader_epoch,
                 )
                 topics = [OffsetCommitRequestTopic(name=JOURNAL, partitions=[entry])]
-                yield from route.ask(OffsetCommitRequest(group_id=READERS, topics=topics), NAMES_VERSION)
+                yield from route.ask(
+                    OffsetCommitRequest(group_id=READERS, topics=topics), version=NAMES_VERSION
+                )
 
     def watch(
         self,
@@ -141,7 +143,7 @@ class ClusterApplications:
             yield Wait(chance.one_of(POLL_MS / 2, POLL_MS))
             if not (is_connected or (yield from route.to_coordinator(READERS))):
                 continue
-            response = yield from route.ask(request, NAMES_VERSION)
+            response = yield from route.ask(request, version=NAMES_VERSION)
             is_connected = response is not None and not any(
                 group_entry.error_code for group_entry in response.groups
             )

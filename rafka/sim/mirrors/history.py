@@ -68,10 +68,8 @@ def stored_batches(log: Log, disk: SimDisk, start: int, end: int) -> Iterator[St
     skipped = sum(segment.base_offset <= start for segment in log.segments[1:])
     for segment in log.segments[skipped:]:
         # The disk has renamed a compacted segment before the log hears of it.
-        inode, position = (
-            disk.files.get(segment.file) or disk.files.get(File(segment.file.removesuffix(".swap"))),
-            0,
-        )
+        inode = disk.files.get(segment.file) or disk.files.get(File(segment.file.removesuffix(".swap")))
+        position = 0
         data = b"" if inode is None else bytes(inode.data)
         while position + HEADER_BYTES <= len(data) and start < end:
             header = Header(data, position)

@@ -174,9 +174,8 @@ class MirrorRun:
             "fetch.max.bytes": fetch_bytes,
             "bytes.per.second": limit,
         }
-        return {key: str(number) for key, number in settings.items()}, min(
-            filter(None, rates)
-        ) <= THIN_BYTES_PER_S
+        is_thin = min(filter(None, rates)) <= THIN_BYTES_PER_S
+        return {key: str(number) for key, number in settings.items()}, is_thin
 
     def outcome(self) -> Outcome:
         """Run all phases, and return the outcome."""

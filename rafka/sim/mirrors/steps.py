@@ -206,10 +206,10 @@ class MirrorOperator:
         self.end_writes(self.standby)
         procedure = partial(reverse, MIRROR, self._following(self.writer), (), Compression())
         self.insist("reverse", lambda: self.standby.drive(procedure(), self.writer, PATIENCE_MS))
-        self.wait(self._is_rewinding)
+        self.wait(self._awaits_rewind)
         self.rewinds_ended()
 
-    def _is_rewinding(self) -> str:
+    def _awaits_rewind(self) -> str:
         """Return a reason to wait while the standby is still being truncated, else "".
 
         A repeated `reverse` command does not wait for the truncation that its first attempt began.
@@ -289,7 +289,7 @@ class MirrorOperator:
         for cluster in self.sources:
             if self._chance.happens(0.5):
                 self._restart(cluster)
-            self.wait(partial(self._is_unaware, cluster))
+            self.wait(partial(self._awaits_report, cluster))
             self._delete(cluster)
         self.wait(self._lacks_topic)
         self.wait(self._has_old_topic)
@@ -304,7 +304,7 @@ class MirrorOperator:
         self.insist("deleting a topic", partial(cluster.script, delete_by_id, topic_id))
         self._deleted.add(topic_id)
 
-    def _is_unaware(self, cluster: OperatedCluster) -> str:
+    def _awaits_report(self, cluster: OperatedCluster) -> str:
         """Return a reason to wait until a mirror reports that its source's topic was recreated, then ""."""
         partitions = (partition for topic, partition in cluster.status().followed if topic.name == JOURNAL)
         is_told = any(

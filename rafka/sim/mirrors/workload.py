@@ -37,3 +37,4 @@ WORKLOAD: Final = Workload(
     run=_mirror_run,
     is_in_all=False,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

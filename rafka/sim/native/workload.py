@@ -117,7 +117,7 @@ class NativeClients(WorkloadClients):
                 factories[f"native-{role}-{number}"] = partial(self._start, role, number)
         transact = partial(sparse_writers.transact, self._shared, self._sparse)
         for name in (f"native-transactor-{number}" for number in range(count)):
-            factories[name] = partial(self._transactors.start, name, transact, 900)
+            factories[name] = partial(self._transactors.start, name, transact, timeout_ms=900)
         for name in (f"native-typist-{number}" for number in range(2 * count)):
             factories[name] = partial(self._start_typist, name)
         return factories
@@ -189,3 +189,4 @@ WORKLOAD: Final = Workload(
     settings=PIPELINE_SETTINGS,
     listeners=with_native_listeners,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

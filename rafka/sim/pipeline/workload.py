@@ -173,3 +173,4 @@ WORKLOAD: Final = Workload(
     clients=PipelineClients,
     settings=BROKER_SETTINGS,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -89,9 +89,8 @@ class Prober:
                 self._cases += [(api, version) for version in api.request.VERSIONS]
         topic = CreatableTopic(name=NAME, num_partitions=1, replication_factor=self._shared.knobs.replicas)
         while self._topic_id == ZERO_UUID and role == "broker":
-            keys = enumerate(
-                [NAME, NAME, f"{NAME}:{'A' * 22}:0"]
-            )  # a group, a transaction, a share partition
+            # The key types 0, 1 and 2: a group, a transaction and a share partition.
+            keys = enumerate([NAME, NAME, f"{NAME}:{'A' * 22}:0"])
             finds = [FindCoordinatorRequest(key_type=kind, coordinator_keys=[key]) for kind, key in keys]
             yield [CreateTopicsRequest(topics=[topic]), *finds]
             self._topic_id = (yield from ask(*ask_for([NAME]))).topics[0].topic_id
@@ -100,7 +99,8 @@ class Prober:
         while not self._shared.is_over:
             api, version = self._chance.one_of(*self._cases)
             request = self._request(api, version, self._chance.one_of(*INVALID_SHARES))
-            # It would be obeyed, and count as an older node, beside which logs are not compared (docs/guarantees.md).
+            # A registration would be obeyed, and would count as a node of an older release. With such a node,
+            # elections do not compare the replicas' logs (docs/guarantees.md).
             if api.name != "ControllerRegistration":
                 yield from self._send(api, version, request)
             yield Wait(PAUSE_MS)

@@ -159,9 +159,8 @@ class RequestBuilder:
             return None
         if not field.is_array:
             return self._invalid_element(field)
-        return [self._invalid_element(field) for _ in range(self._chance.below(3))] * self._chance.one_of(
-            1, 2
-        )
+        elements = [self._invalid_element(field) for _ in range(self._chance.below(3))]
+        return elements * self._chance.one_of(1, 2)  # perhaps with each element twice
 
     def _invalid_element(self, field: Field) -> object:
         if field.struct is not None:

@@ -66,3 +66,4 @@ WORKLOAD: Final = Workload(
     clients=ProtocolClients,
     settings=BROKER_SETTINGS,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

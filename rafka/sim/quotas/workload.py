@@ -3,6 +3,10 @@
 The invariants of those clients must hold even while the broker mutes them. One invariant is added:
 
     QU1  After the faults, a producer that ignores throttle times gets its quota within 10 %.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from collections.abc import Callable
@@ -121,3 +125,4 @@ WORKLOAD: Final = Workload(
     },
     clients=QuotaClients,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -3,6 +3,10 @@
 Each partition has a hash tree over its batches. A head is the tree's signed root at some size, and a consistency
 proof shows that a head extends an earlier one. Producers ask for receipts, an auditor checks that the trees only
 grow, and an operator trims, moves and reconfigures the topics. `oracle.py` has the invariants.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from collections.abc import Callable
@@ -10,6 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 from rafka.client.consumer.completed_fetch import records_from
+from rafka.client.group.requests import TRANSACTION_KEY
 from rafka.client.receipts import parse_document, trusted_keys
 from rafka.core.api.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequest,
@@ -98,7 +103,10 @@ class ReceiptClients(WorkloadClients):
         scripts |= {f"re-producer-{number}": self._produce for number in range(knobs[PROVERS])}
         if not self._shared.ledger.allows(UNSYNCED_TRANSACTIONS, when=knobs.flush_os):
             scripts["re-transactor"] = self._transact
-        return {name: partial(self._clients.start, name, script, 900) for name, script in scripts.items()}
+        return {
+            name: partial(self._clients.start, name, script, timeout_ms=900)
+            for name, script in scripts.items()
+        }
 
     def drain(self) -> None:
         """Start the client that asks for the receipts of the records that remain."""
@@ -116,7 +124,7 @@ class ReceiptClients(WorkloadClients):
         ]
         while not (yield from route.to_leader(UNCLEAN, 0)):
             yield from route.ask(CreateTopicsRequest(topics=topics, timeout_ms=1000))
-        while not (yield from route.to_coordinator(COMPACTED, 1)):
+        while not (yield from route.to_coordinator(COMPACTED, TRANSACTION_KEY)):
             yield Wait(RETRY_MS)
 
     # ---- producers -----------------------------------------------------------------------------------
@@ -138,7 +146,9 @@ class ReceiptClients(WorkloadClients):
     def _transact(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
             request = InitProducerIdRequest(transactional_id=COMPACTED, transaction_timeout_ms=1200)
-            granted = (yield from route.to_coordinator(COMPACTED, 1)) and (yield from route.ask(request, 5))
+            granted = (yield from route.to_coordinator(COMPACTED, TRANSACTION_KEY)) and (
+                yield from route.ask(request, version=5)
+            )
             topic, commits = chance.one_of(TRIMMED, COMPACTED), chance.happens(0.5)
             if granted and not granted.error_code and (yield from route.to_leader(topic, 0)):
                 producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
@@ -146,9 +156,9 @@ class ReceiptClients(WorkloadClients):
                 records = yield from self._append(route, topic, sent, acks=-1, producer=producer)
                 if records and chance.happens(0.3):
                     yield from self._prove(route, topic, records[0], chance)
-                if (yield from route.to_coordinator(COMPACTED, 1)):
+                if (yield from route.to_coordinator(COMPACTED, TRANSACTION_KEY)):
                     yield from route.ask(
-                        EndTxnRequest(transactional_id=COMPACTED, committed=commits, **producer), 5
+                        EndTxnRequest(transactional_id=COMPACTED, committed=commits, **producer), version=5
                     )
                 if records and (yield from route.to_leader(topic, 0)):
                     yield from self._prove(route, topic, records[-1], chance)
@@ -176,7 +186,7 @@ class ReceiptClients(WorkloadClients):
         data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(records=batch)])
         owner = COMPACTED if producer else None
         request = ProduceRequest(transactional_id=owner, acks=acks, timeout_ms=600, topic_data=[data])
-        response = yield from route.ask(request, 12)
+        response = yield from route.ask(request, version=12)
         if not response or (result := response.responses[0].partition_responses[0]).error_code:
             return []
         placed = [
@@ -257,14 +267,13 @@ class ReceiptClients(WorkloadClients):
         for topic in _TOPICS:
             key = f"{topic}-0"
             while not self._shared.ledger.allows(RECEIPTS_AFTER_LOSS, when=oracle.is_damaged(key)) and (
-                reason := (yield from self._unproved(route, topic, chance))
+                reason := (yield from self._check_receipts(route, topic, chance))
             ):
                 if self._world.time_ns > until:
                     oracle.wrong("RE4", key, reason)
                     break
-                yield from self._switch(
-                    route, "on"
-                )  # a request of the operator that timed out may arrive late
+                # Switch receipts on again, because a request of the operator that timed out may arrive late.
+                yield from self._switch(route, "on")
                 yield Wait(500)
         while not isinstance(keys := (yield from self._ask(route, "", ProofKind.KEYS)), dict):
             yield Wait(RETRY_MS)
@@ -273,7 +282,7 @@ class ReceiptClients(WorkloadClients):
         oracle.is_watching = False
         oracle.finish()
 
-    def _unproved(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:
+    def _check_receipts(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:
         """Ask for the receipts of some records that must have one. Return what is missing, if anything."""
         head = (yield from route.to_leader(topic, 0)) and (yield from self._ask(route, topic, ProofKind.HEAD))
         if not isinstance(head, dict):
@@ -288,9 +297,8 @@ class ReceiptClients(WorkloadClients):
         lasting = [
             candidate for candidate in self._known[topic] if (candidate.key or b"").startswith(_LASTING)
         ]
-        for record in [candidate for candidate in lasting if candidate.offset >= head["start"]][
-            :: 1 + len(lasting) // _SAMPLES
-        ]:
+        in_tree = [candidate for candidate in lasting if candidate.offset >= head["start"]]
+        for record in in_tree[:: 1 + len(lasting) // _SAMPLES]:
             result = yield from self._prove(route, topic, record, chance)
             if not isinstance(result, dict) and (yield from self._is_served(route, topic, record)):
                 return f"the record at offset {record.offset} is refused with {result.name}"
@@ -301,7 +309,7 @@ class ReceiptClients(WorkloadClients):
         """Return whether a consumer may still get a record."""
         partition = FetchPartition(fetch_offset=record.offset, partition_max_bytes=1)
         response = yield from route.ask(
-            FetchRequest(topics=[FetchTopic(topic=topic, partitions=[partition])]), 12
+            FetchRequest(topics=[FetchTopic(topic=topic, partitions=[partition])]), version=12
         )
         if not response or (data := response.responses[0].partitions[0]).error_code:
             return not response or data.error_code != ErrorCode.OFFSET_OUT_OF_RANGE
@@ -372,3 +380,4 @@ WORKLOAD: Final = Workload(
     clients=ReceiptClients,
     settings=TRANSACTION_SETTINGS,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -128,7 +128,7 @@ class RestoreRun(ReplicatedRun):
             f"transactor-{era.value}": partial(self._transact, f"txn-{era.value % 2}"),
         }
         for name, script in scripts.items():
-            self._factories[name] = partial(self._clients.start, name, script, 700)
+            self._factories[name] = partial(self._clients.start, name, script, timeout_ms=700)
             nemesis.clients[name] = self._factories[name]()
         world.book.quiet = False
         nemesis.begin()

@@ -29,3 +29,4 @@ WORKLOAD: Final = Workload(
     },
     run=_restore_run,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -41,7 +41,9 @@ def write_events(
             base_sequence=sequence,
         )
         data = TopicProduceData(name=EVENTS, partition_data=[PartitionProduceData(records=batch)])
-        response = yield from route.ask(ProduceRequest(acks=-1, timeout_ms=1000, topic_data=[data]), 12)
+        response = yield from route.ask(
+            ProduceRequest(acks=-1, timeout_ms=1000, topic_data=[data]), version=12
+        )
         if response is None:
             continue
         result = response.responses[0].partition_responses[0]

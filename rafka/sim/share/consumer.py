@@ -165,7 +165,8 @@ class _ScriptedSession:
         for result in results:
             index = result.partition_index
             before, after = terms[index], queue.term(host, index)
-            # A lone broker is never deposed. One that has restarted may have answered in any epoch.
+            # A term is the host, its process and the leader epoch. A broker that has restarted may have answered in
+            # any epoch. A lone broker is never deposed, so its epochs do not matter.
             known_epoch = before[2] if before else -1
             newest_epoch = after[2] if before and after and before[:2] == after[:2] else 1 << 31
             epochs = (known_epoch, newest_epoch) if len(queue.world.hosts) > 1 else (0, 0)

@@ -1,7 +1,10 @@
 """The simulator's workload for share groups: a producer fills a topic, and share consumers work it off.
 
-At the end the group must drain the topic. Each client is a script: a generator that yields requests and receives
-the responses. `consumer.py` has the consumers, and `oracle.py` the invariants.
+At the end the group must drain the topic. `consumer.py` has the consumers, and `oracle.py` the invariants.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from collections.abc import Callable
@@ -116,7 +119,8 @@ class ShareClients(WorkloadClients):
         topic_settings = {"retention.ms": "-1", "retention.bytes": "-1", TOPIC_ENABLED: "true"}
         topic_settings |= diskless_overrides(self._queue.shared.knobs)
         topic_configs = [CreatableTopicConfig(name=name, value=text) for name, text in topic_settings.items()]
-        roomy = CreatableTopicConfig(name="segment.bytes", value=str(1 << 20))  # drawn sizes hold no letter
+        # The small segment sizes that a run may draw have no room for a dead letter.
+        roomy = CreatableTopicConfig(name="segment.bytes", value=str(1 << 20))
         topics = [
             CreatableTopic(
                 name=name, num_partitions=count, replication_factor=-1, configs=topic_configs + more
@@ -126,9 +130,8 @@ class ShareClients(WorkloadClients):
         while (metadata := (yield from route.to_leader(QUEUE, 0))) is None:
             yield from route.ask(CreateTopicsRequest(topics=topics, timeout_ms=_TIMEOUT_MS))
         queue.topic_id = metadata.topic_id
-        if chance.happens(
-            0.8
-        ):  # otherwise the internal topics are created under faults, which takes most of a run
+        # In the other runs the internal topics are created under faults, which takes most of a run.
+        if chance.happens(0.8):
             yield from self._initialize_group(route)
 
     def _initialize_group(self, route: BrokerRoute) -> WorkloadScript:
@@ -180,9 +183,8 @@ class ShareClients(WorkloadClients):
             written = queue.oracle.written()
             response = yield from route.ask(DescribeShareGroupOffsetsRequest(groups=[group]))
             topics = response.groups[0].topics if response else []
-            queue.is_draining = [partition.lag for topic in topics for partition in topic.partitions] != [
-                0
-            ] * queue.partitions
+            lags = [partition.lag for topic in topics for partition in topic.partitions]
+            queue.is_draining = lags != [0] * queue.partitions
         yield from self._read_dead_letters(route)
         queue.oracle.drained(written)
         code = -1
@@ -235,3 +237,4 @@ WORKLOAD: Final = Workload(
     settings=BROKER_SETTINGS,
     stream="shares",
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -8,10 +8,15 @@ This happens once the other faults have ended. A trim is a DeleteRecords request
 Space comes back only when files are deleted. Meanwhile a transaction is open, the topic may have receipts, and the
 power of all hosts may fail. Retention and trims leave uncommitted records (docs/guarantees.md). If nothing else is
 left, and too few replicas have room to commit them, the operator deletes the topic.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from typing import Any, Final
 
+from rafka.client.group.requests import TRANSACTION_KEY
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.delete_records_request import (
     DeleteRecordsPartition,
@@ -96,14 +101,14 @@ class SpaceClients(WorkloadClients):
         ]
         while not (yield from route.to_leader(SPARE, 0)):
             yield from route.ask(CreateTopicsRequest(topics=topics, timeout_ms=1000))
-        while not (yield from route.to_coordinator(_TRANSACTIONAL_ID, 1)):
+        while not (yield from route.to_coordinator(_TRANSACTIONAL_ID, TRANSACTION_KEY)):
             yield Wait(_RETRY_MS)
 
     def _fill_and_free(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         world, ledger = self._world, self._shared.ledger
         abort = yield from self._open_transaction(route)
         for _ in range(8):  # more than anything else can have taken of the reserve
-            yield from self._insist(route, BULK, _produce(BULK, _RECORD_BYTES), 12, "LV")
+            yield from self._insist(route, BULK, _produce(BULK, _RECORD_BYTES), version=12, invariant="LV")
         while (
             sum(_bulk_bytes(host) >= 8 * _RECORD_BYTES for host in world.hosts) < self._shared.knobs.replicas
         ):
@@ -116,11 +121,11 @@ class SpaceClients(WorkloadClients):
             world.at(world.time_ns + 1, _fail_power, world.hosts)
             yield Wait(_RETRY_MS)
         if len(world.hosts) == 1 and chance.happens(0.5):
-            yield from self._insist(route, None, abort, 5, "SP2")
+            yield from self._insist(route, None, abort, version=5, invariant="SP2")
             yield from self._await_stable(route)
             ledger.count("SP2")
         yield from self._free(route, chance.one_of("retention.ms", "retention.bytes", "trim", "delete"), acks)
-        yield from self._insist(route, SPARE, _produce(SPARE, _RECORD_BYTES), 12, "SP1")
+        yield from self._insist(route, SPARE, _produce(SPARE, _RECORD_BYTES), version=12, invariant="SP1")
         ledger.count("SP1")
         for host in world.hosts:
             host.disk.volume = None
@@ -128,11 +133,11 @@ class SpaceClients(WorkloadClients):
     def _open_transaction(self, route: BrokerRoute) -> WorkloadSubscript:
         """Write a record in a transaction that outlasts the run, and return the request that would abort it."""
         request = InitProducerIdRequest(transactional_id=_TRANSACTIONAL_ID, transaction_timeout_ms=900_000)
-        granted = yield from self._insist(route, None, request, 5, "LV")
+        granted = yield from self._insist(route, None, request, version=5, invariant="LV")
         producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
         produce = _produce(BULK, 1, transactional=True, base_sequence=0, **producer)
         produce.transactional_id = _TRANSACTIONAL_ID
-        yield from self._insist(route, BULK, produce, 12, "LV")
+        yield from self._insist(route, BULK, produce, version=12, invariant="LV")
         return EndTxnRequest(transactional_id=_TRANSACTIONAL_ID, committed=False, **producer)
 
     def _fill(self, route: BrokerRoute, acks: int) -> WorkloadScript:
@@ -140,7 +145,7 @@ class SpaceClients(WorkloadClients):
         for size_bytes in (_RECORD_BYTES, 600, 1):
             refusals = 0
             while refusals < _REFUSALS:
-                response = yield from _send(route, BULK, _produce(BULK, size_bytes, acks), 12)
+                response = yield from _send(route, BULK, _produce(BULK, size_bytes, acks), version=12)
                 refusals = 0 if response else refusals + 1
                 yield Wait(_RETRY_MS if refusals else 0)
 
@@ -179,7 +184,7 @@ class SpaceClients(WorkloadClients):
         latest = [ListOffsetsTopic(name=BULK, partitions=[ListOffsetsPartition(timestamp=-1)])]
         for _ in range(_PATIENCE_MS // _RETRY_MS):
             request = ListOffsetsRequest(replica_id=-1, isolation_level=1, topics=latest)
-            response = yield from self._insist(route, BULK, request, 6, "SP2")
+            response = yield from self._insist(route, BULK, request, version=6, invariant="SP2")
             if response.topics[0].partitions[0].offset > 0:
                 return
             yield Wait(_RETRY_MS)
@@ -203,7 +208,11 @@ class SpaceClients(WorkloadClients):
 
 def _send(route: BrokerRoute, topic: str | None, request: Message, version: int) -> WorkloadSubscript:
     """Ask a topic's leader, or the transaction coordinator; return the response if it has no error."""
-    connecting = route.to_coordinator(_TRANSACTIONAL_ID, 1) if topic is None else route.to_leader(topic, 0)
+    connecting = (
+        route.to_coordinator(_TRANSACTIONAL_ID, TRANSACTION_KEY)
+        if topic is None
+        else route.to_leader(topic, 0)
+    )
     response = (yield from connecting) and (yield from route.ask(request, version))
     return response if response and not any(error_codes(response)) else None
 
@@ -263,3 +272,4 @@ WORKLOAD: Final = Workload(
     clients=SpaceClients,
     settings=TRANSACTION_SETTINGS,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

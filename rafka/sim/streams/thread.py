@@ -66,7 +66,7 @@ class ScriptedStreamThread:
         """Send one heartbeat, act on the response, and pause."""
         view, shared = self.view, self.oracle.shared
         sent_ns, is_doubtful = shared.clock.time_ns, shared.has_former_coordinator(APPLICATION)
-        response = yield from self.route.ask(self._request(view.epoch), self.chance.below(2))
+        response = yield from self.route.ask(self._request(view.epoch), version=self.chance.below(2))
         is_doubtful = is_doubtful or shared.has_former_coordinator(APPLICATION)
         if shared.ledger.allows(DEPOSED_COORDINATOR, when=is_doubtful):
             view.lease_end_ns = 0
@@ -106,10 +106,8 @@ class ScriptedStreamThread:
             )
         if epoch == 0:
             request.topology, request.rebalance_timeout_ms = _TOPOLOGY, STREAMS_SESSION_MS
-            request.process_id, request.user_endpoint = (
-                view.process_id,
-                Endpoint(host=view.process_id, port=80),
-            )
+            request.process_id = view.process_id
+            request.user_endpoint = Endpoint(host=view.process_id, port=80)
         return request
 
     def _take(self, response: StreamsGroupHeartbeatResponse, lease_end_ns: int) -> None:
@@ -136,7 +134,10 @@ class ScriptedStreamThread:
             generation_id_or_member_epoch=epoch,
             topics=[OffsetCommitRequestTopic(name=INPUTS[task[0]], partitions=[partition])],
         )
-        if epoch < self.view.epoch and (response := (yield from self.route.ask(request, 9))) is not None:
+        if (
+            epoch < self.view.epoch
+            and (response := (yield from self.route.ask(request, version=9))) is not None
+        ):
             self.oracle.stale_commit(
                 self.view, task, is_accepted=not response.topics[0].partitions[0].error_code
             )

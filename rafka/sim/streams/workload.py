@@ -1,6 +1,10 @@
 """The simulator's workload for streams groups: members come and go, and in the end new members must get every task.
 
 `thread.py` has the members, and `oracle.py` the invariants.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from collections.abc import Callable
@@ -112,3 +116,4 @@ WORKLOAD: Final = Workload(
     clients=StreamsClients,
     settings=BROKER_SETTINGS,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

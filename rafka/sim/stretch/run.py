@@ -161,7 +161,8 @@ class StretchRun(ReplicatedRun):
 
     def _quorum_leaders(self) -> list[int]:
         witness = self._node(self.sites[WITNESS][0])
-        return super()._quorum_leaders() + [WITNESS_ID] * (witness is not None and witness.quorum.is_active)
+        is_witness_active = witness is not None and witness.quorum.is_active
+        return super()._quorum_leaders() + ([WITNESS_ID] if is_witness_active else [])
 
     # ---- phases --------------------------------------------------------------------------------------
 

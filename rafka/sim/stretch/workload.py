@@ -37,3 +37,4 @@ WORKLOAD: Final = Workload(
     faults=SITE_FAULTS,
     run=_stretch_run,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -2,6 +2,10 @@
 them.
 
 `client.py` has the tenants' clients, and `oracle.py` the invariants.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from collections.abc import Callable
@@ -139,3 +143,4 @@ WORKLOAD: Final = Workload(
     settings=CONSUMER_SETTINGS,
     listeners=with_tenant_listeners,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -21,7 +21,7 @@ def send(
     """Produce a batch, and return its offset, or None after a failure. `owner` is its transactional id."""
     data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(records=batch)])
     request = ProduceRequest(transactional_id=owner, acks=acks, timeout_ms=timeout_ms, topic_data=[data])
-    response = yield from route.ask(request, 12)
+    response = yield from route.ask(request, version=12)
     result = response and response.responses[0].partition_responses[0]
     return None if not response or result.error_code else result.base_offset
 

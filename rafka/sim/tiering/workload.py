@@ -1,14 +1,19 @@
 """The simulator's workload for tiered storage: writers, readers, and an operator.
 
-The operator trims, moves, forks and deletes topics, and switches their tiering on and off. A fork is a new topic
-that begins with the records of its parent, and a receipt is a signed proof that a record is at an offset.
-`oracle.py` describes the topics; it and `forks.py` have the invariants.
+The operator trims, moves, forks and deletes topics, and switches their tiering on and off. A fork is a new topic that
+begins with the records of its parent, and a receipt is a signed proof that a record is at an offset. `oracle.py`
+describes the topics; it and `forks.py` have the invariants.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+from rafka.client.group.requests import TRANSACTION_KEY
 from rafka.client.receipts import parse_document
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.end_txn_request import EndTxnRequest
@@ -121,7 +126,10 @@ class TieringClients(WorkloadClients):
         scripts |= {f"ti-producer-{number}": self._produce for number in range(knobs[TIERED_WRITERS])}
         if not self._shared.ledger.allows(UNSYNCED_TRANSACTIONS, when=knobs.flush_os):
             scripts["ti-transactor"] = self._transact
-        return {name: partial(self._clients.start, name, script, 900) for name, script in scripts.items()}
+        return {
+            name: partial(self._clients.start, name, script, timeout_ms=900)
+            for name, script in scripts.items()
+        }
 
     def drain(self) -> None:
         """Start the client that reads everything, and waits for the store to be tidy."""
@@ -134,7 +142,7 @@ class TieringClients(WorkloadClients):
         while not (yield from route.to_leader(QUIET, 0)):
             yield from route.ask(creation(_QUIET_SETTINGS, QUIET))
         yield from self._empty_quiet_topic(name, route, chance)
-        while not (yield from route.to_coordinator(KEPT, 1)):
+        while not (yield from route.to_coordinator(KEPT, TRANSACTION_KEY)):
             yield Wait(RETRY_MS)
         for _ in range(3):
             for topic in (KEPT, TRIMMED):
@@ -157,7 +165,9 @@ class TieringClients(WorkloadClients):
     def _transact(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
             request = InitProducerIdRequest(transactional_id=KEPT, transaction_timeout_ms=1200)
-            granted = (yield from route.to_coordinator(KEPT, 1)) and (yield from route.ask(request, 5))
+            granted = (yield from route.to_coordinator(KEPT, TRANSACTION_KEY)) and (
+                yield from route.ask(request, version=5)
+            )
             topic, commits = chance.one_of(KEPT, TRIMMED), chance.happens(0.4)
             if granted and not granted.error_code and (yield from route.to_leader(topic, 0)):
                 producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
@@ -166,9 +176,9 @@ class TieringClients(WorkloadClients):
                     route, topic, records, transactional=True, base_sequence=0, **producer
                 )
                 yield Wait(chance.one_of(0, 100, 500))
-                if (yield from route.to_coordinator(KEPT, 1)):
+                if (yield from route.to_coordinator(KEPT, TRANSACTION_KEY)):
                     yield from route.ask(
-                        EndTxnRequest(transactional_id=KEPT, committed=commits, **producer), 5
+                        EndTxnRequest(transactional_id=KEPT, committed=commits, **producer), version=5
                     )
             yield Wait(50 + chance.below(300) + self._shared.rest_ms)
 
@@ -184,7 +194,7 @@ class TieringClients(WorkloadClients):
                 yield from self._send_first(name, route, chance)
 
     def _send_first(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadSubscript:
-        granted = yield from route.ask(InitProducerIdRequest(transactional_id=None), 4)
+        granted = yield from route.ask(InitProducerIdRequest(transactional_id=None), version=4)
         if granted and not granted.error_code:
             fields: Any = {"producer_id": granted.producer_id, "producer_epoch": 0, "base_sequence": 0}
             sent = yield from self._append(route, KEPT, self._records(name, KEPT, chance), **fields)
@@ -244,7 +254,7 @@ class TieringClients(WorkloadClients):
         topics = [FetchTopic(topic=topic, partitions=[partition])]
         is_kept = topic == KEPT and offset in self._oracle.records[KEPT]  # before the fetch is sent
         response = yield from route.ask(
-            FetchRequest(topics=topics, max_wait_ms=300, min_bytes=1, isolation_level=1), 12
+            FetchRequest(topics=topics, max_wait_ms=300, min_bytes=1, isolation_level=1), version=12
         )
         if not response:
             return None
@@ -264,40 +274,40 @@ class TieringClients(WorkloadClients):
         """
         until = self._world.time_ns + _PATIENCE_NS
         while not (metadata := (yield from route.to_leader(KEPT, 0))):
-            yield from self._bear(Violation("TI1", f"{KEPT} has no leader"), until)
+            yield from self._pause_or_raise(Violation("TI1", f"{KEPT} has no leader"), until)
         knobs, replicas = self._shared.knobs, metadata.partitions[0].replica_nodes
         # Prefer the nodes that have no replica yet.
         nodes = sorted(range(1, knobs.nodes + 1), key=replicas.__contains__)[: knobs.replicas]
-        while violation := (yield from self._unmoved(route, nodes)):
-            yield from self._bear(violation, until)
+        while violation := (yield from self._check_moved(route, nodes)):
+            yield from self._pause_or_raise(violation, until)
         for topic in (KEPT, TRIMMED, UNCLEAN):
-            while violation := (yield from self._unread(route, topic, chance)):
-                yield from self._bear(violation, until)
+            while violation := (yield from self._check_readable(route, topic, chance)):
+                yield from self._pause_or_raise(violation, until)
         committed = [
             candidate
             for candidate in self._oracle.records[KEPT].values()
             if not (candidate.value or b"").startswith(ABORTED)
         ]
         for record in committed[:: 1 + len(committed) // _SAMPLES]:
-            while violation := (yield from self._unproved(route, KEPT, record)):
-                yield from self._bear(violation, until)
+            while violation := (yield from self._check_receipt(route, KEPT, record)):
+                yield from self._pause_or_raise(violation, until)
         for fork in self._forks.live():
-            while violation := (yield from self._unchecked(route, fork, chance)):
-                yield from self._bear(violation, until)
+            while violation := (yield from self._check_fork(route, fork, chance)):
+                yield from self._pause_or_raise(violation, until)
         for sent in self._repeats[:_SAMPLES]:
             yield from self._send_again(route, *sent)
         while violation := next(self._oracle.unsettled(), None):
-            yield from self._bear(violation, until)
+            yield from self._pause_or_raise(violation, until)
         self._shared.ledger.count("TI3", len(self._world.store.names))
         self._shared.ledger.count("TI6")
 
-    def _bear(self, violation: Violation, until: int) -> WorkloadSubscript:
+    def _pause_or_raise(self, violation: Violation, until: int) -> WorkloadSubscript:
         """Pause before another attempt, or raise the violation if the deadline has passed."""
         if self._world.time_ns > until:
             raise violation
         yield Wait(500)
 
-    def _unmoved(self, route: BrokerRoute, nodes: list[int]) -> WorkloadSubscript:
+    def _check_moved(self, route: BrokerRoute, nodes: list[int]) -> WorkloadSubscript:
         """Move KEPT to a leader that may have to copy it first. Return a Violation until it leads, then None."""
         metadata = yield from route.to_leader(KEPT, 0)
         if metadata and metadata.partitions[0].leader_id == nodes[0]:
@@ -306,7 +316,7 @@ class TieringClients(WorkloadClients):
             yield from route.ask(request)
         return Violation("TI6", f"{KEPT} cannot be moved to node {nodes[0]}")
 
-    def _unread(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:
+    def _check_readable(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:
         """Read a whole topic. Return a Violation if that fails, else None."""
         offset = start = (yield from route.to_leader(topic, 0)) and (yield from self._start(route, topic))
         end = None if start is None else (yield from listed(route, topic, LATEST))
@@ -315,16 +325,15 @@ class TieringClients(WorkloadClients):
         empty_fetches = 0
         while offset < end:
             next_offset = yield from self._fetch(route, topic, offset, chance)
-            empty_fetches = (
-                empty_fetches + 1 if next_offset == offset else 0
-            )  # the store may take longer than a fetch waits
+            # A few fetches may be empty, because the store may take longer than a fetch waits.
+            empty_fetches = empty_fetches + 1 if next_offset == offset else 0
             if next_offset is None or empty_fetches > _EMPTY_FETCHES_MAX:
                 return Violation("TI1", f"{topic} cannot be read at offset {offset} of {start} to {end}")
             offset = next_offset
         self._oracle.ended(topic, start, end)
         return None
 
-    def _unproved(self, route: BrokerRoute, topic: str, record: Record) -> WorkloadSubscript:
+    def _check_receipt(self, route: BrokerRoute, topic: str, record: Record) -> WorkloadSubscript:
         """Request a record's receipt. Return a Violation unless it is right, or the record was aborted."""
         request = proof_request(ProofKind.RECEIPT, (topic, 0), wait_ms=500, offset=record.offset)
         response = (yield from route.to_leader(topic, 0)) and (yield from route.ask(request))
@@ -358,7 +367,9 @@ class TieringClients(WorkloadClients):
                     yield from self._fetch(route, fork.name, chance.one_of(*fork.first), chance)
 
     def _create_fork(self, route: BrokerRoute, parent: str) -> WorkloadSubscript:
-        stable = (yield from route.to_leader(parent, 0)) and (yield from listed(route, parent, LATEST, 1))
+        stable = (yield from route.to_leader(parent, 0)) and (
+            yield from listed(route, parent, LATEST, isolation=1)
+        )
         if stable is not None:
             name = f"ti-fork-{len(self._forks.forks)}"
             self._forks.forks[name] = SimFork(name, parent, stable)
@@ -376,7 +387,7 @@ class TieringClients(WorkloadClients):
             self._forks.listed(fork, start, end)
         return end is not None
 
-    def _unchecked(self, route: BrokerRoute, fork: SimFork, chance: RandomStream) -> WorkloadSubscript:
+    def _check_fork(self, route: BrokerRoute, fork: SimFork, chance: RandomStream) -> WorkloadSubscript:
         """Read a whole fork, and get the receipt of its last own record. Return a Violation if that fails."""
         if fork.first is None:  # the request for it may have been lost
             response = yield from route.ask(_forking(fork.name, fork.parent))
@@ -386,10 +397,10 @@ class TieringClients(WorkloadClients):
             return Violation("TI9", f"{fork.name} does not list its offsets")
         records = self._oracle.records.get(fork.name, {})
         last = max(records, default=-1)
-        if violation := (yield from self._unread(route, fork.name, chance)):
+        if violation := (yield from self._check_readable(route, fork.name, chance)):
             return violation
         is_proved = fork.parent == KEPT and last >= fork.first.stop
-        return (yield from self._unproved(route, fork.name, records[last])) if is_proved else None
+        return (yield from self._check_receipt(route, fork.name, records[last])) if is_proved else None
 
     # ---- the operator --------------------------------------------------------------------------------
 
@@ -478,3 +489,4 @@ WORKLOAD: Final = Workload(
     settings=BROKER_SETTINGS,
     faults=STORE_FAULTS,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -199,7 +199,8 @@ class ScriptedTransactor:
         self, transaction: SimulatedTransaction, content: str, partition: tuple[str, int]
     ) -> Message:
         (topic, index), key = partition, self.chance.below(8)
-        if key == 0 and self.shared.knobs.nodes > 1:  # no later value hides what a replica makes of this one
+        # Some keys occur only once, so that no later value hides whether a replica has compacted them correctly.
+        if key == 0 and self.shared.knobs.nodes > 1:
             key = -len(self.oracle.records)
         self.oracle.records[content] = TransactionalRecord(transaction, f"{topic}-{index}", key)
         batch = build_batch(
@@ -247,7 +248,7 @@ class ScriptedTransactor:
             is_found = yield from self.route.to_coordinator(self.transactional_id, key_type)
         if not is_found:
             return None
-        response = yield from self.route.ask(request, _VERSIONS[type(request)][self.protocol - 1])
+        response = yield from self.route.ask(request, version=_VERSIONS[type(request)][self.protocol - 1])
         if response is None and self.protocol == 1:
             raise _EpochLost
         return response

@@ -1,7 +1,10 @@
 """The simulator's workload for transactions: transactional producers and read_committed consumers.
 
-Each client is a script: a generator that yields requests and receives the responses. `producer.py` has the
-producers, and `oracle.py` the invariants.
+`producer.py` has the producers, and `oracle.py` the invariants.
+
+Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
+connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
+`shared.is_over` is set when the faults end.
 """
 
 from collections import deque
@@ -73,7 +76,9 @@ class TransactionClients(WorkloadClients):
         named: dict[str, RoutedScript] = {**scripts, "txn-reader": self._read}
         if self._shared.knobs.nodes > 1:
             named["txn-deleter"] = self._delete_keys
-        return {name: partial(self._clients.start, name, script, 700) for name, script in named.items()}
+        return {
+            name: partial(self._clients.start, name, script, timeout_ms=700) for name, script in named.items()
+        }
 
     def drain(self) -> None:
         """Start the client that waits for all transactions to end, and checks their outcomes."""
@@ -123,7 +128,7 @@ class TransactionClients(WorkloadClients):
             data = [PartitionProduceData(index=0, records=build_batch(records, timestamp=1))]
             topics = [TopicProduceData(name=_SESSIONS, partition_data=data)]
             if (yield from route.to_leader(_SESSIONS, 0)):
-                yield from route.ask(ProduceRequest(acks=1, timeout_ms=500, topic_data=topics), 12)
+                yield from route.ask(ProduceRequest(acks=1, timeout_ms=500, topic_data=topics), version=12)
             yield Wait(chance.below(150) + self._shared.rest_ms)
 
     def _read(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
@@ -186,7 +191,7 @@ class TransactionClients(WorkloadClients):
             partitions=[FetchPartition(partition=index, fetch_offset=start, partition_max_bytes=size)],
         )
         request = FetchRequest(isolation_level=1, max_wait_ms=60, min_bytes=1, topics=[request_topic])
-        response = (yield from route.to_leader(topic, index)) and (yield from route.ask(request, 12))
+        response = (yield from route.to_leader(topic, index)) and (yield from route.ask(request, version=12))
         if not response or (data := response.responses[0].partitions[0]).error_code:
             yield Wait(RETRY_MS)
             return {}, start, -1
@@ -207,7 +212,7 @@ class TransactionClients(WorkloadClients):
         at_least = -1 if may_be_stale else self._oracle.last_offset(group)
         topics = [OffsetFetchRequestTopic(name=JOURNAL, partition_indexes=[0])]
         request = OffsetFetchRequest(group_id=group, topics=topics, require_stable=True)
-        response = (yield from route.to_coordinator(group)) and (yield from route.ask(request, 7))
+        response = (yield from route.to_coordinator(group)) and (yield from route.ask(request, version=7))
         if not response or any(error_codes(response)):
             return False
         self._oracle.fetched_offset(group, response.topics[0].partitions[0].committed_offset, at_least)
@@ -228,17 +233,15 @@ class TransactionClients(WorkloadClients):
 
 def _committed_values(data: PartitionData, records: bytes, start: int) -> tuple[dict[int, str], int]:
     """Skip markers and aborted batches as a consumer does; return the values by offset, and the next offset."""
-    aborted, position = (
-        [
-            (transaction.producer_id, transaction.first_offset)
-            for transaction in data.aborted_transactions or ()
-        ],
-        0,
-    )
+    aborted = [
+        (transaction.producer_id, transaction.first_offset) for transaction in data.aborted_transactions or ()
+    ]
+    position = 0
     values: dict[int, str] = {}
-    while position + HEADER_BYTES <= len(records) and position + (
-        header := Header(records, position)
-    ).size_bytes <= len(records):
+    while position + HEADER_BYTES <= len(records):
+        header = Header(records, position)
+        if position + header.size_bytes > len(records):
+            break
         begun = [
             abort for abort in aborted if abort[0] == header.producer_id and abort[1] <= header.base_offset
         ]
@@ -280,3 +283,4 @@ WORKLOAD: Final = Workload(
     clients=TransactionClients,
     settings=BROKER_SETTINGS,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -140,10 +140,8 @@ class ReleasedBroker:
         quorum: QuorumConfig | None,
     ) -> None:
         commit = self._commit = COMMITS[release]
-        released_settings, assembly = (
-            _settings_of(commit, settings, beyond),
-            _released(commit, "net.assembly"),
-        )
+        released_settings = _settings_of(commit, settings, beyond)
+        assembly = _released(commit, "net.assembly")
         self.core = _released(commit, "core.node.node").Node(
             released_settings,
             _as_released(commit, identity, "core.node.node"),

@@ -62,7 +62,8 @@ class Rollout:
         self._may_be_final = False
         """Whether the operator has asked to finalize a complete upgrade."""
         self._is_final = False
-        if previous >= RELEASE_0_2:  # its driver, which the simulator does not run, marks a new directory
+        # Since 0.2.0, a broker marks a new data directory as finalized. The simulator does not run that I/O code.
+        if previous >= RELEASE_0_2:
             for host in self._world.hosts:
                 host.disk.plant(FINALIZED, Inode())
 
@@ -138,7 +139,10 @@ class Rollout:
             self._clients.start("impatient", self._finalize_early)
 
     def _install(self, host: Host, *, is_new: bool) -> None:
-        (self.upgraded.add if is_new else self.upgraded.discard)(host)
+        if is_new:
+            self.upgraded.add(host)
+        else:
+            self.upgraded.discard(host)
         self._ever_upgraded |= self.upgraded
 
     def _restart(self, host: Host) -> None:

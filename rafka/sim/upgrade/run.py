@@ -146,9 +146,8 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
         shared.await_convergence = self._await_convergence
         shared.has_former_leader = self._has_former_leader
         shared.has_former_coordinator = self._has_former_coordinator
-        if (
-            self.keyed is not None and self._previous < RELEASE_0_2
-        ):  # with 0.1.0, replicas can miss expired tombstones
+        # With 0.1.0, replicas can miss tombstones that have expired.
+        if self.keyed is not None and self._previous < RELEASE_0_2:
             self.keyed.delete_retention_ms = 86_400_000
         self._await_health()
         Run._begin(self)  # noqa: SLF001 – without the oracles of the base

@@ -38,3 +38,4 @@ WORKLOAD: Final = Workload(
     run=_upgrade_run,
     unavailable=_missing_history,
 )
+"""The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

@@ -4,8 +4,9 @@ Transactions are written with Kafka's protocol, and native appends land between 
 """
 
 from collections import Counter
-from typing import Any, Final
+from typing import Any
 
+from rafka.client.group.requests import TRANSACTION_KEY
 from rafka.core.api.end_txn_request import EndTxnRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -27,13 +28,10 @@ from rafka.sim.native.sparse.oracle import (
 )
 from rafka.sim.random_streams import RandomStream
 
-_TRANSACTION: Final = 1
-"""The type of a coordinator's key."""
-
 
 def await_coordinator(name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
     """Have the topic of the transaction coordinators created before the faults begin."""
-    while not (yield from route.to_coordinator(name, _TRANSACTION)):
+    while not (yield from route.to_coordinator(name, TRANSACTION_KEY)):
         pass
 
 
@@ -45,8 +43,8 @@ def transact(
     while not shared.is_over:
         yield Wait(chance.below(150) + shared.rest_ms)
         request = InitProducerIdRequest(transactional_id=owner, transaction_timeout_ms=1200)
-        granted = (yield from route.to_coordinator(owner, _TRANSACTION)) and (
-            yield from route.ask(request, 5)
+        granted = (yield from route.to_coordinator(owner, TRANSACTION_KEY)) and (
+            yield from route.ask(request, version=5)
         )
         if not granted or granted.error_code:
             continue
@@ -62,7 +60,7 @@ def transact(
             )
             data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(records=batch)])
             produce = ProduceRequest(transactional_id=owner, acks=-1, timeout_ms=600, topic_data=[data])
-            response = (yield from route.to_leader(topic, 0)) and (yield from route.ask(produce, 12))
+            response = (yield from route.to_leader(topic, 0)) and (yield from route.ask(produce, version=12))
             if not response or (result := response.responses[0].partition_responses[0]).error_code:
                 is_whole = False
                 break
@@ -71,10 +69,10 @@ def transact(
             ]
             sequences[topic] += len(pairs)
             yield Wait(chance.below(30))
-        if chance.happens(0.9) and (yield from route.to_coordinator(owner, _TRANSACTION)):
+        if chance.happens(0.9) and (yield from route.to_coordinator(owner, TRANSACTION_KEY)):
             transaction.may_commit = is_whole and chance.happens(0.6)
             end = EndTxnRequest(transactional_id=owner, committed=transaction.may_commit, **producer)
-            ended = yield from route.ask(end, 5)
+            ended = yield from route.ask(end, version=5)
             if transaction.may_commit and ended and not ended.error_code:
                 oracle.commits(transaction)
 
@@ -85,10 +83,8 @@ def update(oracle: SparseOracle, actor: NativeActor) -> User:
     while not shared.is_over:
         yield Wait(chance.below(100) + shared.rest_ms)
         topic, pairs = chance.one_of(*SPARSE_TOPICS), _keyed_names(shared, actor.name, chance)
-        records, wants_receipt = (
-            [NewRecord(name, key) for key, name in pairs],
-            topic == COMPACTED and chance.happens(0.3),
-        )
+        records = [NewRecord(name, key) for key, name in pairs]
+        wants_receipt = topic == COMPACTED and chance.happens(0.3)
         try:
             first = (
                 yield from actor.result(actor.machine.writer.append(topic, records, 0, receipt=wants_receipt))
