@@ -1,6 +1,7 @@
-"""The catalogue of fault kinds and knobs (parameters of a run) that a profile can name.
+"""The catalogue of the simulator's fault kinds and knobs, which `rafka sim faults` lists.
 
-The description of a knob is its docstring in `knobs.py`, or comes from its workload.
+A knob is a parameter of a run. A profile is a named choice of faults and knobs, and can name anything in this
+catalogue. The description of a knob is its docstring in `knobs.py`, or comes from its workload.
 """
 
 import ast

@@ -11,9 +11,13 @@ from rafka.core.shape import value
 from rafka.sim.faults import EVERYWHERE, HEAVY, KINDS, NAMED
 
 FAILING = ("disk.full", "disk.eio-write", "disk.eio-sync", "disk.eio-read")
+"""The disk faults in which an operation fails with an error."""
 DAMAGING = ("disk.latent", "disk.rot", "disk.misdirect-write", "disk.misdirect-read", "disk.lost-write")
+"""The disk faults that corrupt or lose stored data."""
 LYING = ("disk.lies",)
+"""The fault in which a sync reports success without effect."""
 REPLACING = ("node.blank",)
+"""The fault in which a host returns with an empty disk."""
 SWARM = 3
 """The level of a kind for which each seed draws off, light or heavy."""
 
@@ -44,6 +48,7 @@ def swarm(*groups: str, without: tuple[str, ...] = ()) -> dict[str, int]:
 
 
 ALL = ("net", "proc", "client", "loss", "disk", "clock", "part", "node")
+"""The groups of faults from which the general profiles choose."""
 SURVIVABLE: Mapping[str, int] = swarm(*ALL, without=DAMAGING + LYING + REPLACING)
 """The faults of the default profile."""
 FAULT_PROFILES: Mapping[str, Profile] = {

@@ -25,11 +25,14 @@ from rafka.sim.world.host_link import HostConnection
 from rafka.sim.world.process import EffectHook, SimProcess
 
 DOWN_NS = 30 * MS
+"""The longest time for which a host usually stays down."""
 SLOW_REBOOT_NS = 4_000 * MS
 PAUSE_NS = 3_000 * MS
 SLOW_CPU_NS = 2_000 * MS
 DEAF_NS = 1_000 * MS
+"""The longest delay of the controllers' responses in the fault `node.deaf`."""
 STEP_MS = 3_600_000
+"""The largest step of a wall clock, in either direction."""
 SITES_ACTIVE = 0.25
 """The probability that a run can crash a host at a given site."""
 KILLS_MAX = 40
@@ -38,7 +41,9 @@ SITE_KINDS = frozenset((Write, Sync, SyncDir, Rename, Truncate, Unlink, Send))
 TRIGGER_EFFECTS = (Rename, Truncate, Unlink)
 PERIODIC = ("kill", "power", "pause", "slow-cpu", "shutdown")
 OF_BROKERS = (*PERIODIC, "slow-reboot", "crash-loop", "trigger")
+"""The kinds of the group "proc" that this module decides on."""
 OF_NODES = ("dead", "blank", "quorum-leader", "partition-leader", "unanswered", "deaf")
+"""The kinds of the group "node" that this module decides on."""
 
 
 class HostFaults(EffectHook):
@@ -159,6 +164,7 @@ class HostFaults(EffectHook):
         host.start()
         crash_loop = self._strikes("crash-loop")
         if crash_loop:
+            # The second crash comes within about 40 disk operations, and so during the start.
             span_ns = 40 * (host.latencies.disk_ns + host.latencies.turn_ns)
             world.at(world.time_ns + 1 + int(crash_loop**3 * span_ns), self._crash_again, host.process)
 
@@ -242,6 +248,7 @@ class HostFaults(EffectHook):
             self._world.at(self._world.time_ns + delay_ns, self._strike_leader, strength)
 
     def _strike_leader(self, strength: float) -> None:
+        """Cut a new leader off, pause it, kill it or cut its power, by the range in which the strength lies."""
         process = self.host.process
         if process is None:
             return
@@ -253,6 +260,7 @@ class HostFaults(EffectHook):
             self.crash(power=strength > 0.8)
 
     def _trigger(self, strength: float) -> None:
+        """Pause the broker at a trigger point, kill it or cut its power, by the range in which the strength lies."""
         process = self.host.process
         if process is None:
             return

@@ -23,10 +23,15 @@ from rafka.sim.world.world import World
 
 NEMESIS_MS = 50
 CUT_NS = 3_000 * MS
+"""The longest time for which a client is cut off."""
 SLEEP_NS = 6_000 * MS
+"""The longest pause of a client."""
 ALL_DOWN_NS = 2_000 * MS
+"""The longest time for which a host stays down after all have lost power."""
 LATE_NS = 2_500 * MS
+"""The longest delay of a request to expand an ISR."""
 UNANSWERED_NS = 1_000 * MS
+"""The longest delay of an AlterPartition request or of its response."""
 HEARD_NS = 50 * MS
 """The longest delay before the reset of a connection whose request may have arrived."""
 ISR_TRIGGER_FACTOR = 3.0
@@ -177,10 +182,12 @@ class Nemesis:
             return
         world, variant = self.world, self._unanswered.below(4)
         until = world.time_ns + int(strength * UNANSWERED_NS)
+        # Only the connections that this host has opened have a port.
         dialled = [
             wire for wire in process.network.wires.values() if isinstance(wire, HostConnection) and wire.port
         ]
         sending = [wire for wire in dialled if wire.is_sending]
+        # The variants 0 to 2 delay the request, reset its connection, or delay the response.
         for wire in sending:
             if variant == 0:
                 wire.stop()

@@ -76,6 +76,7 @@ class Outages:
             self._forget(victim, is_emptied=amnesia < 0.4)
 
     def _cut_power(self, strength: float) -> None:
+        """Cut the power of all hosts, and perhaps keep a minority of them down until the faults end."""
         nemesis, world, budget = self._nemesis, self._nemesis.world, self._nemesis.budget
         for host in world.hosts:
             if host.process is not None:
@@ -91,11 +92,15 @@ class Outages:
         """Empty a host's disk or put an earlier copy back, but keep its current metadata log."""
         present = host.disk.copy()
         older = {} if is_emptied else self._copies.get((host, host.disks), {})
+        # The file INCARNATIONS records the node's starts. If it is unchanged, the node cannot notice the loss.
         is_hidden = older.get(INCARNATIONS) == present.get(INCARNATIONS)
         if is_hidden:  # logs of both copies are combined, and a journal fits only its own
             older, present = _replayed(older), _replayed(present)
 
         def stays(name: str) -> bool:
+            """Return whether a file keeps its present content. No checker could excuse a hidden loss in a topic
+            that it does not watch.
+            """
             directory = name.partition("/")[0]
             is_log = not name.startswith(".") and "-" in directory
             is_unwatched = is_log and not self._is_watched(directory.rpartition("-")[0])

@@ -1,4 +1,9 @@
-"""The names of all anomalies that a checker can report and a history can allow."""
+"""The names of all anomalies that a checker can report and a history can allow.
+
+A history is the record of the clients' operations, and an anomaly is a pattern in it that breaks a guarantee. Most
+names are those of Jepsen's Kafka test; "int-" marks an anomaly within one operation. Names such as G1a are Adya's.
+docs/internals/history.md describes the history's format.
+"""
 
 from collections.abc import Iterable
 from difflib import get_close_matches

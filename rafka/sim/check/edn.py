@@ -25,6 +25,10 @@ _PART = re.compile(
     r"""[\s,]*(?:;[^\n]*(?:\n|$)[\s,]*)*"""
     r"""(\#\{|\#[^\s,()\[\]{}";]*|[\[\](){}]|"(?:\\.|[^"\\])*"|[^\s,()\[\]{}";]+|"|$)"""
 )
+"""Skips whitespace, commas and comments, and captures one token.
+
+A token is `#{`, a tag, a bracket, a string, an atom, an unclosed quote, or the empty string at the end.
+"""
 _CLOSING = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 _CONSTANTS = {"nil": None, "true": True, "false": False}
 _SILENT = ("write", "acquire", "release", "add", "enqueue")
@@ -59,6 +63,7 @@ def things_in(text: str) -> Iterator[Any]:
 
 
 def _event(operation: dict[str, Any], invoked: int) -> HistoryEvent:
+    """Convert an operation to an event. `invoked` counts the invocations so far, and is the default process."""
     event = {"process": invoked, "f": "txn", "value": None}
     event.update((name.removesuffix("?"), value) for name, value in operation.items())
     event.pop("time", None)

@@ -29,6 +29,7 @@ REALTIME: Final = 16
 
 BITS: Final = (WW, WR, RW, PROCESS, REALTIME)
 BITS_OF: Final = [[bit for bit in BITS if bit & mask] for mask in range(2 * REALTIME)]
+"""For each mask, the edge types that it contains."""
 
 FOREVER: Final = 1 << 63
 
@@ -51,6 +52,7 @@ def untangled(
     """
     # Node -1 indexes a sentinel that begins after, and ends before, every other node.
     begin, end = [*begins, FOREVER], [*ends, -1]
+    # An edge needs no attention if its source ended before its target began. Only the others are kept.
     overlaps = list(map(lt, map(begin.__getitem__, targets), map(end.__getitem__, sources)))
     if True not in overlaps:
         return [], []
@@ -66,6 +68,9 @@ def untangled(
             late[target] = None
     early: dict[int, int] = {}
     back: list[tuple[int, int]] = []
+    # Search depth first through the predecessors of each late node, and place them just before it. `path` holds the
+    # next edge to follow from each node on the current path. A predecessor that is on the path, or has not begun by
+    # then, cannot be placed earlier, so its edge goes backward.
     for root in sorted(late, key=end.__getitem__):
         if root in early:
             continue
@@ -109,6 +114,8 @@ def stretches(back: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
 def components(count: int, sources: Sequence[int], targets: Sequence[int]) -> list[list[int]]:
     """Return the strongly connected components of more than one node. Nodes are 0…count-1."""
     starts, heads = adjacency(count, sources, targets)
+    # Tarjan's algorithm: `index` is a node's number in the order of visits, or 0 before its visit. `low` is the
+    # lowest such number that the node reaches on the stack. `path` replaces the recursion.
     index = [0] * count
     low = [0] * count
     on_stack = bytearray(count)
@@ -221,6 +228,7 @@ LAST: Final = 2
 ALSO: Final = 1
 """Search state: the path contains an edge of `also`."""
 STATES: Final = 16
+"""The number of search states per node: the three kinds of flags above fit in four bits."""
 
 
 def find_cycle(
@@ -316,6 +324,7 @@ def some_cycle(edges: DependencyGraph) -> Cycle:
     queue = [start]
     for node in queue:
         for head, mask in edges.get(node, {}).items():
+            # Any one of the edge's types will do; this takes the lowest bit.
             bit = mask & -mask
             if head == start:
                 cycle = [(node, bit)]

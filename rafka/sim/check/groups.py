@@ -54,6 +54,7 @@ def check_committed(
         (history.end[row.op], history.begin[row.op]) for row in writes if history.outcome[row.op] == OK
     )
     ends = [end for end, _ in acknowledged]
+    # `newest[n]` is the latest invocation among the first n commits to be acknowledged.
     newest = [0]
     for _, begin in acknowledged:
         newest.append(max(newest[-1], begin))
@@ -62,6 +63,7 @@ def check_committed(
         by_offset.setdefault(row.offset, []).append(row.op)
     for read in reads:
         begin, end = history.begin[read.op], history.end[read.op]
+        # A commit that ended before this line had been replaced when the read began.
         overwritten = newest[bisect_left(ends, begin)]
         ops = [op for op in by_offset.get(read.offset, ()) if history.begin[op] < end]
         fresh = any(history.end[op] >= overwritten for op in ops)
@@ -89,12 +91,12 @@ def check_ahead(
     for row in history.commits:
         members.setdefault(row.group, set()).add(history.process[row.op])
     # An indeterminate poll may have returned any record.
-    blind: dict[str, list[tuple[int, int]]] = {group: [] for group in members}
+    unknown_polls: dict[str, list[tuple[int, int]]] = {group: [] for group in members}
     for op, f in enumerate(history.f):
         if f in ("poll", "txn") and history.outcome[op] == INFO and not history.segments[op]:
             for group, processes in members.items():
                 if history.process[op] in processes:
-                    blind[group].append((history.begin[op], NEVER))
+                    unknown_polls[group].append((history.begin[op], NEVER))
     for (group, key), rows in writes.items():
         polled: list[tuple[int, int]] = []
         for segment, segment_key in enumerate(history.s_key):
@@ -102,23 +104,24 @@ def check_ahead(
             if segment_key == key and history.process[op] in members[group] and history.s_offsets[segment]:
                 known_from = history.begin[op] if history.end[op] == NEVER else history.end[op]
                 polled.append((known_from, max(history.s_offsets[segment])))
-        polled += blind[group]
+        polled += unknown_polls[group]
         polled.sort()
         lines = [line for line, _ in polled]
+        # `highest[n]` is the highest offset that the first n polls have returned.
         highest = [UNKNOWN]
         for _, offset in polled:
             highest.append(max(highest[-1], offset))
         offsets = orders.offsets[key]
         if key in history.holes:
             offsets = [offset for offset in offsets if not excused(history, key, [offset])]
-        elsewhere = seeks_of(history, key, members[group])
+        seeks = seeks_of(history, key, members[group])
         for row in rows:
             # A transaction polls and commits in one operation; its polled records may be unknown.
             deadline = 1 + (history.end if history.segments[row.op] else history.begin)[row.op]
             reached = highest[bisect_left(lines, deadline)]
             last = bisect_left(offsets, row.offset) - 1
             if reached != UNKNOWN and last >= 0 and offsets[last] > reached:
-                if any(sought < deadline <= read for sought, read in elsewhere):
+                if any(sought < deadline <= read for sought, read in seeks):
                     continue
                 template = "{} committed {} for {}, but had read up to {} only, and there is a record at {}"
                 details = group, row.offset, history.keys[key], reached, offsets[last]

@@ -190,6 +190,8 @@ class Search:
                 else:
                     node = succ[node]
                 continue
+            # This node completes a call that is not linearized yet, so no later call may go first. Remember the
+            # longest order so far, and take back the last choice.
             if len(stack) > len(best) or stuck is None:
                 best[common:] = [call[list_node] for list_node, _, _ in stack[common:]]
                 common, stuck = len(stack), self._returns[node]
@@ -211,6 +213,7 @@ class Search:
         if self._o.end[i] == NEVER:
             return first, later, others | 1 << self._rank[i]
         later |= 1 << (self._rank[i] - first)
+        # Count the lowest set bits that are contiguous, and move them from the bitmap into the prefix.
         more = (~later & (later + 1)).bit_length() - 1
         return first + more, later >> more, others
 

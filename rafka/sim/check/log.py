@@ -159,10 +159,13 @@ class Polls:
             elif row.how == "subscribe":
                 self._subscribed.add(process)
             for key in list(cursor):
+                # A seek forgets the positions of the keys that it names, and an assign or subscribe those of the
+                # others.
                 if row.how == "rebalance" or (key in row.keys) == (row.how == "seek"):
                     del cursor[key]
 
     def _op(self, op: int, segments: range, cursor: dict[int, tuple[int, int]]) -> None:
+        """Check the segments of one op record by record, and advance its process's cursor if the op is ok."""
         history, index_of = self.history, self.orders.place
         ok = history.outcome[op] == OK
         rebalanced_keys = history.rebalanced.get(op, frozenset()) if history.rebalanced else frozenset()
@@ -236,7 +239,11 @@ class Polls:
 
 
 def check_loss(history: History, orders: Orders, found: Findings, bounds: dict[int, tuple[int, int]]) -> None:
-    """Find `lost-write` and `unseen` and, beyond Jepsen, `torn-transaction`."""
+    """Find `lost-write` and `unseen` and, beyond Jepsen, `torn-transaction`.
+
+    `bounds` has, by key, the greatest index that was read, and the op that read it. An unread record below that
+    index is lost, and one above it is only unseen.
+    """
     unseen = set(filterfalse(orders.seen.__contains__, range(len(history.v_op))))
     if not unseen:
         return
@@ -307,6 +314,7 @@ def check_sends(history: History, orders: Orders, found: Findings) -> None:
         last_by_key = last.get(process)
         if last_by_key is None:
             last_by_key = last[process] = {}
+        # The op's first send to each key is compared with the process's previous send to that key.
         firsts = vids
         if len(vids) > 1:
             keys = set(map(key_of.__getitem__, vids))
@@ -376,6 +384,7 @@ def check_realtime(history: History, orders: Orders, found: Findings) -> None:
         if UNKNOWN in ops:
             ops = [op for op in ops if op != UNKNOWN]
         ends = map(ends_of_acked.__getitem__, ops)
+        # A quick test first: did any send begin after a send at a higher offset had been acknowledged?
         if not any(map(lt, accumulate(ends, min), map(history.begin.__getitem__, ops))):
             continue
         # The earliest acknowledgement, and the earliest of any other process.

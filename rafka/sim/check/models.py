@@ -77,9 +77,11 @@ def step_mutex(state: ModelState, f: str, asked: Any, told: Any) -> ModelState: 
 
 
 def step_stream(state: ModelState, f: str, asked: Any, told: Any) -> ModelState:
-    """`append` with conditions, `tail`, `read` and `fence`, in constant state: tail, hash of all records, token.
+    """Take a step of a stream, a log with conditional appends: `append`, `tail`, `read` or `fence`.
 
-    Source of the idea: s2-verification. A read of everything is one comparison of hashes.
+    The state has a constant size: the tail (the number of records), a hash of all records, and the fencing token.
+    An append may require a certain tail or token. A read of everything is one comparison of hashes. Source of the
+    idea: s2-verification.
     """
     tail, chain, token = state
     if f == "tail":

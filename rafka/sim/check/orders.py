@@ -169,7 +169,10 @@ def order_logs(history: History) -> Orders:
 
 
 def news(history: History, orders: Orders, torn: set[int]) -> list[int]:
-    """Return the segments with information that the sends lack."""
+    """Return the segments with information that the sends lack, and all segments of torn keys.
+
+    Both branches find the same segments. Which is faster depends on the number of records per poll.
+    """
     sent, new_segments = orders.sent, []
     if len(orders.seen) < MANY_READ * len(history.s_vids):
         for segment, (offsets, vids) in enumerate(zip(history.s_offsets, history.s_vids, strict=True)):

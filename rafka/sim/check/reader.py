@@ -394,6 +394,7 @@ class Reader:
         if mop[2] is not None or self.history.outcome[op] == OK:
             key = self.history.key(str(mop[1]))
             whole, known_values = self._view.get(key, (False, []))
+            # The read must agree with what its own transaction has read or appended before.
             if (values if whole else values[len(values) - len(known_values) :]) != known_values:
                 self.history.internal.append((op, key))
             self._view[key] = True, values
@@ -411,6 +412,7 @@ class Reader:
         self._segment(op, name, offsets, values)
 
     def _segment(self, op: int, name: str, offsets: list[int], values: list[Scalar]) -> None:
+        """Add the records of one key that one read returned. A value that nobody has sent yet gets a new vid."""
         history = self.history
         key = history.key(name)
         vid_of = history.vids[key]

@@ -1,9 +1,13 @@
 """Selects the start nodes of a cycle search in a graph too large to search from every node.
 
 The graph holds dependencies between transactions (`graph.py`); an RW edge means that a transaction overwrote what
-another had read. For cycles without RW edges, the strongly connected components of the allowed edges suffice. For
-non-adjacent RW edges, the components are over pairs (node, whether the last edge was RW). A cycle with one RW edge
-needs a return path without any; this reachability is computed for many nodes at once, with one bit each.
+another had read. Each edge has a mask of its types, and its head is the node at which it ends. A `CycleKind` says
+which types the first edge and the rest may have, how many RW edges there are (`anti`), whether they must be
+non-adjacent (`apart`), and which type must occur (`also`).
+
+For cycles without RW edges, the strongly connected components of the allowed edges suffice. For non-adjacent RW
+edges, the components are over pairs (node, whether the last edge was RW). A cycle with one RW edge needs a return
+path without any; this reachability is computed for many nodes at once, with one bit each.
 """
 
 from collections.abc import Iterator

@@ -123,6 +123,7 @@ def check_log_cycles(history: History, orders: Orders, found: Findings) -> None:
 def write_edges(history: History, orders: Orders, edges: Dependencies) -> None:
     """Add ww: from each writer of a log to the next."""
     values = len(history.v_op)
+    # The last vid of a log is followed by UNKNOWN (-1), which indexes the extra element.
     writers = [*history.v_op, UNKNOWN]
     edges.add(history.v_op, list(map(writers.__getitem__, orders.after[:values])), WW)
     for key in orders.doubled:
@@ -142,6 +143,8 @@ def read_edges(history: History, orders: Orders, edges: Dependencies) -> None:
     if orders.conflicts or orders.doubled:
         read_edges_by_place(history, orders, edges, readers, segments)
     else:
+        # The vid with the highest offset in each read. For an empty read, `values + key` is the entry of
+        # `orders.after` that holds the log's first vid.
         tops = [
             vids[0] if len(vids) == 1 else vids[offsets.index(max(offsets))] if vids else values + key
             for vids, offsets, key in zip(
@@ -253,10 +256,12 @@ def name_cycles(
     """Find cycles of dependencies, process order and real time, and report the most severe of each component."""
     ends = history.end
     if history.outcome.count(OK) < len(ends):
+        # An operation that is not ok may take effect at any later time. Adding `op` keeps the instants distinct.
         ends = [end if history.outcome[op] == OK else NEVER + op for op, end in enumerate(ends)]
     by_position, back = untangled(history.begin, ends, edges.sources, edges.targets)
     if not back:
         return
+    # Every cycle lies within a stretch of this order that backward edges cover. Build a graph for each.
     positions = [0] * len(by_position)
     for index, op in enumerate(by_position):
         positions[op] = index
@@ -269,9 +274,9 @@ def name_cycles(
         if source != target and stretch.get(target) == stretch[source]:
             heads = graphs[stretch[source]].setdefault(source, {})
             heads[target] = heads.get(target, 0) | edges.kinds[index]
-    timely = any(kind.also for kind in kinds)
+    needs_time_edges = any(kind.also for kind in kinds)
     for graph, ops in zip(graphs, ops_of, strict=True):
-        if timely:
+        if needs_time_edges:
             add_time(history, graph, ops)
         for members in components_of(graph, ops):
             name_component(history, restrict(graph, members), kinds, found, forbidden)

@@ -203,6 +203,7 @@ class ScriptedConsumer:
             forgotten_topics_data=self._forgotten() if is_incremental else [],
         )
 
+    # A value is its unique name, a zero byte and padding.
     def _forgotten(self) -> list[ForgottenTopic]:
         unassigned = [partition for partition in self._told if partition not in self.positions]
         return [

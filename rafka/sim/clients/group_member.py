@@ -255,6 +255,8 @@ class ScriptedMember:
         offsets = {key: None if offset < 0 else offset for key, offset in committed_by_key.items()}
         self.shared.note(self.reader.process, "ok", "committed", {"group": self.group, "offsets": offsets})
         for key, offset in committed_by_key.items():
+            # The ledger returns the instant of a commit that has expired. If this client was already a member then,
+            # the expiry is a violation, unless the coordinator has removed the client since.
             if self.shared.ledger.fetched(self.group, key, offset, since) > self.since > 0:
                 self._doubts.append(key)
         return committed

@@ -113,5 +113,8 @@ def _addition(voter: Voter) -> Message:
         timeout_ms=TIMEOUT_MS,
         voter_id=voter.key.id,
         voter_directory_id=Uuid(voter.key.directory_id),
-        listeners=[Listener(name=one.name, host=one.host, port=one.port) for one in voter.endpoints],
+        listeners=[
+            Listener(name=endpoint.name, host=endpoint.host, port=endpoint.port)
+            for endpoint in voter.endpoints
+        ],
     )
