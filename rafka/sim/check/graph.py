@@ -58,15 +58,20 @@ def untangled(
         return [], []
     # Incoming edges form linked lists in flat arrays, which avoids a list object for each node.
     last_edge: dict[int, int] = {}
+    """For each node, the number of its last incoming edge."""
     previous_edge: list[int] = []
+    """For each edge, the number of the previous edge to the same node, or -1."""
     waits_for = list(compress(sources, overlaps))
+    """For each edge, its source."""
     late: dict[int, None] = {}
+    """The nodes with a predecessor that ends after they do."""
     for number, (source, target) in enumerate(zip(waits_for, compress(targets, overlaps), strict=True)):
         previous_edge.append(last_edge.get(target, -1))
         last_edge[target] = number
         if end[source] > end[target]:
             late[target] = None
     early: dict[int, int] = {}
+    """The nodes that the search has placed, in order, each with the end time at which it is placed."""
     back: list[tuple[int, int]] = []
     # Search depth first through the predecessors of each late node, and place them just before it. `path` holds the
     # next edge to follow from each node on the current path. A predecessor that is on the path, or has not begun by
@@ -286,11 +291,12 @@ def search_from(kind: CycleKind, edges: DependencyGraph, start: int, visits: int
 
 def follow(kind: CycleKind, flags: int, bit: int) -> int:
     """Return a path's flags after one more edge; -1 if the kind forbids that edge there."""
-    also = flags & ALSO | bool(bit & kind.also)
+    also = flags & ALSO | (ALSO if bit & kind.also else 0)
     anti = flags // ANTI
     if bit != RW:
         return anti * ANTI | also
-    if (kind.apart and flags & LAST) or anti >= kind.anti < 2:
+    has_all_rw_edges = kind.anti < 2 and anti >= kind.anti
+    if (kind.apart and flags & LAST) or has_all_rw_edges:
         return -1
     return min(2, anti + 1) * ANTI | LAST | also
 

@@ -155,7 +155,9 @@ class Search:
             for rank, i in enumerate(alike):
                 self._rank[i] = rank
         self._return = [0] * count
+        """By call number: the node of its completion."""
         self._returns = [-1] * (2 * count + 1)
+        """By node: the number of the operation that completes there; -1 for calls."""
         for node, (_, completion, i) in enumerate(moments, 1):
             if completion:
                 self._return[i] = node
@@ -184,7 +186,8 @@ class Search:
                     entered.add(pair)
                     stack.append((node, linearized, state))
                     linearized, state = pair
-                    remaining -= operations.end[i] != NEVER
+                    if operations.end[i] != NEVER:
+                        remaining -= 1
                     self._lift(node, i)
                     node = succ[0]
                 else:
@@ -200,7 +203,8 @@ class Search:
             node, linearized, state = stack.pop()
             common = min(common, len(stack))
             i = call[node]
-            remaining += operations.end[i] != NEVER
+            if operations.end[i] != NEVER:
+                remaining += 1
             self._unlift(node, i)
             node = succ[node]
         return Answer(

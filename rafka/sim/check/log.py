@@ -277,10 +277,15 @@ def check_loss(history: History, orders: Orders, found: Findings, bounds: dict[i
             found.add("torn-transaction", [op], template, *details)
 
 
+def _has_gap(offsets: list[int]) -> bool:
+    """Return whether ascending offsets are not contiguous."""
+    return bool(offsets) and offsets[-1] - offsets[0] >= len(offsets)
+
+
 def check_holes(history: History, orders: Orders, found: Findings) -> None:
     """Find, beyond Jepsen, `hole`: a consumer skipped an offset of a dense log that has no known record."""
     keys = range(len(history.keys)) if history.dense is None else sorted(history.dense)
-    keys_with_gaps = {key for key in keys if (o := orders.offsets[key]) and o[-1] - o[0] >= len(o)}
+    keys_with_gaps = {key for key in keys if _has_gap(orders.offsets[key])}
     if not keys_with_gaps:
         return
     reported: set[tuple[int, int]] = set()
@@ -290,7 +295,9 @@ def check_holes(history: History, orders: Orders, found: Findings) -> None:
             continue
         for before, after in pairwise(offsets):
             known_offsets = orders.place[key]
-            skipped = list(islice((o for o in range(before + 1, after) if o not in known_offsets), HOLE))
+            skipped = list(
+                islice((offset for offset in range(before + 1, after) if offset not in known_offsets), HOLE)
+            )
             if skipped and (key, skipped[0]) not in reported and not excused(history, key, skipped):
                 reported.add((key, skipped[0]))
                 template = "offset {} of {} holds nothing: a consumer went from {} to {}"

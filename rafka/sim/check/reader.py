@@ -85,9 +85,13 @@ class Reader:
         self._line = 0
         self._time: int | None = None
         self._timed: bool | None = None
+        """Whether the lines have times; None before the first line."""
         self._dense: list[str] = []
+        """The names of the keys that the header declares to have a record at every offset."""
         self._assignments: list[tuple[int, int, str, list[str]]] = []
+        """The fields of each `Assignment`, with names of topics or partitions that `finish` resolves."""
         self._logs = False
+        """Whether the history has a send or a poll, and so is of logs and not of lists."""
         self._asked: dict[int, list[list[Any]]] = {}
         """op → the offset commits of a transaction that has not completed."""
         self._view: dict[int, tuple[bool, list[Scalar]]] = {}

@@ -111,7 +111,8 @@ class ScriptedAdmin:
         if count > PARTITIONS_MAX:
             return
         counts = {name: count}
-        if self.shared.is_current and self._mistakes.happens(0.5):  # as a tool for all topics
+        # Like a tool that expands all topics, include the internal ones. The broker must refuse those.
+        if self.shared.is_current and self._mistakes.happens(0.5):
             counts |= dict.fromkeys((CONSUMER_OFFSETS, *OTHER_INTERNAL), INTERNAL_PARTITIONS)
         topics = [
             CreatePartitionsTopic(name=topic_name, count=partition_count, assignments=None)

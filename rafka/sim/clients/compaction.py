@@ -62,7 +62,7 @@ class CompactedTopic:
     books: dict[TopicPartition, KeyedPartition] = attrs.field(factory=dict)
     meaning: dict[str, tuple[TopicPartition, str, bool]] = attrs.field(factory=dict)
     """For each record id that was sent: its partition, its key, and whether it is a tombstone."""
-    _doubts: list[tuple[TopicPartition, int, Violation]] = attrs.field(factory=list)
+    _suspected: list[tuple[TopicPartition, int, Violation]] = attrs.field(factory=list)
     """Records that a scan missed. Each is a violation unless a later record of its key turns up."""
 
     @property
@@ -121,7 +121,7 @@ class CompactedTopic:
             record = book.at[offset]
             if not self.meaning[record][2]:
                 description = f"{place}: {record} is gone, the newest of {key} (at {offset})"
-                self._doubts.append((place, offset, Violation("CO2", description)))
+                self._suspected.append((place, offset, Violation("CO2", description)))
             older = [
                 older_offset
                 for older_offset, older_record in found.items()
@@ -132,7 +132,7 @@ class CompactedTopic:
                 description = (
                     f"{found[older[-1]]} of {key} is there at {older[-1]}, and its deletion {record} is not"
                 )
-                self._doubts.append((place, offset, Violation("CO3", f"{place}: {description}")))
+                self._suspected.append((place, offset, Violation("CO3", f"{place}: {description}")))
         self.shared.ledger.count("compacted: read to the end")
         self.shared.ledger.count("compacted: records gone", len(book.at) - len(found.keys() & book.at.keys()))
 
@@ -142,7 +142,7 @@ class CompactedTopic:
         A missed record may have been superseded by a record beyond the scan's end, which was unknown then. A
         tombstone that was neither acknowledged nor read before it expired stays unknown.
         """
-        for partition, offset, violation in self._doubts:
+        for partition, offset, violation in self._suspected:
             if self.shared.ledger.may_lose(str(partition)):
                 continue
             key = self.meaning[self.book(partition).at[offset]][1]

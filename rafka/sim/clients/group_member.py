@@ -70,20 +70,20 @@ class ScriptedMember:
         self.instance_id = entity if is_static else None
         self.since = 0
         """The ledger's instant from which this client has been a member without a break, or 0 if it is no member."""
-        self._doubts: list[str] = []
+        self._expired_keys: list[str] = []
         """The partitions whose commits expired while this client believed that it was a member."""
         self._rounds_after = 0
         self._has_settled = False
-        self._is_found = False
+        self._has_coordinator = False
         """Whether FindCoordinator has succeeded since the last error that called for it."""
 
     def script(self) -> WorkloadScript:
         """Stay in the group until the run is over and the group has settled, then leave."""
         while not (self.shared.is_over and self._has_settled):
             self._has_settled = False
-            if not self._is_found:
+            if not self._has_coordinator:
                 answer = yield from self._call(FindCoordinatorRequest(coordinator_keys=[self.group]))
-                self._is_found = answer is not None and not answer.coordinators[0].error_code
+                self._has_coordinator = answer is not None and not answer.coordinators[0].error_code
             assignment = yield from self._join()
             if assignment is None:
                 yield Wait(10 + self.chance.draw() * 40)
@@ -191,17 +191,19 @@ class ScriptedMember:
         if code in (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_INSTANCE_ID):
             self._forget_self()
         if code in (ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR):
-            self._is_found = False
+            self._has_coordinator = False
 
     def _forget_self(self) -> None:
         self.member_id = ""
         self.since = 0
-        self._doubts.clear()
+        self._expired_keys.clear()
 
-    def _is_confirmed(self) -> None:
+    def _check_none_expired(self) -> None:
         """Check that no commit has expired, now that the coordinator has confirmed the continuous membership."""
-        if self._doubts:
-            raise Violation("GR4", f"{self.group}: {self._doubts[0]} expired while {self.name} was a member")
+        if self._expired_keys:
+            raise Violation(
+                "GR4", f"{self.group}: {self._expired_keys[0]} expired while {self.name} was a member"
+            )
 
     # ---- reading -------------------------------------------------------------------------------------
 
@@ -258,7 +260,7 @@ class ScriptedMember:
             # The ledger returns the instant of a commit that has expired. If this client was already a member then,
             # the expiry is a violation, unless the coordinator has removed the client since.
             if self.shared.ledger.fetched(self.group, key, offset, since) > self.since > 0:
-                self._doubts.append(key)
+                self._expired_keys.append(key)
         return committed
 
     def _read_on(self) -> WorkloadSubscript:
@@ -292,7 +294,7 @@ class ScriptedMember:
                     self._handle_error(answer.error_code)
                     return
                 if answer is not None:
-                    self._is_confirmed()
+                    self._check_none_expired()
             if self.instance_id is not None and chance.happens(0.02) and not self.shared.is_over:
                 self._forget_self()  # a restart, which keeps only the instance id
                 return
@@ -353,7 +355,7 @@ class ScriptedMember:
             self._handle_error(first_error)
         else:
             self.shared.note(self.reader.process, "ok", "commit", content)
-            self._is_confirmed()
+            self._check_none_expired()
             if len(answers) > 1:
                 self._check_behind(answers[1])
         return first_error

@@ -134,7 +134,7 @@ class LibraryProducer:
         self.client.on_turn = self._settle
         self._under_way: list[SentRecord] = []
         self._serial = 0
-        self._doubts = 0
+        self._unknown_results = 0
         """The number of records with an unknown result.
 
         It is part of the process names, because a process in the history must do nothing after an unknown result.
@@ -201,7 +201,7 @@ class LibraryProducer:
         index = delivery.partition if delivery.partition >= 0 else partition
         used_slots = [sent.slot for sent in self._under_way]
         slot = next(slot for slot in range(len(used_slots) + 1) if slot not in used_slots)
-        process = shared.process(f"{self.name}.{slot}.{self._doubts}")
+        process = shared.process(f"{self.name}.{slot}.{self._unknown_results}")
         sent = SentRecord(self._serial, topic.key(index), value, slot, process, delivery)
         self._serial += 1
         self._under_way.append(sent)
@@ -219,7 +219,8 @@ class LibraryProducer:
     def _settled(self, sent: SentRecord) -> None:
         shared, ledger, key = self.shared, self.shared.ledger, sent.key
         error, offset = sent.delivery.error, sent.delivery.offset
-        self._doubts += error is not None or not self.wants_acks
+        if error is not None or not self.wants_acks:
+            self._unknown_results += 1
         if error is not None:
             shared.note(sent.process, "info", "send")
             ledger.count(f"library: not sent: {type(error).__name__}")
@@ -238,9 +239,9 @@ class LibraryProducer:
             shared.note(sent.process, "ok", "send", [["send", key, [offset, sent.value]]])
             ledger.count("library: acknowledged")
             ledger.acknowledged(key, [sent.value], offset, "")
-            self._is_in_order(sent, offset)
+            self._check_order(sent, offset)
 
-    def _is_in_order(self, sent: SentRecord, offset: int) -> None:
+    def _check_order(self, sent: SentRecord, offset: int) -> None:
         if self.shared.ledger.may_lose(sent.key):
             return
         neighbours = misplaced(self._order.setdefault(sent.key, []), sent.serial, offset)
@@ -352,10 +353,10 @@ class LibraryReader:
         if first_offset != expected_offset:
             self._note_jump(key)
         ledger.count("library: read", len(pairs))
-        self._hold(key, expected_offset, pairs)
+        self._check_read(key, expected_offset, pairs)
         self.positions[place] = records[-1].offset + 1
 
-    def _hold(self, key: str, expected_offset: int, pairs: list[tuple[int, str]]) -> None:
+    def _check_read(self, key: str, expected_offset: int, pairs: list[tuple[int, str]]) -> None:
         """Have the ledger check the (offset, value) pairs that were read at a position."""
         first_offset = pairs[0][0]
         ledger = self.shared.ledger
@@ -443,7 +444,8 @@ class LibraryMember(LibraryReader):
         machine.subscribe(sorted(shared.topics), self.client.now)
         rounds_after = 0
         while not (rounds_after > ROUNDS_AFTER and self.deliveries.is_through(shared)):
-            rounds_after += shared.is_over
+            if shared.is_over:
+                rounds_after += 1
             yield from self.poll()
             while machine.listener.is_busy:
                 yield from self._run_callback()
@@ -537,7 +539,7 @@ class LibraryAdmin:
         self.chance = chance
         self.machine = AdminMachine(settings_of(name, shared), chance.fork("entropy"))
         self.client = LibraryClient(name, self.machine, self.user, world, chance)
-        self._own = f"a{shared.prefix}0"
+        self._own_topic = f"a{shared.prefix}0"
         """A topic that only this client creates and deletes."""
         self._attempts = 1 if shared.knobs.nodes == 1 else METADATA_ATTEMPTS
 
@@ -565,7 +567,7 @@ class LibraryAdmin:
         return True
 
     def _make_and_delete(self) -> User:
-        created = self.machine.create_topic(self._own, self.client.now, partitions=2)
+        created = self.machine.create_topic(self._own_topic, self.client.now, partitions=2)
         yield created  # a retry after a lost response can fail because the topic exists
         described = yield from self._described()
         if self._attempts > 1 and isinstance(described.error, NotThere):
@@ -577,30 +579,30 @@ class LibraryAdmin:
         description = described.result()
         if len(description.partitions) != 2:
             raise Violation(
-                "LB1", f"{self._own} was made with 2 partitions, and has {description.partitions}"
+                "LB1", f"{self._own_topic} was made with 2 partitions, and has {description.partitions}"
             )
-        deleted = self.machine.delete_topic(self._own, self.client.now)
+        deleted = self.machine.delete_topic(self._own_topic, self.client.now)
         yield deleted  # a retry after a lost response can fail because the topic is gone
         for _ in range(self._attempts):
             listed = self.machine.list_topics(self.client.now)
             yield listed
-            if self._is_excused(listed) or self._own not in listed.result():
+            if self._is_excused(listed) or self._own_topic not in listed.result():
                 return
             yield Wait(50)
-        described_again = self.machine.describe_topic(self._own, self.client.now)
+        described_again = self.machine.describe_topic(self._own_topic, self.client.now)
         yield described_again  # a delayed first CreateTopics attempt may have recreated the topic
         if (
             described_again.error is None
             and described_again.result().topic_id == description.topic_id
             and self.shared.is_current
         ):
-            raise Violation("LB1", f"{self._own} was deleted ({deleted.error}), and is listed")
+            raise Violation("LB1", f"{self._own_topic} was deleted ({deleted.error}), and is listed")
 
     def _described(self) -> Generator[UserStep, None, Pending[TopicDescription]]:
         """Describe this client's topic. Another node of a cluster can learn of its creation a little later."""
         attempts = self._attempts
         while True:
-            described = self.machine.describe_topic(self._own, self.client.now)
+            described = self.machine.describe_topic(self._own_topic, self.client.now)
             yield described
             attempts -= 1
             if not attempts or not isinstance(described.error, NotThere):

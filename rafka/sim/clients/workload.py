@@ -67,11 +67,11 @@ class ClientWorkload:
         if knobs.renews and knobs.nodes > 1:
             self._renew()
         if keyed is not None:
-            self._use(
+            self._add_library_client(
                 "keyed-producer",
                 lambda incarnation, stream: KeyedProducer(incarnation, keyed, shared, stream, world).client,
             )
-            self._use(
+            self._add_library_client(
                 "keyed-reader",
                 lambda incarnation, stream: KeyedReader(incarnation, keyed, shared, stream, world).client,
             )
@@ -84,7 +84,7 @@ class ClientWorkload:
         name = f"producer-{number}"
         if self._is_of_library(name):
             wants_acks = not chance.fork(f"silent {number}").happens(knobs.silent_share)
-            self._use(
+            self._add_library_client(
                 name,
                 lambda incarnation, stream: (
                     LibraryProducer(incarnation, shared, stream, world, wants_acks=wants_acks).client
@@ -103,7 +103,7 @@ class ClientWorkload:
     def _reader(self, name: str) -> None:
         shared, world = self._shared, self._world
         if self._is_of_library(name):
-            self._use(
+            self._add_library_client(
                 name, lambda incarnation, stream: LibraryReader(incarnation, shared, stream, world).client
             )
         else:
@@ -122,7 +122,7 @@ class ClientWorkload:
         for number in range(knobs.members):
             name = f"member-{group}-{number}"
             if is_of_library:
-                self._use(
+                self._add_library_client(
                     name,
                     lambda incarnation, stream: (
                         LibraryMember(incarnation, deliveries, shared, stream, world).client
@@ -143,7 +143,7 @@ class ClientWorkload:
             "admin", lambda _, stream: ScriptedAdmin(shared, stream).script(), self._timeout_ms
         )
         if self._is_of_library("admin"):
-            self._use(
+            self._add_library_client(
                 "library-admin",
                 lambda incarnation, stream: LibraryAdmin(incarnation, shared, stream, world).client,
             )
@@ -179,7 +179,7 @@ class ClientWorkload:
 
         self.factories[name] = make
 
-    def _use(self, name: str, client_of: LibraryClientFactory) -> None:
+    def _add_library_client(self, name: str, client_of: LibraryClientFactory) -> None:
         """Add the factory of a client that uses rafka.client."""
 
         def make() -> SimClient:
