@@ -1,7 +1,8 @@
-"""The parameters of one run: sizes, the client workload and broker settings.
+"""The knobs of the simulator, which are the parameters of one run: sizes, the clients, and broker settings.
 
-Every profile except `calm` draws them. Most bugs need a segment of three batches, a fetch of one byte or a sequence
-about to wrap more than they need a fault.
+A profile is a named choice of faults and knobs. Every profile except `calm` draws the knobs from the seed, because
+most bugs need a segment of three batches, a fetch of one byte or a sequence about to wrap more than they need a
+fault.
 """
 
 from collections.abc import Mapping
@@ -37,7 +38,7 @@ class Knob:
 
 @value
 class Knobs:
-    """Sizes in bytes, times in ms, probabilities in [0, 1]."""
+    """The parameters of one run. Sizes are in bytes, times in milliseconds, and probabilities from 0 to 1."""
 
     nodes: int = 1
     """The number of brokers, each on its own host; never drawn."""
@@ -151,8 +152,8 @@ class Knobs:
     def changed(self, changes: Mapping[str, Any]) -> "Knobs":
         """Return the knobs with some of them, or of the workloads', set by name."""
         fields = as_dict(Knobs()).keys()
-        common = {name: given for name, given in changes.items() if name in fields}
-        others = {name: given for name, given in changes.items() if name not in fields}
+        common = {name: setting for name, setting in changes.items() if name in fields}
+        others = {name: setting for name, setting in changes.items() if name not in fields}
         return attrs.evolve(self, **common, of_workloads={**self.of_workloads, **others})  # type: ignore[misc]
 
     def settings(self) -> dict[str, str]:
@@ -258,6 +259,6 @@ def drawn(chance: RandomStream, *, flush_os: float = 0.15, is_cluster: bool = Fa
 
 def as_dict(knobs: Knobs) -> dict[str, object]:
     """Return the knobs by name. Of the workloads' knobs, only those that were set are among them."""
-    found: dict[str, Any] = attrs.asdict(knobs)  # type: ignore[arg-type]  # a value is an attrs class
-    others = found.pop("of_workloads")
-    return {**found, **others}
+    by_name: dict[str, Any] = attrs.asdict(knobs)  # type: ignore[arg-type]  # a value is an attrs class
+    of_workloads = by_name.pop("of_workloads")
+    return {**by_name, **of_workloads}

@@ -42,7 +42,7 @@ class Outcome:
     hosts: list[tuple[str, int, tuple[str, ...]]]
     """The name, number of starts and crashes of each host."""
     sites: dict[str, int]
-    """The number of crash decisions at each site between two effects. A site is an effect type and a file role."""
+    """The number of crash decisions at each site: a kind of I/O operation on a kind of file, such as a log's sync."""
     allowances: dict[str, int] = attrs.field(factory=dict)
     """How often the checkers used each allowance of `oracles/allowances.py`, by its name."""
 

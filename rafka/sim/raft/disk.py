@@ -1,6 +1,7 @@
-"""One replica's simulated disk: an election file and a log with its snapshot, each an ordered store.
+"""One replica's disk in the Raft simulation: an election file, and a log with its snapshot.
 
-Operations take effect together when a sync completes. A crash keeps any prefix of the unacknowledged operations, and a
+Each of the two has a queue of operations, which take effect together when a sync completes. An operation's token is
+the number by which the replica learns of its completion. A crash keeps any prefix of the pending operations, and a
 prefix of the batches of a write; the torn rest would fail its checksum at the next start.
 """
 

@@ -1,7 +1,8 @@
-"""The parameters of one Raft simulation: sizes, timeouts and fault rates, all drawn from the seed.
+"""The parameters (knobs) of one Raft simulation: sizes, timeouts and fault rates, all drawn from the seed.
 
-Every kind of fault is off, light or heavy in a run, so that both "none" and "all" occur, and the protocol's own numbers
-vary too: without batches of one record and snapshots of a few bytes whole classes of bugs cannot happen.
+Every kind of fault is off, light or heavy in a run, so that runs with few kinds and with many both occur. The
+protocol's own numbers vary too: without batches of one record and snapshots of a few bytes, whole classes of bugs
+cannot happen. `world.py` and `nemesis.py` inject the faults.
 """
 
 from typing import Any
@@ -41,29 +42,36 @@ FAULTS = {
 
 @value
 class RaftKnobs:
-    """One run's parameters. faults: the rate of each enabled fault; delay_ns: the mean message delay."""
+    """The parameters of one run of the Raft simulation."""
 
     voters: int
     observers: int
     settings: RaftSettings
     delay_ns: int
+    """The mean delay of a message."""
     disk_ns: int
+    """The mean duration of a sync."""
     reboot_ns: int
+    """The typical time for which a crashed node stays down."""
     propose_ns: int
     """The mean time between two proposals."""
     batch_max: int
+    """The most records in one proposal."""
     snapshot_every: int
     """How many records between two snapshots of one replica."""
     snapshot_bytes: int
     clock_spread: float
     """How much faster or slower a clock may run: 0.2 is a fifth."""
     faults: dict[str, float]
+    """The rate of each fault that is enabled."""
     is_late: bool = False
     """Whether a partition delays packets instead of dropping them."""
 
 
 def draw_knobs(chance: RandomStream, fixed: dict[str, Any]) -> RaftKnobs:
-    """Draw a run's knobs. fixed: overrides; its faults are added to the drawn faults."""
+    """Draw a run's knobs. `fixed` overrides knobs and Raft settings by name; its "faults" are added to the drawn
+    ones.
+    """
     timeout_ns = chance.one_of(20, 50, 100, 400) * MS
     request_ns = timeout_ns // chance.one_of(2, 4)
     settings = RaftSettings(
@@ -100,10 +108,14 @@ def draw_knobs(chance: RandomStream, fixed: dict[str, Any]) -> RaftKnobs:
 
 def _fix(knobs: RaftKnobs, fixed: dict[str, Any]) -> RaftKnobs:
     """Apply overrides to the knobs, their settings and `faults`."""
-    own = {
-        name: thing for name, thing in fixed.items() if name in RaftKnobs.__match_args__ and name != "faults"
+    knob_changes = {
+        name: override
+        for name, override in fixed.items()
+        if name in RaftKnobs.__match_args__ and name != "faults"
     }
-    inner = {name: thing for name, thing in fixed.items() if name in RaftSettings.__match_args__}
-    changed = attrs.evolve(knobs, **own)  # type: ignore[misc]  # a value is an attrs class
+    setting_changes = {
+        name: override for name, override in fixed.items() if name in RaftSettings.__match_args__
+    }
+    changed = attrs.evolve(knobs, **knob_changes)  # type: ignore[misc]  # a value is an attrs class
     changed.faults.update(fixed.get("faults", {}))
-    return attrs.evolve(changed, settings=attrs.evolve(changed.settings, **inner))  # type: ignore[misc]
+    return attrs.evolve(changed, settings=attrs.evolve(changed.settings, **setting_changes))  # type: ignore[misc]

@@ -27,6 +27,7 @@ def step(chain: int, batch: RaftBatch) -> int:
         number = sum(
             (key.id * 251 + key.directory_id[0]) << 3 * index for index, key in enumerate(content.keys)
         )
+    # Mix the batch into a 64-bit hash. It need not be cryptographic: it only has to tell different logs apart.
     mixed = chain * 1_000_003 ^ batch.end_offset << 34 ^ batch.epoch << 14 ^ kind << 10 ^ number
     return (mixed ^ mixed >> 29) & MASK
 

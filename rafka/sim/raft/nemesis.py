@@ -75,6 +75,7 @@ class RaftNemesis:
 
     def again(self, kind: str) -> None:
         """Schedule the next fault of a kind; the delay scales with the election timeout."""
+        # The rates of the knobs apply at an election timeout of 100 ms.
         rate = self.world.faults[kind] * 100_000_000 / self.world.knobs.settings.election_timeout_ns
         self.world.at(int(2 * self.draw() * SECOND / rate) + 1, STRIKE, 0, (kind, 0))
 
@@ -263,8 +264,8 @@ class RaftNemesis:
         if lost and self.draw() < 0.7:
             raft.remove_voter(lost[0], ticket, local)
         elif non_voters and (len(voters) < 3 or self.draw() < 0.5):
-            one = non_voters[int(self.draw() * len(non_voters))]
-            raft.add_voter(Voter(one.key), ticket, local)
+            new_voter = non_voters[int(self.draw() * len(non_voters))]
+            raft.add_voter(Voter(new_voter.key), ticket, local)
         elif len(voters) > 1 and not lost:
             raft.remove_voter(voters.keys[int(self.draw() * len(voters))], ticket, local)
         else:
@@ -296,6 +297,7 @@ class RaftNemesis:
                 world.crash(member, reboot_ns=-1)
             elif member.raft is None:
                 world.at(1, START, member.id)
+        # Cancel the restarts of the nodes that stay down. An entry has its kind at index 2 and its node at index 3.
         world.queue[:] = [entry for entry in world.queue if not (entry[2] == START and entry[3] in gone)]
         world.queue.sort()
         return [member for member in world.members.values() if member.id not in gone]

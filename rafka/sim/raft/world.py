@@ -38,8 +38,10 @@ from rafka.sim.raft.member import MASK, RaftHost, encode, step
 from rafka.sim.raft.oracle import RaftOracle, RaftViolation
 from rafka.sim.random_streams import RandomStream
 
+# The kinds of events. VOTED and WRITTEN complete a sync of the election file and of the log. STRIKE is a fault.
 MESSAGE, TIMER, VOTED, WRITTEN, CLIENT, START, RESUME, STRIKE = range(8)
 RESIGNS = "no majority fetches: resigning"
+"""The text of the log message with which a leader resigns for lack of fetches."""
 CHECK_EVERY = 64
 """After how many events the replicas check all their own invariants."""
 
@@ -146,7 +148,10 @@ class RaftWorld:
         self.turn(member, raft, local)
 
     def local_event(self, member: RaftHost, kind: int, thing: Any, number: int) -> None:
-        """Handle a node's timer, disk completion or start."""
+        """Handle a node's timer, disk completion or start.
+
+        Except for a start, `thing` is the number of the node's life (process) that the event is meant for.
+        """
         if kind == START:
             if member.raft is None:
                 self.start(member)
@@ -242,7 +247,11 @@ class RaftWorld:
         return int((1 + self.late_draw()) * self.knobs.settings.fetch_timeout_ns)
 
     def site(self, member: RaftHost, message: RaftMessage) -> bool:
-        """Inject a fault at an active site, at a falling rate: drop or delay the packet, or crash its sender."""
+        """Maybe drop or delay a packet, or crash its sender, and return whether that has happened.
+
+        Such a fault strikes only at an active site, a pair of a message type and a sender's role. Its rate falls
+        with each fault there.
+        """
         hits = self.sites.get((type(message), member.role))
         if hits is None or self.site_draw() * (1 + hits[0] / 50) >= self.faults.get("site", 0.0):
             return False
@@ -335,6 +344,7 @@ class RaftWorld:
         for member in members.values():
             if member.role == "leader" and member.raft is not None and member.paused_until < self.now:
                 self.oracle.leads_on(member, member.raft, member.local(self.now))
+        # A fifth of the requests go to a random node. 15 % of all requests are reads.
         target = members[int(pick * 1000) % len(members) + 1] if pick < 0.2 else self.leader()
         if variant < 0.15 and pick > 0.4:  # many reads go to the stalest leader
             leaders = [member for member in members.values() if member.role == "leader" and member.raft]
@@ -409,6 +419,7 @@ def _election(world: RaftWorld, member: RaftHost, effect: SaveElection) -> None:
 
 
 def _boundary(world: RaftWorld, member: RaftHost) -> None:
+    """Maybe crash a node between the disk operation that it has just asked for and its next effect."""
     rate = world.faults.get("boundary", 0.0)
     if rate and world.draw() < rate * 4:
         world.hit("boundary")

@@ -132,6 +132,9 @@ class RecordedHostState:
             del self._asked[event.file]
 
     def _do(self, effect: DiskEffect, answer: Event | None) -> None:
+        """Perform one operation on the simulated disk. `answer` is its recorded completion, or None if none was
+        seen.
+        """
         if isinstance(answer, Failed):
             self.disk.fail_now(effect, answer.errno, 0.5)
         elif isinstance(answer, Loaded) and isinstance(effect, Read):
@@ -155,6 +158,7 @@ class RecordedHostState:
     # ---- data from before the recording --------------------------------------------------------------
 
     def _listed(self, listed: Listed) -> None:
+        """Add the files of a recorded directory listing that are not known yet, with their content unknown."""
         for entry in listed.entries:
             name = f"{listed.file}/{entry.name}" if listed.file else entry.name
             if name in self.disk.files:
@@ -171,6 +175,7 @@ class RecordedHostState:
                 self.unknown[inode] = [(0, entry.size)]
 
     def _loaded(self, effect: Read, data: bytes) -> None:
+        """Fill in the bytes that a recorded read has revealed."""
         inode = self.disk.files.get(effect.file)
         if inode is None:
             inode = Inode()
@@ -242,11 +247,13 @@ def _read_into(inode: Inode, spans: Spans, path: Path) -> bool:
 
 
 def _within(spans: Spans, start: int, stop: int) -> Spans:
+    """Return the parts of the ranges that lie between `start` and `stop`."""
     both = [(max(a, start), min(b, stop)) for a, b in spans]
     return [(a, b) for a, b in both if a < b]
 
 
 def _without(start: int, stop: int, cut: int, end: int) -> Spans:
+    """Return what is left of the range from `start` to `stop` without the range from `cut` to `end`."""
     parts = [(start, min(stop, cut)), (max(start, end), stop)]
     return [(a, b) for a, b in parts if a < b]
 
@@ -260,6 +267,7 @@ class Fork:
 
     replay: Replay
     shadow: RecordedHostState
+    """The node's disk and connections at the fork."""
     now: Now
     is_resumed: bool = False
 
@@ -276,6 +284,7 @@ def fork_at(turns: Iterable[tuple[RecordedTurn, list[Effect]]], replay: Replay, 
     """Run a replay to the end of `turns`, and fork there. Raises: ReplayFailure, RecordingError."""
     shadow, now = RecordedHostState(), None
     for turn, effects in turns:
+        # The replay has just restored the machine from a snapshot, so the earlier turns say nothing about the disk.
         if replay.thawed == turn.number:
             if data_dir is None:
                 raise RecordingError(
@@ -292,6 +301,7 @@ def fork_at(turns: Iterable[tuple[RecordedTurn, list[Effect]]], replay: Replay, 
             f"in turn {replay.turn} the node is about to stop: fork an earlier turn with --until"
         )
     _need_alone(replay.broker.core)
+    # Each token that the node waits for must belong to an operation that the fork can complete.
     unexplained = (
         set(replay.broker.core.out.owners)
         - {effect.token for effect in (*shadow.pending, *shadow.listens)}

@@ -36,6 +36,7 @@ def files_of(node: Node, data_dir: str) -> Iterator[tuple[str, FileContent]]:
 
 
 def _segment(segment: Segment) -> Iterator[tuple[str, FileContent]]:
+    """Yield a segment's file and, if they were saved, its two indexes and its file of checksums (the chain)."""
     yield segment.file, segment.size_bytes
     link = segment.saved
     if link is not None:
@@ -46,6 +47,7 @@ def _segment(segment: Segment) -> Iterator[tuple[str, FileContent]]:
 
 
 def _small(log: Log) -> Iterator[tuple[str, FileContent]]:
+    """Yield the checkpoint files of a log, regenerated from its state."""
     if log.log_start_offset > 0:
         yield f"{log.directory}/{LOG_START}", log_start_text(log.directory, log.log_start_offset)
     if log.first_dirty_offset >= 0:
@@ -55,6 +57,7 @@ def _small(log: Log) -> Iterator[tuple[str, FileContent]]:
 
 
 def _others(log: Log, path: Path) -> Iterator[tuple[str, FileContent]]:
+    """Yield the files that are taken from the data directory as they are now."""
     if not path.is_dir():
         return
     for file in sorted(path.iterdir()):

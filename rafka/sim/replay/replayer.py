@@ -4,9 +4,10 @@
     replay = Replay(chain)
     for turn, effects in replay.turns(): …     # each turn is compared with the recording, and checked
 
-The machine is the node's logic, without I/O. In a turn it handles some events, such as received bytes, and returns
-effects, such as writes and sends. A life is one process of the node. If its first segments are gone, or the
-recording has a gap, the replay continues from the next frozen machine, which is a snapshot of the machine's state.
+A flight recording holds all inputs of a real node, in files called segments. The machine is the node's logic,
+without I/O. In a turn it handles some events, such as received bytes, and returns effects, such as writes and
+sends. A life is one process of the node. If its first segments are gone, or the recording has a gap, the replay
+continues from the next frozen machine, which is a snapshot of the machine's state.
 
 A replay can fail in two ways: `Diverged`, an effect that differs from the recorded one (the code has changed or is
 nondeterministic), and `Violated`, a broken invariant or an exception.
@@ -227,7 +228,10 @@ class Replay:
     effects: int = 0
     wall_ms: int = 0
     ending: str = ""
-    """How the recording ends, once it has: "stopped", "torn" or "raised"."""
+    """How the recording ends, once it has: "stopped" (cleanly), "torn" (in mid-run) or "raised" (by an exception).
+
+    It is "until" for a moment when the replay reaches a requested bound.
+    """
     unfinished: int = 0
     """Events of a last turn that the recording does not finish."""
     thawed: int = 0
@@ -350,6 +354,9 @@ class Replay:
         self.thawed = turn.number
 
     def _restore(self, snapshot: memoryview, source: str) -> None:
+        """Make the machine from a snapshot. `source` identifies the code that took it; known older ones are
+        migrated.
+        """
         FINDER.require_pure("loading a snapshot")
         # A snapshot hides the secrets of its settings.
         recorded = None if self.chain.cipher is None else Settings.from_pairs(self.chain.header.settings)
@@ -389,6 +396,7 @@ class Replay:
         return effects
 
     def _taken(self, turn: RecordedTurn) -> list[Effect]:
+        """Give the machine the events of a turn, and return its effects."""
         broker, now, lent = self.broker, turn.now, self._lent
         filled = iter(turn.filled)
         for event in turn.events:

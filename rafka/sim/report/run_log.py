@@ -53,6 +53,7 @@ NOTES_MAX = 120_000
 """The limit on spans, on marks and on arrows. The oldest are dropped."""
 WORDS_MAX = 220
 EMPTY: tuple[object, ...] = (None, -1, 0, "", [], b"", bytes(16), (1 << 63) - 1)
+"""The field values that the summary of a message leaves out."""
 BROKER, FAULTS, WRITES, SYNCS, NAMES, READS = range(6)
 LANES = ("broker", "faults", "disk: writes", "disk: syncs", "disk: names", "disk: reads")
 """The lanes of a single broker. In a cluster each node has three: process, disk and syncs."""
@@ -61,7 +62,9 @@ LANE_OF = {
     HashBatches: READS,
     Truncate: NAMES,
 }  # fmt: skip
+"""The lane of each kind of disk operation, for a single broker."""
 ANSWERS = (Written, Synced, Loaded, Done, Failed)
+"""The events that complete a disk operation."""
 Span = tuple[int, int, int, str, str]
 """Lane, begin and end in ns, kind, words."""
 TimelineMark = tuple[int, int, str, str]
@@ -268,6 +271,7 @@ class RunLogger:
         if isinstance(far, HostConnection):
             host_logger = self._host_loggers[far.host.number - 1]
             if host_logger.wire(far.conn) is far:
+                # The end of a connection that has dialled it has a negative id, and sends the requests.
                 self._came((host_logger.lane, far.conn), to, data, asks=far.conn < 0)
         elif not isinstance(far, ScriptedClient):  # a script's steps are logged instead
             self._came((self.lane(entity_from(far.entity)), wire.conn), to, data, asks=True)
@@ -305,9 +309,9 @@ class RunLogger:
             outcome,
             list(self._lanes),
             self._fixed,
-            sorted(self._spans, key=lambda s: s[1])[-NOTES_MAX:],
-            sorted(self._marks, key=lambda m: m[1])[-NOTES_MAX:],
-            sorted(self._arrows, key=lambda a: a[1])[-NOTES_MAX:],
+            sorted(self._spans, key=lambda span: span[1])[-NOTES_MAX:],
+            sorted(self._marks, key=lambda mark: mark[1])[-NOTES_MAX:],
+            sorted(self._arrows, key=lambda arrow: arrow[1])[-NOTES_MAX:],
             self._series,
             points,
         )

@@ -48,11 +48,14 @@ def data_of(recording: RunLog, *, curve: Sequence[tuple[int, float]] | None = No
     fixed, clients = recording.lanes[: recording.fixed], recording.lanes[recording.fixed :]
     lanes = [*sorted(fixed, key=_place), *sorted(clients)]
     row_of = [lanes.index(name) for name in recording.lanes]
-    spans = [[row_of[lane], a, b, say(kind), say(text)] for lane, a, b, kind, text in recording.spans]
+    spans = [
+        [row_of[lane], from_ns, to_ns, say(kind), say(text)]
+        for lane, from_ns, to_ns, kind, text in recording.spans
+    ]
     marks = [[row_of[lane], time_ns, say(kind), say(text)] for lane, time_ns, kind, text in recording.marks]
     arrows = [
-        [row_of[sender], a, row_of[receiver], b, say(kind), say(text)]
-        for sender, a, receiver, b, kind, text in recording.arrows
+        [row_of[sender], sent_ns, row_of[receiver], arrived_ns, say(kind), say(text)]
+        for sender, sent_ns, receiver, arrived_ns, kind, text in recording.arrows
     ]
     named = {name for name in recording.series if _is_named(name, outcome.violation)}
     busiest = sorted(recording.series, key=lambda name: (name not in named, -len(recording.series[name])))

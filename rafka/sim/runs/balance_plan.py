@@ -146,6 +146,7 @@ def scenario_of(
             partition.index,
         ),
     )[:PARTITIONS_MAX]
+    # The division rounds up, so that the largest partition has at most LARGEST_BYTES.
     scale = max(1, -(-max((partition.size_bytes for partition in selected), default=0) // LARGEST_BYTES))
 
     def moved(move: Move) -> Move:
