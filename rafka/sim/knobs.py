@@ -174,9 +174,8 @@ class Knobs:
             "log.retention.ms": str(self.retention_ms),
             "log.retention.bytes": str(self.retention_bytes),
             "producer.id.expiration.ms": str((1 << 31) - 1),
-            "log.roll.ms": str(
-                self.roll_ms
-            ),  # __consumer_offsets ignores log.segment.bytes, so it rolls by age
+            # __consumer_offsets ignores log.segment.bytes, so it rolls by age.
+            "log.roll.ms": str(self.roll_ms),
             "log.cleaner.backoff.ms": str(self.cleaner_backoff_ms),
             "offsets.retention.minutes": str(self.offsets_retention_minutes),
             "offsets.retention.check.interval.ms": str(self.offsets_check_ms),

@@ -256,7 +256,7 @@ def name_cycles(
     """Find cycles of dependencies, process order and real time, and report the most severe of each component."""
     ends = history.end
     if history.outcome.count(OK) < len(ends):
-        # An operation that is not ok may take effect at any later time. Adding `op` keeps the instants distinct.
+        # Real time orders nothing after an operation that is not ok. Adding `op` keeps the instants distinct.
         ends = [end if history.outcome[op] == OK else NEVER + op for op, end in enumerate(ends)]
     by_position, back = untangled(history.begin, ends, edges.sources, edges.targets)
     if not back:

@@ -93,9 +93,8 @@ class RaftDisk:
             self.end_offset = effect.end_offset
         elif type(effect) is SaveSnapshot:
             self.snapshot = effect.snapshot
-            self.end_offset = max(
-                self.end_offset, effect.snapshot.id.end_offset
-            )  # the snapshot covers all lower offsets
+            # The snapshot covers all lower offsets.
+            self.end_offset = max(self.end_offset, effect.snapshot.id.end_offset)
         elif type(effect) is ResetLog:
             batches.clear()
             self.end_offset = effect.start_offset

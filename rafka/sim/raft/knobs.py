@@ -15,7 +15,7 @@ from rafka.core.time_units import MS
 from rafka.sim.random_streams import RandomStream
 
 FAULTS = {
-    # kind: (light, heavy): per message, per disk operation, or per second of virtual time and world
+    # Depending on the kind, a rate is per message, per disk operation, or per second of virtual time.
     "drop": (0.01, 0.15),
     "slow": (0.02, 0.2),
     "duplicate": (0.01, 0.15),

@@ -62,8 +62,10 @@ class RaftWorld:
         self.queue: list[tuple[int, int, int, int, Any]] = []
         """A heap of events: time, sequence number, kind, node id and payload."""
         self.number = 0
+        """The sequence number of the last scheduled event."""
         self.events = 0
         self.trace = seed & MASK
+        """A running hash of all events, which shows whether two runs were the same."""
         self.oracle = RaftOracle()
         self.fired: dict[str, int] = {}
         """How often each kind of fault has struck."""

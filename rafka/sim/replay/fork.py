@@ -56,8 +56,11 @@ class RecordedHostState:
         self.disk = SimDisk()
         self.conns: dict[ConnId, None] = {}
         self.last_conn = 0
+        """The highest connection id so far."""
         self.port = 0
+        """The port of the first listener, or 0."""
         self.listens: list[Listen] = []
+        """The requests to listen that have not completed yet."""
         self.has_stopped = False
         self.unknown: dict[Inode, Spans] = {}
         """The unknown byte ranges of each file that has any."""
@@ -120,7 +123,8 @@ class RecordedHostState:
         queue = self._asked.get(event.file)
         if queue is None or not any(effect.token == event.token for effect in queue):
             if self.early.pop(event.token, None) is None:
-                self.foreign += event.token != 0
+                if event.token:
+                    self.foreign += 1
             return
         while queue:
             effect = queue.popleft()

@@ -443,7 +443,7 @@ def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
         bool(recorded.get("is_upgrading")),
         int(recorded.get("created_by", RELEASE)),
     )
-    # The release raised no features and measured no lag.
+    # That release neither raised feature levels by itself nor measured lag, so a replay must not either.
     held_back = {AUTO_UPGRADE: "false", LAG_INTERVAL: "0"} if header.source == RELEASED_SOURCE else {}
     settings = Settings.from_pairs({**header.settings, **held_back})
     node = Node(settings, identity, chance, Compression())
