@@ -41,7 +41,9 @@ EVENTS_MAX = 8_000_000
 KNOB_RUNS = 40
 """The runs reserved for knobs and the last pass."""
 HORIZON_RUNS = 5
+"""The number of runs in the binary search for the shortest simulated time that still fails."""
 SCATTERED_RUNS = 12
+"""The number of random subsets of faults in a row that may pass before `_scattered` gives up."""
 FEW = 6
 """The number of faults at which a schedule is short enough to read."""
 NODES_LEAST = 3
@@ -299,6 +301,7 @@ class Shrinker:
     # ---- the steps -----------------------------------------------------------------------------------
 
     def _horizon(self) -> None:
+        """Shorten the simulated time by binary search."""
         low = 0
         for _ in range(HORIZON_RUNS):
             middle = (low + self.case.time_ms) // 2
@@ -306,6 +309,7 @@ class Shrinker:
                 low = middle
 
     def _kinds(self) -> None:
+        """Omit all faults, then each group of kinds (such as `disk`), then each kind, the most frequent first."""
         if not self.faults or self._fails(only=[]):
             return
         kinds = list(dict.fromkeys(kind_of(key) for key in self.faults))
@@ -317,6 +321,7 @@ class Shrinker:
             self._without(key for key in self.faults if kind_of(key) == kind)
 
     def _clients(self) -> None:
+        """Try fewer clients and nodes, then omit the faults of one host or client at a time."""
         knobs: dict[str, Any] = {**knob_defaults(), **self.case.knobs}
         for fewer in FEWER:
             if any(knobs[name] != number for name, number in fewer.items()):
@@ -340,6 +345,7 @@ class Shrinker:
             size = min(size, -(-len(self.faults) // 2))
 
     def _knobs(self) -> None:
+        """Reset knobs to their defaults, disable the kinds of fault that never occurred, and lower the rest."""
         if self.case.knobs and not self._fails(knobs={}):
             for name in list(self.case.knobs):
                 self._fails(knobs={k: knob for k, knob in self.case.knobs.items() if k != name})
@@ -373,6 +379,7 @@ class Shrinker:
                 return True
 
     def _without(self, keys: Iterable[str]) -> bool:
+        """Try the case without these faults. Return True if any were omitted and it still fails."""
         omitted = set(keys)
         remaining = [key for key in self.faults if key not in omitted]
         return len(remaining) < len(self.faults) and self._fails(only=remaining)

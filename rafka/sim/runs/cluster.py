@@ -99,6 +99,7 @@ class ReplicatedRun(MultiHostRun):
 
     def _adjust_knobs(self, knobs: Knobs) -> Knobs:
         lies = bool(self.profile.faults.get("disk.lies"))
+        # With such disks the eligible leader replicas (ELR) decide elections, which needs enough replicas.
         if knobs.flush_os or lies:  # the ELR then decides elections, which needs enough replicas
             knobs = attrs.evolve(knobs, factor=3, least_in_sync=0, groups=0)  # type: ignore[misc]
         return attrs.evolve(  # type: ignore[misc]  # a value is an attrs class

@@ -194,6 +194,7 @@ def images_of(disk: SimDisk) -> Iterator[DiskImage]:
             for name in sorted({*present, *durable})
             if present.get(name, disk) is not durable.get(name, disk)
         ]
+        # Flip one name at a time between its present state and its durable (last synced) state.
         for name in changed:
             other = durable if names.get(name, disk) is present.get(name, disk) else present
             image = dict(base)

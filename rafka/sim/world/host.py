@@ -165,8 +165,9 @@ class Host:
         return (self.number - 1) << 24 | number
 
     def _lose_power(self) -> None:
-        """Damage the unsynced data: in any way if the run enables no faults, and else only as its `loss` faults
-        say.
+        """Damage the unsynced data as the enabled `loss` faults say.
+
+        A run that enables no faults at all may damage it in any way.
         """
         random = self._chance.fork(f"crash {len(self.crashes)}").random
         if not self._has_losses and not self.world.book.levels:

@@ -46,6 +46,7 @@ class HostConnection(SimConnection):
 
     def __init__(self, conn: ConnId, network: Network, quality: Quality, host: ProcessHost, to: str) -> None:
         super().__init__(conn, NoPeer(to), network, quality)
+        # The connection's number in the trace. The top bit and the host number keep it apart from others.
         self.mark = (host.number << 24 | abs(conn)) & 0x7FFF_FFFF | 0x8000_0000
         self.host = host
         self.entity = host.name

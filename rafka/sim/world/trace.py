@@ -14,6 +14,7 @@ from zlib import crc32
 from rafka.core.types import Buffer
 
 BLOCK = 4096
+"""How many numbers are collected before they are hashed together."""
 NO_BYTES = b""
 
 TURN, RECEIVED, SENT, CONNECTED, ENDED, PERFORMED, ANSWERED, CRASHED, STARTED, NOTED, STRUCK, CLIENT = range(
