@@ -122,9 +122,9 @@ class RecordedHostState:
         """Perform a file's operations up to the one that this event completes."""
         queue = self._asked.get(event.file)
         if queue is None or not any(effect.token == event.token for effect in queue):
-            if self.early.pop(event.token, None) is None:
-                if event.token:
-                    self.foreign += 1
+            is_early = self.early.pop(event.token, None) is not None
+            if not is_early and event.token:
+                self.foreign += 1
             return
         while queue:
             effect = queue.popleft()

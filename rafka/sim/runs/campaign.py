@@ -161,7 +161,9 @@ def _verdicts(job: Job, seeds: list[int], jobs: int) -> Iterator[Verdict]:
 
     def task(seed: int) -> tuple[Job, Profile, int, bool]:
         rounds, turn_index = divmod(seed, len(turns))
-        return *turns[turn_index], seed, (rounds + turn_index) % AGAIN == 0  # in time, every turn is sampled
+        # Adding the index shifts the sample in each round, so that every turn is repeated eventually.
+        is_sampled = (rounds + turn_index) % AGAIN == 0
+        return *turns[turn_index], seed, is_sampled
 
     return spread(_one, map(task, seeds), jobs, _ignore_interrupts)
 
@@ -173,10 +175,9 @@ def _one(task: tuple[Job, Profile, int, bool]) -> Verdict:
     if outcome.violation or is_sampled:
         repeated = run(seed, profile, time_ms=job.time_ms, clients=job.clients)
     verdict = verdict_of(outcome)
-    if repeated is None or (repeated.trace_hash, repeated.violation) == (
-        outcome.trace_hash,
-        outcome.violation,
-    ):
+    if repeated is None:
+        return verdict
+    if repeated.trace_hash == outcome.trace_hash and repeated.violation == outcome.violation:
         return verdict
     descriptions = " and then ".join(
         f"{result.violation or 'every promise kept'} ({result.trace_hash})" for result in (outcome, repeated)

@@ -100,7 +100,7 @@ class ReplicatedRun(MultiHostRun):
     def _adjust_knobs(self, knobs: Knobs) -> Knobs:
         lies = bool(self.profile.faults.get("disk.lies"))
         # With such disks the eligible leader replicas (ELR) decide elections, which needs enough replicas.
-        if knobs.flush_os or lies:  # the ELR then decides elections, which needs enough replicas
+        if knobs.flush_os or lies:
             knobs = attrs.evolve(knobs, factor=3, least_in_sync=0, groups=0)  # type: ignore[misc]
         return attrs.evolve(  # type: ignore[misc]  # a value is an attrs class
             knobs,
@@ -299,9 +299,9 @@ class ReplicatedRun(MultiHostRun):
         )
         if image is None:
             return False
-        healthy_ids = {other.number for other in others if image.brokers[other.number].is_active} - {
-            self._weak
-        }
+        active_ids = {other.number for other in others if image.brokers[other.number].is_active}
+        # The weak host is the only one whose disk may be corrupted, so its copy does not count.
+        healthy_ids = active_ids - {self._weak}
         replicated = [
             partition
             for topic in image.topics.values()
@@ -545,9 +545,8 @@ class ReplicatedRun(MultiHostRun):
             node = self._node(host)
             assert node is not None
             files = (name.partition("/") for name, inode in host.disk.files.items() if inode)
-            directories = {
-                folder for folder, _, name in files if name == IDENTITY
-            }  # one without an id must stay
+            # Only directories with a topic id are checked: the broker must keep the others.
+            directories = {folder for folder, _, name in files if name == IDENTITY}
             for directory in sorted(directories - {METADATA}):
                 topic, _, index = directory.rpartition("-")
                 topic_image = node.image.topic(topic) if index.isdecimal() else None
@@ -575,7 +574,7 @@ class ReplicatedRun(MultiHostRun):
             return
         first, *others = undamaged
         content = self._content(first.disk, state.key, start)
-        # The followers end wherever they were when that happened.
+        # If the leader's log is corrupt, the followers stay where they were, so their ends may differ.
         is_stuck = self.ledger.allows(
             UNREADABLE_PARTITION, when=self._ledger.has_corrupt_leader(state)
         ) or self.ledger.may_be_unreadable(state.key)
