@@ -19,6 +19,7 @@ def _families(status: InstanceStatus) -> Iterator[_Family]:
         ("records_processed_total", "Records processed, with those of failed commits.", status.processed),
         ("commits_total", "Transactions committed.", status.commits),
         ("recoveries_total", "Returns to the last commit.", status.recoveries),
+        ("gaps_total", "Findings that a restore or a failover has lost or repeated records.", status.gaps),
         ("work_seconds_total", "Time in operators and plain functions.", status.work_s),
     ):
         yield name, COUNTER, text, (), [((), number)]

@@ -28,6 +28,8 @@ PRAGMA journal_size_limit = {128 << 20};
 BEGIN EXCLUSIVE;
 CREATE TABLE IF NOT EXISTS copies (
     number INTEGER PRIMARY KEY, topic TEXT, part INTEGER, topic_id BLOB, position INTEGER, wall_ms INTEGER);
+CREATE TABLE IF NOT EXISTS epochs (
+    number INTEGER PRIMARY KEY, topic_id BLOB, position INTEGER, leader_epoch INTEGER);
 CREATE TABLE IF NOT EXISTS identity (id TEXT);
 COMMIT;
 """
@@ -59,7 +61,12 @@ class SqliteStorage:
 
     def _load(self) -> None:
         self._checkpoints, self._numbers = {}, {}
-        for number, topic, partition, topic_id, *rest in self._database.execute("SELECT * FROM copies"):
+        # Version 0.2.0 needs `copies` as it is. It does not update `epochs`, so a row counts only if it still matches.
+        query = (
+            "SELECT copies.*, coalesce(leader_epoch, -1) FROM copies"
+            " LEFT JOIN epochs USING (number, topic_id, position)"
+        )
+        for number, topic, partition, topic_id, *rest in self._database.execute(query):
             self._numbers[TopicPartition(topic, partition)] = number
             self._checkpoints[TopicPartition(topic, partition)] = ChangelogCheckpoint(Uuid(topic_id), *rest)
 
@@ -105,8 +112,13 @@ class SqliteStorage:
                     database.execute(f"CREATE TABLE copy_{self._numbers[changelog]} {columns}")
                 number = self._numbers[changelog]
                 self._apply(f"copy_{number}", changes)
+                topic_id, offset, wall_ms, leader_epoch = checkpoint
                 database.execute(
-                    "REPLACE INTO copies VALUES (?, ?, ?, ?, ?, ?)", (number, *changelog, *checkpoint)
+                    "REPLACE INTO copies VALUES (?, ?, ?, ?, ?, ?)",
+                    (number, *changelog, topic_id, offset, wall_ms),
+                )
+                database.execute(
+                    "REPLACE INTO epochs VALUES (?, ?, ?, ?)", (number, topic_id, offset, leader_epoch)
                 )
                 self._checkpoints[changelog] = checkpoint
 

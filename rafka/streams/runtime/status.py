@@ -28,6 +28,10 @@ class InstanceStatus:
     """The seconds spent in operators and in the user's plain functions."""
     calls: dict[str, CallCounts] = attrs.Factory(dict)
     """The counts of calls of async functions, by step."""
+    gaps: int = 0
+    """How often the instance has found that records were lost or are processed again, as after a restore."""
+    last_gaps: tuple[str, ...] = ()
+    """The log messages about the most recent gaps, which name the partitions and offsets."""
 
     def sentence(self) -> str:
         """Return a line for the log. It changes only when there is something new to report."""
@@ -69,4 +73,6 @@ def status_of(engine: StreamsEngine) -> InstanceStatus:
         state = "restoring"
     calls = {step: attrs.evolve(counts) for step, counts in engine.calls.counts.items()}
     counts = engine.processed, engine.commits, engine.recoveries
-    return InstanceStatus(state, trouble, tasks, *counts, engine.work_ns / 1e9, calls)
+    return InstanceStatus(
+        state, trouble, tasks, *counts, engine.work_ns / 1e9, calls, engine.gaps, tuple(engine.last_gaps)
+    )

@@ -318,3 +318,16 @@ def test_the_manuals_sink_waits_for_the_store(s3, bucket, broker, tmp_path, monk
         s3.start()
         wait_until(lambda: run.progress.written == 2 or run.progress.state == "failed")
     assert rows(bucket) == [{"celsius": 1}, {"celsius": 2}]
+
+
+def test_files_after_a_cut_get_new_names_and_the_manifest_keeps_the_epoch(bucket):
+    manifest = PartitionManifest(store_of(bucket), "p", PLACE)
+    manifest.take_over()
+    manifest.commit([], SinkOffset(9, 7).at_epoch(7, 0), 5)
+    after_cut = SinkOffset(9, 7).at_epoch(7, 1000)
+    assert (manifest.generation_of(after_cut, 9), manifest.generation_of(after_cut, 5)) == (0, 1)
+    manifest.commit([], after_cut, 5)
+    successor = PartitionManifest(store_of(bucket), "p", PLACE)
+    successor.take_over()
+    assert successor.offset.position == after_cut.position
+    assert successor.generation_of(SinkOffset(12, 7), 9) == 1

@@ -54,9 +54,15 @@ class PartitionFeed(BatchReader):
     """The fetched records of one input or changelog partition that have not been taken yet."""
 
     def __init__(
-        self, place: TopicPartition, topic_id: Uuid, position: int, end: int, codecs: Codecs
+        self,
+        place: TopicPartition,
+        topic_id: Uuid,
+        position: int,
+        end: int,
+        codecs: Codecs,
+        leader_epoch: int = -1,
     ) -> None:
-        super().__init__(place, codecs, Position(position))
+        super().__init__(place, codecs, Position(position, leader_epoch))
         self.topic_id = topic_id
         self.end = end
         """The offset up to which the partition is known to be readable."""
@@ -68,6 +74,8 @@ class PartitionFeed(BatchReader):
         """When a fetch response last had records for this feed."""
         self.is_diverged = False
         """Whether the changelog was truncated below records that were already restored from it."""
+        self.lost = range(0)
+        """The offsets of an input that were taken and then truncated away, until the engine has reported them."""
         self.is_read_ahead = False
         """Whether records were taken from the feed that still wait in a channel to be processed."""
         self._arrivals: deque[Arrival] = deque()
@@ -134,6 +142,8 @@ class PartitionFeed(BatchReader):
             self.is_diverged, self.break_reason = True, f"{self.place} was truncated to offset {end.offset}"
         elif self.is_read_ahead and end.offset < self.position:
             self.break_reason = f"{self.place} was truncated to offset {end.offset}"
+        if not self.heard_ms and end.offset < self.position:
+            self.lost = range(end.offset, self.position)
         self.end = min(self.end, end.offset)
         self._arrivals.clear()
         super().truncate(end)

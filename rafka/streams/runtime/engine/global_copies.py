@@ -23,14 +23,13 @@ from rafka.streams.operators.operation import DropReport
 from rafka.streams.plan import TopologyPlan
 from rafka.streams.runtime.engine.drops import DropLog
 from rafka.streams.runtime.engine.feeds import OFFSET, PartitionFeed
-from rafka.streams.runtime.engine.opening import PartitionExtent, look_up_topics
-from rafka.streams.runtime.engine.restoration import StoreRestoration, is_usable
+from rafka.streams.runtime.engine.opening import TablesOpening, look_up_topics
+from rafka.streams.runtime.engine.restoration import StoreRestoration, resumed_checkpoint
 from rafka.streams.runtime.engine.storage import StateStorage, TransactionalStore
 from rafka.streams.stores import ByteStore
 
 _FORMAT: Final = b"format"
 """The entry of a copy that names the format in which its keys were read."""
-_Extents = dict[TopicPartition, PartitionExtent]
 
 
 class GlobalCopies:
@@ -47,7 +46,7 @@ class GlobalCopies:
     ) -> None:
         self._sources, self._drops = plan.global_tables, drops
         self._group, self._scripts, self._storage, self._codecs = group, scripts, storage, codecs
-        self._opening: Pending[_Extents] | None = None
+        self._opening: Pending[TablesOpening] | None = None
         self._copies: list[StoreRestoration] = []
         self.stores: dict[str, ByteStore] = {}
         """The local copies by name, for the tasks to read."""
@@ -108,27 +107,27 @@ class GlobalCopies:
             self._drops.add(str(partition), {"keyless": report})
         return {_FORMAT: source.key.name.encode(), **changes}
 
-    def _look_up(self) -> Steps[_Extents]:
+    def _look_up(self) -> Steps[TablesOpening]:
         try:
-            return (yield from look_up_topics(self._group.cluster, list(self._sources)))
+            return (
+                yield from look_up_topics(self._group.cluster, list(self._sources), self._storage.checkpoints)
+            )
         except ClientError as error:
             self.trouble = str(error)
             raise
 
-    def _open(self, extents: _Extents, wall_ms: int) -> None:
+    def _open(self, opening: TablesOpening, wall_ms: int) -> None:
         storage = self._storage
-        for partition, extent in extents.items():
+        for partition, extent in opening.extents.items():
             source, checkpoint = self._sources[partition.topic], storage.checkpoints.get(partition)
-            if (
-                checkpoint
-                and is_usable(checkpoint, extent, wall_ms)
-                and storage.get(partition, _FORMAT) == source.key.name.encode()
-            ):
-                position = checkpoint.offset
+            if checkpoint is not None:
+                checkpoint = resumed_checkpoint(checkpoint, opening.copies.get(partition), extent, wall_ms)
+            if checkpoint is not None and storage.get(partition, _FORMAT) == source.key.name.encode():
+                position, leader_epoch = checkpoint.offset, checkpoint.leader_epoch
             else:
                 storage.drop(partition)
-                position = extent.start
-            feed = PartitionFeed(partition, extent.topic_id, position, extent.end, self._codecs)
+                position, leader_epoch = extent.start, -1
+            feed = PartitionFeed(partition, extent.topic_id, position, extent.end, self._codecs, leader_epoch)
             self._copies.append(
                 StoreRestoration(storage, feed, extent.end, wall_ms, partial(self._entries, partition))
             )

@@ -46,9 +46,11 @@ class StreamsHousekeeping:
         must be kept.
         """
         self.due = MonoNs(now.mono + self._settings.purge_interval_ms * MS)
-        purgeable = [
-            partition for partition, offset in processed.items() if offset != self._purged.get(partition, 0)
-        ]
+        purgeable = {
+            partition: offset
+            for partition, offset in processed.items()
+            if offset != self._purged.get(partition, 0)
+        }
         if purgeable and (self._purging is None or self._purging.is_done):
             limit_ms = self._settings.transaction_timeout_ms
             self._purging = self._scripts.run(
@@ -60,19 +62,22 @@ class StreamsHousekeeping:
             if now.mono - since >= self._settings.state_cleanup_ms * MS:
                 self._storage.drop(partition)
 
-    def _purge(self, partitions: Collection[TopicPartition]) -> Steps[None]:
+    def _purge(self, processed: Mapping[TopicPartition, int]) -> Steps[None]:
         """Delete the records below the committed offsets, which are fetched from the coordinator for this purpose.
 
         DeleteRecords names no topic id. So an offset that the instance remembers from before a reset of the
-        application would delete unprocessed records of the new topic.
+        application would delete unprocessed records of the new topic. After a cut it is the committed offset that
+        may be too high, so the lower of the two counts.
         """
-        offsets = yield from committed_offsets(self._group, partitions, require_stable=False)
+        offsets = yield from committed_offsets(self._group, processed, require_stable=False)
         if not offsets:
             return
         # The deadline is checked here: the process may have been frozen with the answer unread.
         yield Sleep(0)
         by_node: dict[int, dict[str, DeleteRecordsTopic]] = {}
-        for (name, index), (offset, *_) in offsets.items():
+        for input_partition, committed in offsets.items():
+            name, index = input_partition
+            offset = min(committed.offset, processed[input_partition])
             topics = by_node.setdefault(self._group.cluster.topology.leader(name, index), {})
             topic = topics.setdefault(name, DeleteRecordsTopic(name=name))
             topic.partitions.append(DeleteRecordsPartition(partition_index=index, offset=offset))

@@ -14,6 +14,7 @@ The driver also runs the user's async functions. It takes the calls from `drain_
 each outcome to `call_ended`.
 """
 
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
@@ -22,6 +23,7 @@ from rafka.client.errors import BrokerError, ClientError, Closed
 from rafka.client.machine import ClientMachine
 from rafka.client.offsets import ConsumedOffsets, Position, TopicPartition
 from rafka.client.outputs import Pending
+from rafka.client.positions import loss_message
 from rafka.client.script import Sleep, Steps
 from rafka.client.settings import ClientSettings
 from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId
@@ -57,6 +59,7 @@ from rafka.streams.task import StreamTask
 STOP_MS: Final = 15_000
 """The time allowed for the last commit and for leaving the group."""
 STANDBY_WRITE_MS: Final = 1_000
+GAPS_KEPT: Final = 100
 RESTORE_RECORDS: Final = 20_000
 """The most changelog records to restore in one turn."""
 LET_GO_MS: Final = REBALANCE_TIMEOUT_MS // 2
@@ -112,6 +115,10 @@ class StreamsEngine(ClientMachine):
         self.note: Callable[[str], None] = lambda _: None
         """Called with each message for the log."""
         self.processed = self.commits = self.recoveries = self.work_ns = 0
+        self.gaps = 0
+        """How often records were found to be lost or to be processed again, as after a restore or a failover."""
+        self.last_gaps: deque[str] = deque(maxlen=GAPS_KEPT)
+        """The messages about the most recent gaps."""
         self.calls = CallQueue()
         self._cancelled: list[PendingCall] = []
         self.work: Callable[[], None] | None = None
@@ -130,7 +137,7 @@ class StreamsEngine(ClientMachine):
         self._drops = DropLog(self._note)
         self.global_copies = GlobalCopies(plan, group, self.scripts, storage, codecs, self._drops)
         self._around = TaskEnvironment(
-            group, storage, codecs, new_task, self._note, streaming, self.global_copies
+            group, storage, codecs, new_task, self._note, streaming, self.global_copies, self._report_gap
         )
         self._alignment = TaskAlignment(group, self.scripts, streaming)
         self._internal = {
@@ -167,6 +174,12 @@ class StreamsEngine(ClientMachine):
 
     def _note(self, text: str) -> None:
         self.note(text)
+
+    def _report_gap(self, text: str) -> None:
+        if text not in self.last_gaps:  # a task finds the same gap whenever it opens, until it has committed
+            self.gaps += 1
+            self.last_gaps.append(text)
+            self.note(text)
 
     def stop(self, now: Now) -> Pending[None]:
         """Commit what was processed, and leave the group."""
@@ -408,6 +421,10 @@ class StreamsEngine(ClientMachine):
     def _fetch(self, now: Now) -> None:
         """Fetch for all feeds, and reopen the tasks that have a broken feed."""
         feeds = [feed for replica in self.replicas.values() for feed in replica.feeds]
+        for feed in feeds:
+            if feed.lost:
+                self._report_gap(loss_message(feed.place, feed.lost))
+                feed.lost = range(0)
         self._fetcher.tick(feeds + self.global_copies.feeds, now)
         if self.global_copies.is_outdated():
             self.global_copies.close()
@@ -616,7 +633,10 @@ class StreamsEngine(ClientMachine):
                     changelog,
                     changes,
                     self.storage.checkpoints[changelog]._replace(
-                        offset=ends[changelog], wall_ms=share.wall_ms
+                        offset=ends[changelog],
+                        wall_ms=share.wall_ms,
+                        # Produce does not return the epoch. If the metadata is stale, the copy is built again.
+                        leader_epoch=self.cluster.topology.epoch(*changelog),
                     ),
                 )
                 for share in sealed

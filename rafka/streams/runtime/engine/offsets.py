@@ -14,6 +14,7 @@ from rafka.client.errors import Unanswered
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.group.requests import offset_fetch_request, read_offsets
 from rafka.client.offsets import TopicPartition
+from rafka.client.positions import Continuity, PartitionFacts, StoredPosition, TopicHistory, resume_from
 from rafka.client.script import Steps, call
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
 from rafka.core.errors import ErrorCode
@@ -67,6 +68,13 @@ class InputProgress(NamedTuple):
     times: StepTimes | None = None
     """The event times of the task's operators."""
     pace: TaskPace | None = None
+    at: Sequence[int] = ()
+    """The offset as the task committed it, and the leader epoch of the last record that any channel has processed.
+
+    The offset is repeated here because a mirror lowers a copied offset to the end of the records that it has.
+    """
+    histories: Mapping[str, str] | None = None
+    """The `brief_id` of the history id of each input and changelog topic whose own id is another."""
 
 
 class StampedOffset(NamedTuple):
@@ -79,8 +87,36 @@ class StampedOffset(NamedTuple):
     """The `brief_id` of each input topic of the task."""
     progress: InputProgress
 
+    def position(self, topic: str, history: TopicHistory) -> StoredPosition:
+        """Return how far any channel has processed the partition of a topic."""
+        topic_id, progress = self.inputs.get(topic), self.progress
+        offset, leader_epoch = progress.at or (self.offset, -1)
+        if offset != self.offset and topic_id in (None, brief_id(history.topic_id)):
+            offset, leader_epoch = self.offset, -1  # not a mirror but a tool has changed the offset
+        history_id = (progress.histories or {}).get(topic)
+        return StoredPosition(offset + max(progress.ahead, default=0), topic_id, history_id, leader_epoch)
 
-def brief_id(topic_id: Uuid) -> str:
+    def resumed(self, reached: int, end: int) -> "StampedOffset":
+        """Return this offset for a log that has the processed records only up to `end`.
+
+        `reached` is the offset of `position`. No channel may stay beyond `end`, or it would skip new records.
+        """
+        base = reached - max(self.progress.ahead, default=0)
+        offset = min(base, end)
+        ahead = [min(base + distance, end) - offset for distance in self.progress.ahead]
+        return self._replace(
+            offset=offset, progress=self.progress._replace(ahead=ahead if any(ahead) else ())
+        )
+
+    def continues(self, topic: str, stamped_id: str, history: TopicHistory) -> bool:
+        """Return whether a topic has the records of the one whose `brief_id` was stamped with this offset."""
+        position = StoredPosition(0, stamped_id, (self.progress.histories or {}).get(topic))
+        return (
+            resume_from(position, PartitionFacts(history, -1), brief_id).continuity is not Continuity.REPLACED
+        )
+
+
+def brief_id(topic_id: bytes) -> str:
     """Return the beginning of a topic's id."""
     return topic_id[:6].hex()
 
@@ -97,11 +133,12 @@ def metadata_of(stamps: Mapping[str, StoreStamp], inputs: Mapping[str, str], pro
     last.
     """
     brief = {name: stamp._replace(meaning=_checksum(stamp.meaning)) for name, stamp in stamps.items()}
-    needed = progress._asdict()
+    checked = progress._asdict()
+    needed = checked | {"histories": None}
     forms: list[dict[str, Any]] = [
-        {"stores": stamps, "inputs": inputs, **needed},
-        {"stores": brief, "inputs": inputs, **needed},
-        {"stores": brief, **needed},
+        {"stores": stamps, "inputs": inputs, **checked},
+        {"stores": brief, "inputs": inputs, **checked},
+        {"stores": brief, **checked},
         needed,
         needed | {"times": None},
     ]
@@ -142,7 +179,9 @@ def _stamped(offset: int, metadata: str) -> StampedOffset:
         parts = json.loads(metadata)
         stamps = {name: StoreStamp(*fields) for name, fields in parts.get("stores", {}).items()}
         pace = TaskPace(*parts["pace"]) if "pace" in parts else None
-        progress = InputProgress(parts.get("ahead", ()), parts.get("times"), pace)
+        progress = InputProgress(
+            parts.get("ahead", ()), parts.get("times"), pace, parts.get("at", ()), parts.get("histories")
+        )
         return StampedOffset(offset, stamps, dict(parts.get("inputs", {})), progress)
     except (ValueError, LookupError, TypeError, AttributeError):  # a tool has set the offset
         return StampedOffset(offset, {}, {}, InputProgress())

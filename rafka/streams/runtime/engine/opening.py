@@ -7,21 +7,33 @@ changelog's high watermark, which is read next. The last stable offset would not
 transaction holds it back.
 """
 
-from collections.abc import Iterable
-from typing import NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple, TypeAlias
 
 from rafka.client.errors import BrokerError, check
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.network.topology import metadata_request
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition, ask_leaders
+from rafka.client.positions import (
+    Continuity,
+    Resumption,
+    StoredPosition,
+    TopicHistory,
+    behind_message,
+    histories_in,
+    look_up_resumptions,
+)
 from rafka.client.script import Steps, call
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.types import Uuid
 from rafka.streams.plan import SubtopologyPlan
 from rafka.streams.runtime.engine.feeds import READ_COMMITTED
-from rafka.streams.runtime.engine.offsets import StampedOffset, committed_offsets
+from rafka.streams.runtime.engine.offsets import StampedOffset, brief_id, committed_offsets
+from rafka.streams.runtime.engine.storage import ChangelogCheckpoint
+
+Checkpoints: TypeAlias = Mapping[TopicPartition, ChangelogCheckpoint]
 
 
 class PartitionExtent(NamedTuple):
@@ -41,10 +53,29 @@ class TaskOpening(NamedTuple):
     changelogs: dict[TopicPartition, PartitionExtent]
     partitions: dict[str, int]
     """The number of partitions of each topic that the task reads or writes."""
+    histories: dict[str, TopicHistory]
+    """The history of each input and changelog topic."""
+    resumptions: dict[TopicPartition, Resumption]
+    """How each input relates to the offset that was committed for it. `committed` is already moved to any cut."""
+    copies: dict[TopicPartition, Resumption]
+    """How each changelog relates to its local copy, if there is one."""
+
+
+class TablesOpening(NamedTuple):
+    """What the cluster says about the topics of the global tables."""
+
+    extents: dict[TopicPartition, PartitionExtent]
+    copies: dict[TopicPartition, Resumption]
+    """How each partition relates to its local copy, if there is one."""
 
 
 def look_up_task(
-    group: CoordinatorClient, plan: SubtopologyPlan, partition: int, *, is_active: bool
+    group: CoordinatorClient,
+    plan: SubtopologyPlan,
+    partition: int,
+    checkpoints: Checkpoints,
+    *,
+    is_active: bool,
 ) -> Steps[TaskOpening]:
     """Look up a task's offsets and partitions, without retrying. Raises ClientError.
 
@@ -55,13 +86,13 @@ def look_up_task(
     names = [tp.topic for tp in changelogs]
     if is_active:
         names += [*plan.input_topics, *plan.repartition_sinks]
-    yield from _learn(cluster, names, may_create=False)
+    histories = yield from _learn(cluster, names, may_create=False)
     sinks = plan.sink_topics if is_active else ()
     yield from _learn(cluster, sinks, may_create=True)
     cluster.track([*names, *sinks])
     # An answer from a broker that lags may remove a topic again at any `yield`, so all are read here at once.
     counts = cluster.topology.counts([*names, *sinks])
-    ids = {name: cluster.topology.topic_id(name) for name in names}
+    ids = {name: Uuid(history.topic_id) for name, history in histories.items()}
     if forgotten := [name for name in (*names, *sinks) if name not in counts]:
         raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {forgotten[0]}")
     # Inputs that are not joined may differ in their numbers of partitions.
@@ -74,7 +105,20 @@ def look_up_task(
         raise BrokerError(
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"partition {partition} of {plan.input_topics[0]}"
         )
+    if is_active and (mirrored := [tp.topic for tp in changelogs if histories[tp.topic].is_mirrored]):
+        # The mirror is still changing the offsets and the state, and the task could not write its changelog.
+        raise BrokerError(
+            ErrorCode.OFFSET_NOT_AVAILABLE, f"topic {mirrored[0]}", "it is mirrored: promote the mirror"
+        )
     committed = (yield from committed_offsets(group, inputs)) if inputs else {}
+    positions = {tp: stamped.position(tp.topic, histories[tp.topic]) for tp, stamped in committed.items()}
+    resumptions = yield from look_up_resumptions(cluster.topology, histories, positions, brief_id)
+    for tp, resumption in resumptions.items():
+        if resumption.continuity is Continuity.BEHIND:
+            raise BrokerError(ErrorCode.OFFSET_NOT_AVAILABLE, str(tp), behind_message(tp, positions[tp]))
+        if resumption.position is not None:
+            committed[tp] = committed[tp].resumed(positions[tp].offset, resumption.position.offset)
+    copies = yield from _check_copies(cluster, histories, changelogs, checkpoints)
     highs = yield from _offsets(cluster, inputs + changelogs, LATEST)
     for tp, (offset, *_) in committed.items():
         if offset > highs[tp]:  # a deposed leader says so only for a while
@@ -88,28 +132,60 @@ def look_up_task(
         {tp: extents[tp] for tp in inputs},
         {tp: extents[tp] for tp in changelogs},
         counts,
+        histories,
+        resumptions,
+        copies,
     )
 
 
-def look_up_topics(cluster: NetworkClient, names: list[str]) -> Steps[dict[TopicPartition, PartitionExtent]]:
+def look_up_topics(
+    cluster: NetworkClient, names: list[str], checkpoints: Checkpoints
+) -> Steps[TablesOpening]:
     """Make one attempt to find all partitions of some topics, each up to its last stable offset."""
-    yield from _learn(cluster, names, may_create=False)
+    histories = yield from _learn(cluster, names, may_create=False)
     cluster.track(names)
-    counts, ids = cluster.topology.counts(names), {name: cluster.topology.topic_id(name) for name in names}
+    counts = cluster.topology.counts(names)
     if forgotten := [name for name in names if name not in counts]:
         raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {forgotten[0]}")
     partitions = [TopicPartition(name, index) for name in names for index in range(counts[name])]
     starts = yield from _offsets(cluster, partitions, EARLIEST)
     ends = yield from _offsets(cluster, partitions, LATEST, READ_COMMITTED)
-    return {
-        partition: PartitionExtent(ids[partition.topic], starts[partition], ends[partition])
+    extents = {
+        partition: PartitionExtent(
+            Uuid(histories[partition.topic].topic_id), starts[partition], ends[partition]
+        )
         for partition in partitions
     }
+    return TablesOpening(extents, (yield from _check_copies(cluster, histories, partitions, checkpoints)))
 
 
-def _learn(cluster: NetworkClient, names: Iterable[str], *, may_create: bool) -> Steps[None]:
+def _check_copies(
+    cluster: NetworkClient,
+    histories: Mapping[str, TopicHistory],
+    partitions: Iterable[TopicPartition],
+    checkpoints: Checkpoints,
+) -> Steps[dict[TopicPartition, Resumption]]:
+    """Compare the local copies of some partitions with their logs."""
+    positions = {
+        partition: StoredPosition(
+            checkpoint.offset, bytes(checkpoint.topic_id), None, checkpoint.leader_epoch
+        )
+        for partition in partitions
+        if (checkpoint := checkpoints.get(partition)) is not None
+    }
+    return (yield from look_up_resumptions(cluster.topology, histories, positions, bytes))
+
+
+def _learn(
+    cluster: NetworkClient, names: Iterable[str], *, may_create: bool
+) -> Steps[dict[str, TopicHistory]]:
+    """Fetch the metadata of topics, and return their histories. Raises BrokerError if one is missing."""
+    histories = {}
     if wanted := list(dict.fromkeys(names)):
-        answer = yield from call(metadata_request(wanted, may_create=may_create), MetadataResponse)
+        request = metadata_request(wanted, may_create=may_create)
+        request.with_history = True
+        answer = yield from call(request, MetadataResponse)
+        histories = histories_in(answer)
         check(answer.error_code, "the metadata")
         cluster.topology.learn(answer)
         for topic in answer.topics:
@@ -120,6 +196,7 @@ def _learn(cluster: NetworkClient, names: Iterable[str], *, may_create: bool) ->
                 "it does not exist" if is_missing else None,
                 topic.name,
             )
+    return histories
 
 
 def _offsets(

@@ -13,9 +13,10 @@ from rafka.client.errors import ClientError
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
+from rafka.client.positions import TopicHistory, loss_message
 from rafka.client.script import Steps
 from rafka.core.record.compression import Codecs
-from rafka.core.types import Now, Uuid
+from rafka.core.types import Now
 from rafka.streams.operators.keyed.rekeying import rekey
 from rafka.streams.operators.operation import OutputRow
 from rafka.streams.plan import StorePlan, SubtopologyPlan
@@ -23,11 +24,16 @@ from rafka.streams.runtime.engine.errors import StateUnusable, TopologyChanged
 from rafka.streams.runtime.engine.feeds import PartitionFeed
 from rafka.streams.runtime.engine.global_copies import GlobalCopies
 from rafka.streams.runtime.engine.merging import InputMerger
-from rafka.streams.runtime.engine.offsets import InputProgress, StoreStamp, brief_id, metadata_of, stamp_of
+from rafka.streams.runtime.engine.offsets import InputProgress, StampedOffset, brief_id, metadata_of, stamp_of
 from rafka.streams.runtime.engine.opening import PartitionExtent, TaskOpening, look_up_task
-from rafka.streams.runtime.engine.restoration import StoreRestoration, is_usable
+from rafka.streams.runtime.engine.restoration import StoreRestoration, resumed_checkpoint
 from rafka.streams.runtime.engine.settings import StreamsSettings
-from rafka.streams.runtime.engine.storage import Changes, StateStorage, TransactionalStore
+from rafka.streams.runtime.engine.storage import (
+    ChangelogCheckpoint,
+    Changes,
+    StateStorage,
+    TransactionalStore,
+)
 from rafka.streams.stores import ByteStore
 from rafka.streams.task import StreamTask
 
@@ -67,6 +73,8 @@ class TaskEnvironment:
     """Called with each message for the log."""
     settings: StreamsSettings
     global_copies: GlobalCopies
+    report_gap: Callable[[str], None]
+    """Called with a message if records were lost or are processed again, as after a restore or a failover."""
 
 
 class TaskReplica:
@@ -104,6 +112,10 @@ class TaskReplica:
         """The progress that goes with each input offset: at first the previous owner's, then that of the last
         `seal`.
         """
+        self._histories: dict[str, str] = {}
+        """See `InputProgress.histories`."""
+        self._moved_ends: dict[TopicPartition, int] = {}
+        """Where each changelog ended when the offsets were committed, if that happened in another cluster."""
         self._restored = 0
         self._has_no_offsets = False
         self._to_rekey: list[StorePlan] = []
@@ -150,8 +162,13 @@ class TaskReplica:
         """Return the script that looks up the task's offsets, with retries. Pass its result to `open`."""
 
         def attempt() -> Steps[TaskOpening]:
+            checkpoints = dict(self._around.storage.checkpoints)
             try:
-                return (yield from look_up_task(group, self.plan, self.partition, is_active=self.is_active))
+                return (
+                    yield from look_up_task(
+                        group, self.plan, self.partition, checkpoints, is_active=self.is_active
+                    )
+                )
             except ClientError as error:
                 self.trouble = str(error)
                 raise
@@ -163,6 +180,11 @@ class TaskReplica:
         """Make the feeds, and drop local copies that are stale. Raises StateUnusable or TopologyChanged."""
         self.opening, self.trouble, self._partitions = None, "", found.partitions
         self._has_no_offsets = self.is_active and not found.committed
+        self._histories = {
+            topic: brief_id(history.history_id)
+            for topic, history in found.histories.items()
+            if history.history_id != history.topic_id
+        }
         for store in self.plan.stores:
             self._open_store(store, found, wall_ms)
         if self._has_no_offsets and self._has_state():
@@ -184,31 +206,30 @@ class TaskReplica:
                 self._around.note(
                     f"{partition}: offsets {offset} to {start - 1} were deleted before they were read"
                 )
-            self.inputs.append(
-                PartitionFeed(partition, topic_id, max(offset, start), end, self._around.codecs)
-            )
+            feed = PartitionFeed(partition, topic_id, max(offset, start), end, self._around.codecs)
+            self.inputs.append(feed)
+            if (resumption := found.resumptions.get(partition)) is not None:
+                if resumption.lost:
+                    self._around.report_gap(loss_message(partition, resumption.lost))
+                if resumption.position is not None and resumption.position.offset == feed.position:
+                    feed.seek(*resumption.position)
 
     def _check_inputs(self, opening: TaskOpening) -> None:
         """Raise StateUnusable if the state comes from a deleted source topic, or an input would be read a second
         time.
         """
-        committed_topic_ids = {
-            topic: topic_id
-            for stamped in opening.committed.values()
-            for topic, topic_id in stamped.inputs.items()
+        stamped_by_input = {
+            topic: stamped for stamped in opening.committed.values() for topic in stamped.inputs
         }
-        for partition, extent in opening.inputs.items():
-            committed = opening.committed.get(partition)
-            previous_topic_id = (committed_topic_ids if committed is None else committed.inputs).get(
-                partition.topic
-            )
-            if previous_topic_id == brief_id(extent.topic_id) and committed is None:
+        for partition in opening.inputs:
+            topic = partition.topic
+            stamped = opening.committed.get(partition, stamped_by_input.get(topic))
+            if stamped is None or topic not in stamped.inputs:
+                continue
+            is_continued = stamped.continues(topic, stamped.inputs[topic], opening.histories[topic])
+            if is_continued and partition not in opening.committed:
                 problem = f"its offset of {partition} is gone, so it would count that input twice"
-            elif (
-                previous_topic_id not in (None, brief_id(extent.topic_id))
-                and partition.topic in self.plan.source_topics
-                and self.plan.stores
-            ):
+            elif not is_continued and topic in self.plan.source_topics and self.plan.stores:
                 problem = f"topic {partition.topic} was deleted and created again, and its state is that of the old one"
             else:
                 continue
@@ -228,20 +249,65 @@ class TaskReplica:
             for stamped in opening.committed.values()
             if store.name in stamped.stamps
         ]
-        for stamp in stamps:
-            _check_stamp(stamp, store, topic_id)
+        for stamped in opening.committed.values():
+            if store.name in stamped.stamps:
+                _check_stamp(stamped, store, opening.histories[changelog.topic])
         if opening.committed and not (stamps and all(stamp.key_form for stamp in stamps)):
             self._to_rekey.append(store)
         goal = max((stamp.changelog_end for stamp in stamps), default=end)
+        if stamps and all(stamp.changelog_id != brief_id(topic_id) for stamp in stamps):
+            # A mirror copies offsets and changelogs separately, so after a failover either may be ahead.
+            if end < goal:
+                self._around.report_gap(
+                    f"offsets {end} to {goal - 1} of {changelog} no longer exist after a failover: "
+                    f"the store {store.name} lacks the last updates for input that was processed"
+                )
+            self._moved_ends[changelog], goal = goal, end
         extent = PartitionExtent(topic_id, position, max(end, goal))
-        checkpoint = storage.checkpoints.get(changelog)
-        if checkpoint is not None and is_usable(checkpoint, extent, wall_ms):
-            position = checkpoint.offset
-        elif checkpoint is not None:
-            self._around.note(f"task {self.name}: the local copy of {changelog} is stale, and is built again")
-            storage.drop(changelog)
-        feed = PartitionFeed(changelog, topic_id, position, extent.end, self._around.codecs)
+        leader_epoch = -1
+        if (checkpoint := self._kept_checkpoint(changelog, opening, extent, goal, wall_ms)) is not None:
+            position, leader_epoch = checkpoint.offset, checkpoint.leader_epoch
+        feed = PartitionFeed(changelog, topic_id, position, extent.end, self._around.codecs, leader_epoch)
         self.restorations.append(StoreRestoration(storage, feed, goal, wall_ms))
+
+    def _kept_checkpoint(
+        self,
+        changelog: TopicPartition,
+        opening: TaskOpening,
+        extent: PartitionExtent,
+        goal: int,
+        wall_ms: int,
+    ) -> ChangelogCheckpoint | None:
+        """Return the checkpoint of a changelog's local copy if the copy is usable. Otherwise drop the copy."""
+        storage, resumption = self._around.storage, opening.copies.get(changelog)
+        if (checkpoint := storage.checkpoints.get(changelog)) is None:
+            return None
+        # Records beyond the committed offsets of another cluster are read again, so that they are reported.
+        is_beyond_offsets = checkpoint.offset > self._moved_ends.get(changelog, checkpoint.offset) + 1
+        if not is_beyond_offsets and (kept := resumed_checkpoint(checkpoint, resumption, extent, wall_ms)):
+            return kept
+        # A checkpoint's epoch may be too old, which looks like a cut. Being ahead of the commit as well proves one.
+        if resumption is not None and resumption.lost and checkpoint.offset > goal:
+            self._around.report_gap(
+                f"task {self.name}: the local copy of {changelog} has offsets {resumption.lost.start} to "
+                f"{resumption.lost.stop - 1}, which no longer exist, so the copy is built again"
+            )
+        else:
+            self._around.note(f"task {self.name}: the local copy of {changelog} is stale, and is built again")
+        storage.drop(changelog)
+        return None
+
+    def _report_repeats(self) -> None:
+        """Report the stores that already have the updates for input which the task will process again."""
+        for restoration in self.restorations:
+            changelog = restoration.feed.place
+            if (
+                committed_end := self._moved_ends.get(changelog, restoration.records_end)
+            ) < restoration.records_end:
+                self._around.report_gap(
+                    f"offsets {committed_end} to {restoration.records_end - 1} of {changelog} are newer than the "
+                    f"input offsets that were copied before the failover: task {self.name} processes their input twice"
+                )
 
     def _has_state(self) -> bool:
         storage, changelogs = (
@@ -268,6 +334,7 @@ class TaskReplica:
         if self._has_no_offsets and self._has_state():
             self.restorations[0].feed.break_reason = "the offsets must be looked up again, after the state"
             return
+        self._report_repeats()
         self._restored = sum(
             restoration.feed.position - restoration.start for restoration in self.restorations
         )
@@ -350,11 +417,19 @@ class TaskReplica:
             for partition, current in progress.items()
             if current.ahead
         )
-        self._progress = progress
+        self._progress = {
+            feed.place: self._with_position(feed, offsets[feed.place], progress[feed.place])
+            for feed in self.inputs
+        }
         is_idle = not changes and not self.has_output and not has_moved and offsets == self._sealed
         self._sealed = offsets
         self.is_touched = self.has_output = False
         return {} if is_idle else offsets, changes
+
+    def _with_position(self, feed: PartitionFeed, offset: int, progress: InputProgress) -> InputProgress:
+        """Add to an input's progress what the next owner needs to notice a restore or a failover."""
+        leader_epoch = feed.at(offset + max(progress.ahead, default=0)).leader_epoch
+        return progress._replace(at=(offset, leader_epoch), histories=self._histories)
 
     def metadata(self, ends: Mapping[TopicPartition, int]) -> dict[TopicPartition, str]:
         """Return the metadata to commit with each input offset, given where the transaction's changelog records
@@ -371,14 +446,15 @@ class TaskReplica:
         }
 
 
-def _check_stamp(stamp: StoreStamp, store: StorePlan, topic_id: Uuid) -> None:
+def _check_stamp(stamped: StampedOffset, store: StorePlan, history: TopicHistory) -> None:
     """Raise if the committed offsets belong to a store with another meaning, or to a changelog that was deleted."""
+    stamp = stamped.stamps[store.name]
     if not stamp.describes(store):
         raise TopologyChanged(
             f"the store {store.name} holds '{stamp.meaning}', and would be read as '{store.meaning}': "
             "rename it and run `rafka streams upgrade`, or start anew with `rafka streams reset`"
         )
-    if stamp.changelog_id != stamp_of(store, topic_id, 0).changelog_id:
+    if not stamped.continues(store.changelog_topic, stamp.changelog_id, history):
         raise StateUnusable(
             f"topic {store.changelog_topic} was deleted, and with it the store {store.name}: "
             "start anew with `rafka streams reset`"

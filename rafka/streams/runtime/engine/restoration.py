@@ -3,8 +3,9 @@
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from rafka.client.positions import Continuity, Resumption
 from rafka.core.record.reader import RecordRow
-from rafka.streams.runtime.engine.feeds import TOMBSTONE_MS, PartitionFeed
+from rafka.streams.runtime.engine.feeds import OFFSET, TOMBSTONE_MS, PartitionFeed
 from rafka.streams.runtime.engine.opening import PartitionExtent
 from rafka.streams.runtime.engine.storage import ENTRY_BYTES, ChangelogCheckpoint, StateStorage, StateUpdate
 
@@ -20,6 +21,20 @@ def is_usable(checkpoint: ChangelogCheckpoint, log: PartitionExtent, wall_ms: in
     lacks_only_marker = log.end - checkpoint.offset <= 1
     is_recent = lacks_only_marker or wall_ms - checkpoint.wall_ms < TOMBSTONE_MS
     return checkpoint.topic_id == log.topic_id and log.start <= checkpoint.offset <= log.end and is_recent
+
+
+def resumed_checkpoint(
+    checkpoint: ChangelogCheckpoint, resumption: Resumption | None, log: PartitionExtent, wall_ms: int
+) -> ChangelogCheckpoint | None:
+    """Return the checkpoint from which restoration continues, or None if the local copy must be built again.
+
+    A copy from another cluster is kept only if leader epochs prove that the log here has all its records.
+    """
+    if resumption is None or resumption.continuity not in (Continuity.INTACT, Continuity.UNVERIFIED):
+        return None
+    if resumption.continuity is Continuity.INTACT:
+        checkpoint = checkpoint._replace(topic_id=log.topic_id)
+    return checkpoint if is_usable(checkpoint, log, wall_ms) else None
 
 
 def _logged_entries(rows: Sequence[RecordRow]) -> dict[bytes, bytes | None]:
@@ -45,6 +60,8 @@ class StoreRestoration:
         self.feed = feed
         feed.heard_ms = wall_ms
         self.start, self.goal = feed.position, goal
+        self.records_end = 0
+        """The offset after the last committed record that was read."""
         self.size_bytes = 0
         self._storage = storage
         self._changes: dict[bytes, bytes | None] = {}
@@ -68,6 +85,7 @@ class StoreRestoration:
             self._changes |= changes
             content = sum(map(len, changes)) + sum(map(len, filter(None, changes.values())))
             self.size_bytes += len(changes) * ENTRY_BYTES + content
+            self.records_end = rows[-1][OFFSET] + 1
             feed.advance(len(rows))
             count += len(rows)
         return count
@@ -85,6 +103,8 @@ class StoreRestoration:
         previous = self._storage.checkpoints.get(feed.place)
         if previous is not None and feed.position < feed.end:
             wall_ms = previous.wall_ms
-        checkpoint = ChangelogCheckpoint(feed.topic_id, feed.position, wall_ms)
+        checkpoint = ChangelogCheckpoint(
+            feed.topic_id, feed.position, wall_ms, feed.at(feed.position).leader_epoch
+        )
         self._storage.write([StateUpdate(feed.place, self._changes, checkpoint)])
         self._changes, self.size_bytes = {}, 0

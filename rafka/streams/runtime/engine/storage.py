@@ -24,6 +24,8 @@ class ChangelogCheckpoint(NamedTuple):
     """The copy contains all records before this offset."""
     wall_ms: int
     """The wall-clock time at which the copy was last level with the end of the changelog."""
+    leader_epoch: int = -1
+    """The leader epoch of the last record in the copy; -1 if unknown."""
 
 
 class StateUpdate(NamedTuple):

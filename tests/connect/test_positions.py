@@ -1,0 +1,49 @@
+"""What sinks store beside their offsets, and what the ledger lets a worker overwrite after a cut."""
+
+import pytest
+
+from rafka.client.offsets import Position, TopicPartition
+from rafka.client.positions import Continuity, Resumption
+from rafka.connect import RetriableError, SinkOffset
+from rafka.connect.positions import OffsetLedger
+
+PARTITION = TopicPartition("t", 0)
+
+
+def ledger_at(leader_epoch, topic_id=b"east", earlier_ids=()):
+    ledger = OffsetLedger()
+    ledger.identify("t", topic_id, earlier_ids)
+    ledger.epoch_before = lambda _partition, _offset: leader_epoch
+    return ledger
+
+
+def test_an_offset_stays_a_pair_and_its_history_fits_a_signed_column():
+    offset = ledger_at((1 << 31) - 2).advanced(PARTITION, range(9), None)
+    next_offset, tag = offset
+    assert all(0 <= number < 1 << 63 for number in (tag, *offset.history))
+    assert SinkOffset(next_offset, tag).with_history(*offset.history).position == (9, tag, tag, (1 << 31) - 2)
+
+
+def test_an_epoch_is_ignored_once_an_earlier_version_has_advanced_the_offset():
+    offset = ledger_at(3).advanced(PARTITION, range(9), None)
+    assert SinkOffset(20, offset.topic_tag).with_history(*offset.history).position.leader_epoch == -1
+
+
+def test_after_a_cut_only_one_worker_rewrites_the_offsets_and_the_old_cluster_none():
+    old, first, second, gaps = ledger_at(0), ledger_at(1000), ledger_at(1000), []
+    stored = old.advanced(PARTITION, range(9), None)
+    for ledger in (first, second):
+        cut = Resumption(Continuity.CUT, Position(5, 0), range(5, 9))
+        ledger.accept(PARTITION, stored.position, cut, gaps.append)
+    assert gaps[0].startswith("offsets 5 to 8 of t-0 were processed, but no longer exist")
+    stored = first.advanced(PARTITION, range(5, 9), stored)
+    for ledger, covered in ((second, range(5, 9)), (old, range(9, 12))):
+        with pytest.raises(RetriableError, match="another worker"):
+            ledger.advanced(PARTITION, covered, stored)
+
+
+def test_a_pair_without_history_goes_on_in_a_copy_of_its_topic():
+    pair = SinkOffset(*ledger_at(0).advanced(PARTITION, range(9), None))
+    west, gaps = ledger_at(1000, b"west", (b"east",)), []
+    assert (west.resume(PARTITION, pair, gaps.append), gaps) == (9, [])
+    assert west.advanced(PARTITION, range(9, 12), pair) == (12, west.tag_of("t"))

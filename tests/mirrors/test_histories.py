@@ -1,0 +1,76 @@
+"""A position keeps its meaning through promotions, failbacks and chains of mirrors, on simulated clusters."""
+
+import pytest
+
+from rafka.client.mirrors.failover import fail_over, promote
+from rafka.client.positions import Continuity, StoredPosition, look_up_histories, look_up_resumptions
+from rafka.core.backup.metadata import restored_image
+from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.core.metadata.topics.histories import earlier_ids
+from tests.mirrors.pair import sites
+from tests.mirrors.test_following import FIRST, act, mirrored
+from tests.mirrors.test_reversal import follow_back
+
+pytestmark = pytest.mark.simulator
+
+
+def history(site):
+    return site.script(look_up_histories, ["t"])["t"]
+
+
+def end_position(site):
+    """Return the position of a consumer that has processed all records."""
+    header, topic = site.batches("t")[-1].header, history(site)
+    return StoredPosition(header.last_offset + 1, topic.topic_id, topic.history_id, header.leader_epoch)
+
+
+def resumed(site, position):
+    def script(topology):
+        histories = yield from look_up_histories(topology, ["t"])
+        return (yield from look_up_resumptions(topology, histories, {FIRST: position}, bytes))[FIRST]
+
+    return site.script(script)
+
+
+def test_a_chain_a_deleted_mirror_and_a_restore_keep_the_history_and_a_new_topic_does_not():
+    east, west, north = sites(1, 1, 1)
+    east.admin("create_topic", "t")
+    east.write("t", b"one", b"two")
+    west.follow(east)
+    west.has("t", 2)
+    north.follow(west)
+    north.has("t", 2)
+    north.drive(fail_over("m"))
+    act(north, MirrorAction.DELETE)
+    ids = [history(site).topic_id for site in (east, west)]
+    assert list(history(north).earlier_ids) == ids
+    for site in (east, west):
+        assert resumed(north, end_position(site)).continuity is Continuity.INTACT
+    for site, expected in ((west, ids[:1]), (north, ids)):
+        assert earlier_ids(restored_image(site.nodes()[0].image, [], [1]), "t") == expected
+
+    north.admin("delete_topic", "t")
+    north.admin("create_topic", "t")
+    north.write("t", b"a", b"b", b"c")
+    assert resumed(north, end_position(east)).continuity is Continuity.REPLACED
+
+
+def test_a_cut_shows_after_producers_have_passed_it_and_again_after_the_failback():
+    east, west = mirrored()
+    act(west, MirrorAction.PAUSE)
+    east.write("t", b"lost", b"lost")
+    at_east = end_position(east)
+    assert resumed(west, at_east).continuity is Continuity.BEHIND
+    west.drive(fail_over("m"))
+    west.write("t", b"a", b"b", b"c")
+    at_west = end_position(west)
+    assert resumed(west, at_east).lost == range(2, 4)
+    assert resumed(east, at_west).continuity is Continuity.BEHIND
+
+    follow_back(east, west)
+    east.has("t", at_west.offset)
+    assert resumed(east, at_east).lost == range(2, 4)
+    east.drive(promote("m"), west)
+    assert history(east).history_id == history(west).history_id == history(east).topic_id
+    assert resumed(east, at_west).continuity is Continuity.INTACT
+    assert resumed(east, at_east).lost == range(2, 4)

@@ -1,0 +1,167 @@
+"""Pipelines, stream applications and views move between two real brokers."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from rafka import testing
+from rafka.client import Admin
+from rafka.client.group.coordinator import CoordinatorClient
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.offsets import TopicPartition
+from rafka.connect.pipeline.file import parse_pipeline
+from rafka.sql.views.catalog import ViewCatalog
+from rafka.streams import Application, stream
+from rafka.streams.runtime import maintenance
+from rafka.streams.runtime.engine.offsets import committed_offsets
+from tests.cli.command import in_process
+from tests.cli.process import until
+from tests.connect.support import await_markers, drain
+from tests.streams.runtime.test_application import QUICK, is_idle
+
+ORDERS = TopicPartition("orders", 0)
+COUNTING = stream("orders").count(name="counts").to("counts")
+
+
+class Clusters:
+    """Two brokers with a mirror from east to west, and the consumers that move between them."""
+
+    def __init__(self, east, west, folder):
+        self.east, self.west, self.folder = east, west, folder
+
+    def mirror(self, broker, *words):
+        done = in_process("mirror", *words, "-b", broker.bootstrap)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    def follow(self):
+        self.mirror(self.west, "create", "dr", "--from", self.east.bootstrap)
+
+    def send(self, broker, *numbers):
+        broker.produce("orders", *(("key", json.dumps({"n": number})) for number in numbers))
+
+    def archive(self, broker, start="earliest"):
+        """Run a file sink to the end of the topic. Return the numbers in its file, and the gaps of this run."""
+        path = self.folder / f"{start}.jsonl"
+        text = (
+            f'source = {{ type = "topic", topic = "orders", start = "{start}" }}\n'
+            f'sink = {{ type = "file", path = "{path}" }}\n'
+        )
+        (task,) = parse_pipeline(Path(self.folder, f"{start}.toml"), text).tasks
+        gaps = drain(broker, task).gaps
+        return [json.loads(line)["n"] for line in path.read_text().splitlines()], gaps
+
+    def count(self, broker):
+        """Run the application to the end of the topic. Return its last count, and its final status."""
+        options = {"name": "app", "state_dir": self.folder, "commit_interval_ms": 10}
+        with Application(COUNTING, broker.bootstrap, **options) as app:
+            until(lambda: app.wait(0) or is_idle(app.status()), "it has caught up")
+            status = app.status()
+        await_markers(broker)
+        return int(broker.records("counts")[-1][1]), status
+
+
+@pytest.fixture
+def clusters(tmp_path):
+    topics = {"orders": 1, "counts": 1}
+    with testing.broker(topics=topics, settings=QUICK) as east, testing.broker(settings=QUICK) as west:
+        yield Clusters(east, west, tmp_path)
+
+
+def test_a_failover_cuts_what_a_sink_and_an_application_have_processed(clusters):
+    east, west = clusters.east, clusters.west
+    clusters.send(east, 0, 1)
+    assert clusters.count(east)[0] == 2
+    clusters.follow()
+    until(lambda: west.committed("app") == {("orders", 0): 2}, "the offsets have followed")
+    until(lambda: len(west.records("app-counts-changelog")) > 0, "the state has followed")
+    clusters.mirror(west, "pause", "dr")
+    clusters.send(east, 2, 3)
+    assert (clusters.archive(east), clusters.count(east)[0]) == (([0, 1, 2, 3], 0), 4)
+
+    clusters.mirror(west, "failover", "dr")
+    clusters.send(west, 10, 11, 12)
+    assert clusters.archive(west) == ([0, 1, 2, 3, 10, 11, 12], 1)
+    assert clusters.archive(west) == ([0, 1, 2, 3, 10, 11, 12], 0)
+    count, status = clusters.count(west)
+    assert (count, status.gaps) == (5, 1)
+    assert "the local copy of app-counts-changelog-0" in status.last_gaps[0]
+
+
+def stamped_offset(broker):
+    """Return the application's committed offset with its metadata."""
+
+    def script(cluster):
+        yield from fetch_metadata(["orders"], cluster.topology)
+        return (yield from committed_offsets(CoordinatorClient(cluster, "app"), [ORDERS]))[ORDERS]
+
+    with Admin(broker.bootstrap) as admin:
+        return admin.perform(script, "the offsets")
+
+
+def commit(broker, stamped):
+    """Commit an offset with its metadata, as the last round of a mirror may have done."""
+    with Admin(broker.bootstrap) as admin:
+        admin.perform(lambda cluster: fetch_metadata(["orders"], cluster.topology), "the topic's id")
+        maintenance._commit(admin, "app", {ORDERS: stamped})
+
+
+@pytest.mark.long
+def test_an_application_whose_offsets_outran_the_copied_records_reports_both_losses(clusters):
+    east, west = clusters.east, clusters.west
+    clusters.send(east, 0, 1)
+    clusters.count(east)
+    clusters.follow()
+    until(lambda: west.committed("app") == {("orders", 0): 2}, "the offsets have followed")
+    until(lambda: len(west.records("app-counts-changelog")) > 0, "the state has followed")
+    clusters.mirror(west, "pause", "dr")
+    for number in (2, 3):
+        clusters.send(east, number)
+        clusters.count(east)
+    clusters.mirror(west, "failover", "dr")
+    commit(west, stamped_offset(east)._replace(offset=2))  # a mirror lowers an offset to its own end
+    clusters.send(west, 10, 11, 12)
+    count, status = clusters.count(west)
+    assert count == 5
+    assert any(gap.startswith("offsets 2 to 3 of orders-0 were processed") for gap in status.last_gaps)
+    assert any("the store counts lacks the last updates" in gap for gap in status.last_gaps)
+
+
+@pytest.mark.long
+def test_an_application_whose_state_outran_the_copied_offsets_reports_the_repeat(clusters):
+    east, west = clusters.east, clusters.west
+    clusters.send(east, 0)
+    clusters.count(east)
+    early = stamped_offset(east)
+    clusters.send(east, 1)
+    clusters.count(east)
+    clusters.follow()
+    clusters.mirror(west, "promote", "dr")
+    commit(west, early)
+    (gap,) = clusters.count(west)[1].last_gaps
+    assert "processes their input twice" in gap
+
+
+@pytest.mark.long
+def test_all_go_on_exactly_once_after_a_promotion_and_a_failback(clusters):
+    east, west = clusters.east, clusters.west
+    clusters.send(east, 0)
+    assert clusters.archive(east, "latest") == ([], 0)
+    clusters.send(east, 1)
+    assert (clusters.archive(east), clusters.count(east)[0]) == (([0, 1], 0), 2)
+    query = "CREATE MATERIALIZED VIEW total AS SELECT n, count(*) AS c FROM orders GROUP BY n"
+    assert in_process("sql", query, "-b", east.bootstrap).returncode == 0
+    clusters.follow()
+    for number, (leader, follower) in enumerate(((west, east), (east, west)), 2):
+        clusters.mirror(leader, "promote", "dr")
+        clusters.send(leader, number)
+        assert clusters.archive(leader) == (list(range(number + 1)), 0)
+        assert clusters.archive(leader, "latest") == (list(range(1, number + 1)), 0)
+        count, status = clusters.count(leader)
+        assert (count, status.gaps) == (number + 1, 0)
+        assert status.tasks[0].to_restore <= 2, "the local state is kept: only markers are read"
+        with Admin(leader.bootstrap) as admin:
+            catalog = ViewCatalog(admin, leader.bootstrap)
+            views = catalog.definitions()
+            assert (list(views), catalog.broken(views.values())) == (["total"], {})
+        clusters.mirror(follower, "reverse", "dr", "--from", leader.bootstrap)
