@@ -29,6 +29,7 @@ def wall_s() -> float:
 
 @cache
 def _c_wall_clock() -> Callable[[], int]:
+    """Return a function that reads CLOCK_REALTIME from the C library, in nanoseconds since the epoch."""
     if sys.platform == "win32":
         return _time_ns
     import ctypes

@@ -1,7 +1,7 @@
-"""Chooses between the compiled modules of a build and their sources; see docs/decisions/0038.
+"""Chooses between the modules that mypyc has compiled to C and their Python sources; see docs/decisions/0038.
 
-Compiled modules call each other directly, so a process uses all of them or none. It uses none if RAFKA_PURE is set,
-or if a source has changed since the build.
+Compiled modules call each other directly, so a process uses all of them (the "compiled" build) or none (the "pure"
+build). It uses none if RAFKA_PURE is set, or if a source has changed since the build.
 """
 
 import os
@@ -14,7 +14,7 @@ SUFFIX = EXTENSION_SUFFIXES[0]
 MANIFEST = f"manifest{SUFFIX.rpartition('.')[0]}.txt"
 """The names of the compiled modules, then a line for each source: path, time of its last change, checksum."""
 SIMULATOR = "rafka.sim.world.world"
-"""A module that only the build for sweeps has."""
+"""A module that is compiled only in the larger build, which speeds up runs of the simulator over many seeds."""
 
 
 class PureBuildRequired(RuntimeError):
@@ -22,7 +22,10 @@ class PureBuildRequired(RuntimeError):
 
 
 class CompiledFinder:
-    """The import hook. modules: the compiled ones in use; reason: why existing ones are not in use."""
+    """The import hook that loads the compiled modules in place of their sources.
+
+    `modules` names the compiled modules in use. If compiled modules exist but are not used, `reason` says why.
+    """
 
     def __init__(self) -> None:
         self.modules: frozenset[str] = frozenset()
@@ -79,6 +82,11 @@ def checksum(content: bytes) -> str:
 
 
 def _first_changed(sources: list[str]) -> str | None:
+    """Return the path of the first source that has changed since the build, given the manifest's lines about
+    sources.
+
+    A file is read only if its modification time differs, which keeps the start of a process fast.
+    """
     for line in sources:
         name, changed_ns, expected = line.split()
         try:

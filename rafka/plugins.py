@@ -28,7 +28,7 @@ class PluginError(RafkaError):
 
 
 class InstalledPlugin(NamedTuple):
-    """target: "module:name"."""
+    """A plug-in as its package declares it. `kind` is a key of GROUPS, and `target` has the form "module:name"."""
 
     kind: str
     name: str
@@ -42,35 +42,39 @@ class InstalledPlugin(NamedTuple):
 
 def installed_plugins(*kinds: str) -> tuple[list[InstalledPlugin], list[str]]:
     """Return the plug-ins of these kinds, and a sentence for each package whose entry points cannot be read."""
-    wanted, seen = {GROUPS[kind]: kind for kind in kinds}, set()
-    found, problems = [], []
+    kind_by_group, seen_packages = {GROUPS[kind]: kind for kind in kinds}, set()
+    plugins, problems = [], []
     for package in distributions():
         try:
-            points = [one for one in package.entry_points if one.group in wanted]
-            if points and package.name not in seen:  # of two versions on the path, the first is imported
-                seen.add(package.name)
-                found += [
-                    InstalledPlugin(wanted[one.group], one.name, one.value, package.name, package.version)
-                    for one in points
+            points = [point for point in package.entry_points if point.group in kind_by_group]
+            if (
+                points and package.name not in seen_packages
+            ):  # of two versions on the path, the first is imported
+                seen_packages.add(package.name)
+                plugins += [
+                    InstalledPlugin(
+                        kind_by_group[point.group], point.name, point.value, package.name, package.version
+                    )
+                    for point in points
                 ]
         except (ValueError, TypeError, OSError) as error:
             problems.append(f"the entry points of {package.name} cannot be read: {error}")
-    return sorted(found), problems
+    return sorted(plugins), problems
 
 
 def plugin_names(kind: str) -> list[str]:
     """Return the names of the plug-ins of a kind, without importing any."""
-    return list(dict.fromkeys(one.name for one in installed_plugins(kind)[0]))
+    return list(dict.fromkeys(plugin.name for plugin in installed_plugins(kind)[0]))
 
 
 def find_plugin(kind: str, name: str) -> InstalledPlugin | None:
     """Return the plug-in of a name. Raises PluginError if there are several."""
-    found = [one for one in installed_plugins(kind)[0] if one.name == name]
-    if len(found) > 1:
+    candidates = [plugin for plugin in installed_plugins(kind)[0] if plugin.name == name]
+    if len(candidates) > 1:
         raise PluginError(
-            f"{' and '.join(one.package for one in found)} each have a {kind} {name}: uninstall one"
+            f"{' and '.join(plugin.package for plugin in candidates)} each have a {kind} {name}: uninstall one"
         )
-    return found[0] if found else None
+    return candidates[0] if candidates else None
 
 
 def load_plugin(kind: str, name: str, expected: type) -> Any:
@@ -78,9 +82,9 @@ def load_plugin(kind: str, name: str, expected: type) -> Any:
     if (plugin := find_plugin(kind, name)) is None:
         return None
     try:
-        found = resolve_name(plugin.target)
+        loaded = resolve_name(plugin.target)
     except (Exception, SystemExit) as error:
         raise PluginError(f"{plugin} cannot be loaded: {type(error).__name__}: {error}") from error
-    if not isinstance(found, expected):
+    if not isinstance(loaded, expected):
         raise PluginError(f"{plugin} cannot be loaded: {plugin.target} is no {expected.__name__}")
-    return found
+    return loaded

@@ -100,7 +100,11 @@ class PlanExecutor:
         yield Sleep(PAUSE_MS)
 
     def _finish(self, goals: Mapping[Place, ReplicaIds], moving: Mapping[Place, ReplicaIds]) -> None:
-        lost: list[Move] = []
+        """Forget the moves that have completed. Raises ClientError if another client has changed a running move.
+
+        `goals` holds the target replicas of all partitions, and the keys of `moving` are the running reassignments.
+        """
+        redirected: list[Move] = []
         for partition, move in list(self.begun.items()):
             if partition in moving and goals[partition] == move.after:
                 continue
@@ -108,12 +112,13 @@ class PlanExecutor:
                 self._done_bytes += move.copied_bytes
                 del self.begun[partition]
             else:
-                lost.append(move)
-        self._lost_polls = self._lost_polls + 1 if lost else 0
+                redirected.append(move)
+        self._lost_polls = self._lost_polls + 1 if redirected else 0
         if self._lost_polls > POLLS_MAX:
-            raise moved_elsewhere(lost[0])
+            raise moved_elsewhere(redirected[0])
 
     def _begin(self, goals: Mapping[Place, ReplicaIds]) -> Steps[None]:
+        """Start as many waiting moves as AT_ONCE allows. Moves that copy nothing start together, after all others."""
         for partition, move in list(self.waiting.items()):
             if goals.get(partition, move.before) not in (move.before, move.after):
                 self._left_to_others.append(self.waiting.pop(partition))

@@ -84,6 +84,7 @@ class ReplicaLayout:
     def copied_bytes(self, place: int, source: int, target: int) -> int:
         """Return the bytes of copying that a move adds to the plan; negative if it undoes a planned copy."""
         partition = self.partitions[place]
+        # Filling a broker that had no replica costs one copy. Emptying such a broker saves one.
         return partition.size_bytes * ((source in partition.replicas) - (target in partition.replicas))
 
     def is_rarer(self, place: int, source: int, target: int) -> bool:
@@ -139,6 +140,7 @@ class ReplicaLayout:
         self._count_leader(place, 1)
 
     def _count(self, place: int, node: int, by: int) -> None:
+        """Update a broker's totals after it has gained (`by` is 1) or lost (`by` is -1) a replica."""
         partition = self.partitions[place]
         if by > 0:
             self.held[node][place] = None
@@ -148,6 +150,7 @@ class ReplicaLayout:
         self._of_topic[node, partition.topic] += by
 
     def _count_leader(self, place: int, by: int) -> None:
+        """Add a partition to the totals of its preferred leader (`by` is 1), or take it out of them (`by` is -1)."""
         node = self.replicas[place][0]
         if by > 0:
             self.led[node][place] = None

@@ -26,6 +26,7 @@ from rafka.core.errors import RafkaError
 from rafka.core.shape import value
 
 SLACK_BYTES: Final = 1 << 30
+"""A broker may always differ from the mean size by this much, so that small clusters copy nothing for balance."""
 NEIGHBOURS: Final = 8
 """The number of candidate partitions on each side of the wanted size."""
 COPIED_MAX: Final = 10
@@ -120,6 +121,7 @@ def plan(
 
 
 def _drain(layout: ReplicaLayout, drained: Collection[int]) -> None:
+    """Move every replica off the drained brokers, the largest first. Raises TooFewBrokers."""
     for source in sorted(drained):
         held = layout.held.get(source, {})
         for place in sorted(held, key=lambda place: (-layout.partitions[place].size_bytes, place)):
@@ -196,6 +198,7 @@ def _spread(layout: ReplicaLayout) -> None:
 
 
 def _even_replicas(layout: ReplicaLayout) -> None:
+    """Move replicas from brokers that have many to brokers that have few, until no legal move helps."""
     stuck: set[tuple[int, int]] = set()
     while _shift_somewhere(layout, stuck):
         pass
@@ -247,7 +250,7 @@ def _shift(layout: ReplicaLayout, source: int, target: int) -> bool:
 
 
 Sized = tuple[int, int, int]
-"""A partition as (size in bytes, partition index, place).
+"""A partition as (size in bytes, partition index, place). The place is its position in `ReplicaLayout.partitions`.
 
 Sorting by the partition index before the place makes neighbours of equal size belong to different topics.
 """
@@ -270,6 +273,7 @@ def _near(movable: Sequence[Sized], size_bytes: int) -> Sequence[Sized]:
 
 
 def _even_bytes(layout: ReplicaLayout, slack_bytes: int) -> None:
+    """Swap replicas until every broker's size is near the mean, or no swap is worth its cost."""
     total = sum(layout.size_bytes[node] for node in layout.open)
     mean = total // max(1, len(layout.open))
     slack = max(slack_bytes, mean // 10)
@@ -291,7 +295,10 @@ def _exchange_somewhere(layout: ReplicaLayout, least: int, most: int) -> bool:
 
 
 def _exchange(layout: ReplicaLayout, source: int, target: int) -> bool:
-    """Swap a replica for a smaller one, or for none if the target has fewer. False: no swap is worth its cost."""
+    """Swap a replica of `source` for a smaller one of `target`, and return whether a swap was worth its cost.
+
+    If `target` has fewer replicas than `source`, it may also take a replica and give none back.
+    """
     gap = layout.size_bytes[source] - layout.size_bytes[target]
     movable = _movable(layout, source, target)
     returnable = _movable(layout, target, source)[:NEIGHBOURS]
@@ -305,6 +312,7 @@ def _exchange(layout: ReplicaLayout, source: int, target: int) -> bool:
             # Skip a swap that gains too little balance for the bytes that it copies.
             if min(net_bytes, gap - net_bytes) * COPIED_MAX <= size_bytes + back_bytes:
                 continue
+            # The cost is the bytes to copy, plus the difference in size that remains between the two brokers.
             cost = copied + layout.copied_bytes(place, source, target) + abs(gap - 2 * net_bytes)
             best = min(best or (cost, place, back_place), (cost, place, back_place))
     if best is None:

@@ -39,8 +39,9 @@ from rafka.core.types import ReplicaIds
 
 TIMEOUT_MS = 30_000
 PREFERRED = 0
+"""The election type of ElectLeaders that elects the preferred replica."""
 ADD_PARTITIONS_TO_TXN = 24
-"""The API key that identifies a broker with all of Apache Kafka's coordinators."""
+"""The API key of AddPartitionsToTxn. A broker that supports it has all of Apache Kafka's coordinators."""
 Place = tuple[str, int]
 """A partition, as its topic's name and its index."""
 Sizes = dict[tuple[Place, int], int]
@@ -126,7 +127,7 @@ def _settled(
 ) -> dict[Place, ReplicaIds]:
     """Return the final replicas of partitions whose move completed between two requests.
 
-    The first response still listed both the old and the new replicas. later: newer metadata.
+    `goals` comes from a response that still listed both the old and the new replicas. `later` is newer metadata.
     """
     return {
         place: tuple(partition.replica_nodes)
@@ -256,6 +257,7 @@ def reassign(
 def _alter(
     wanted: Mapping[Place, ReplicaIds | None], *, may_resize: bool = True
 ) -> Steps[dict[Place, BrokerError]]:
+    """Send AlterPartitionReassignments, and return the error of each partition that was refused."""
     topics: dict[str, ReassignableTopic] = {}
     for (name, index), replicas in wanted.items():
         partition = ReassignablePartition(

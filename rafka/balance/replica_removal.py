@@ -21,7 +21,7 @@ def trim(
     drained: Collection[int],
     found: ClusterPlacement,
 ) -> list[PlanPartition]:
-    """Return the partitions with at most `replicas_max` replicas each."""
+    """Return the partitions with at most `replicas_max` replicas each. `found` is the cluster's current placement."""
     assert replicas_max >= 1
     layout = ReplicaLayout(brokers, partitions, drained)
     up = {broker.node_id for broker in found.brokers}
@@ -29,6 +29,7 @@ def trim(
         place = partition.topic, partition.index
         in_sync, leader = found.in_sync.get(place, partition.replicas), found.leaders.get(place)
         while len(replicas := layout.replicas[number]) > replicas_max:
+            # The replica with the highest rank is removed. The module's docstring explains the order.
             ranks = {
                 node: (
                     node in drained,

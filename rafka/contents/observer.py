@@ -46,9 +46,11 @@ BATCH: Final = 200
 SET_ON_TOPIC, SET_ON_CLUSTER = 1, 3
 """Kafka's numbers for the source of a setting."""
 _LACKING: Final = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.SECURITY_DISABLED)
+"""The errors that mean that the cluster does not support a kind of resource at all."""
 _RAFKAS_OWN: Final = {
     kind: f"this cluster has no {kind}s: they need Rafka 0.2.0" for kind in ("tenant", "mirror")
 }
+"""The messages for the kinds of resources that Apache Kafka does not have."""
 
 
 def observe_contents(
@@ -74,6 +76,7 @@ def observe_contents(
         except ClientError as error:
             if is_retriable(error):
                 raise
+            # The broker refuses some requests from any client that belongs to a tenant.
             is_closed = "closed to tenants" in str(error)
             if is_closed or isinstance(error, Unsupported) or getattr(error, "code", None) in _LACKING:
                 lacking.add(kind)
@@ -157,6 +160,8 @@ def _tenants() -> Steps[Mapping[str, OwnSettings]]:
 def _topics(
     metadata: MetadataResponse, wanted: WantedContents, is_whole: bool
 ) -> Steps[Mapping[str, ObservedTopic]]:
+    """Describe the topics that are declared, and those that may be pruned."""
+
     def matters(name: str) -> bool:
         is_internal_or_tenants = name in BROKERS_TOPICS or prefix_of(name)
         return name in wanted.topics or (wanted.covers("topic", name) and not is_internal_or_tenants)
@@ -168,6 +173,7 @@ def _topics(
         name: {len(partition.replica_nodes) for partition in topic.partitions}
         for name, topic in reported.items()
     }
+    # A moving partition lists both its old and its new replicas, so count the replicas of its target instead.
     if is_whole or _has_other_factor(wanted, counts):
         with suppress(NotAuthorized):
             counts |= _counted((yield from targets(metadata))[0].items())
@@ -194,11 +200,13 @@ def _topics(
 
 
 def _has_other_factor(wanted: WantedContents, counts: Mapping[str, set[int]]) -> bool:
+    """Whether a topic's partitions have another number of replicas than is declared."""
     factors = {name: topic.replication_factor for name, topic in wanted.topics.items() if name in counts}
     return any(factor is not None and counts[name] != {factor} for name, factor in factors.items())
 
 
 def _counted(goals: Iterable[tuple[tuple[str, int], Sequence[int]]]) -> dict[str, set[int]]:
+    """Return the distinct replica counts of each topic, given the target replicas of each partition."""
     counts = defaultdict[str, set[int]](set)
     for (name, _), replicas in goals:
         counts[name].add(len(replicas))

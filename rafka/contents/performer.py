@@ -142,12 +142,14 @@ def _send_in_parts(cluster: NetworkClient, batch: _Batch, entropy: Entropy, vali
 
 
 def _outcome(action: ContentsAction, code: int, message: str | None) -> ClientError | None:
+    """Return the error for an action's result code; None if the action, or an earlier attempt, has succeeded."""
     if not code or code in _DONE_ALREADY.get(action.verb, ()):
         return None
     return BrokerError(code, action.name or action.kind, message)
 
 
 def _send(cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only: bool) -> _Outcomes:
+    """Send a batch of actions of one type, and return an error or None for each action."""
     first = batch[0]
     match first.edit:
         case TopicCreation():
@@ -277,6 +279,7 @@ def _alter_mirror(
 
 
 def _change_replicas(cluster: NetworkClient, batch: _Batch) -> _Outcomes:
+    """Start the reassignments that give each topic its new replication factor."""
     placement = yield from standing(cluster)
     settings = yield from settings_of([(TOPIC, action.name) for action in batch], [MIN_IN_SYNC])
     min_isr = {name: int(configs.get(MIN_IN_SYNC, 1)) for (_, name), configs in settings.items()}

@@ -58,7 +58,7 @@ Differences: TypeAlias = Iterator[ContentsAction | ContentsProblem]
 RECORDED_STATE: Final = frozenset((*LISTS, *RATES, RACK_LIMIT, KEY_IDS))
 """The settings in which reassignments, the loss of a rack and the controller keep state. Exports leave them out."""
 _SAFEGUARDS: Final = frozenset((READ_ONLY, LEGAL_HOLD, ENCRYPTION_KEY, IS_TIERED))
-"""Topic settings that are never pruned: a promotion, a legal hold, a fork or the controller sets them."""
+"""Topic settings that are never pruned, because they protect data and another command or the controller sets them."""
 _SOURCE: Final = frozenset((SERVERS, *LOGIN_SETTINGS))
 """A mirror's settings that say where its source cluster is, and how to log in there."""
 _ORDER: Final = (
@@ -95,6 +95,7 @@ def plan_contents(wanted: WantedContents, observed: ObservedContents, *, prune: 
         if (why := observed.unreadable.get(kind)) is None:
             all_differences += differences(wanted, observed)
         else:
+            # The empty name stands for the whole kind: nothing is declared, but pruning cannot be done either.
             affected = sorted(names) or (
                 [""] if prune and kind in wanted.prefixes.keys() - observed.lacking else []
             )
@@ -126,6 +127,7 @@ def _meaning(key: str, content: str | float) -> object:
 
 
 def _shown(content: str | float | None) -> str:
+    """Format a setting's value for the reason of an action."""
     return (
         "unset"
         if content is None
@@ -190,6 +192,7 @@ def _tenants(wanted: WantedContents, observed: ObservedContents) -> Differences:
 def _undeclared(
     wanted: WantedContents, kind: ContentKind, names: Iterable[str], declared: Collection[str]
 ) -> list[str]:
+    """Return the names that are not declared, and that a prefix allows to be pruned."""
     return sorted(name for name in names if name not in declared and wanted.covers(kind, name))
 
 
@@ -235,8 +238,14 @@ def _min_in_sync(topic: WantedTopic, existing: ObservedTopic) -> int:
 
 
 def _topic_settings(name: str, topic: WantedTopic, existing: ObservedTopic) -> Differences:
+    """Yield the differences in a topic's settings.
+
+    A "fork" is a topic that was created as a copy of another topic. Forks and mirrored topics inherit settings from
+    their source, so none of their settings are pruned.
+    """
     settings = {key: text for key, text in topic.settings.items() if key != FORK_OF}  # only a creation has it
     min_isr, factor = _min_in_sync(topic, existing), topic.replication_factor or min(existing.replica_counts)
+    # Raising min.insync.replicas above the current ISR size would fail all writes with acks=all.
     if existing.min_in_sync < min_isr and existing.in_sync < min_isr <= factor:
         settings = {key: text for key, text in settings.items() if key != MIN_IN_SYNC}
         why = f"{MIN_IN_SYNC}={min_isr} waits until each partition has {min_isr} replicas in sync"
@@ -275,6 +284,7 @@ def _replicas(name: str, topic: WantedTopic, existing: ObservedTopic, brokers: i
 
 
 def _users(wanted: WantedContents, observed: ObservedContents) -> Differences:
+    """Yield the SCRAM credentials to set, and then those to remove. The caller's own are never removed."""
     for name, user in sorted(wanted.users.items()):
         current = observed.users.get(name, ())
         mechanisms = (current or tuple(SCRAM_MECHANISMS)) if user.mechanisms is None else user.mechanisms
@@ -377,6 +387,11 @@ def _with_source(
 
 
 def _mirror_settings(name: str, mirror: WantedMirror, current: OwnSettings, *, is_stale: bool) -> Differences:
+    """Yield the differences in the settings of an existing mirror.
+
+    The topic prefix and the source cluster's id cannot change. The source's address and login change together with
+    the secrets. `is_stale` says that the stored secrets are not the wanted ones.
+    """
     wanted, fixed = mirror.settings, {TOPIC_PREFIX: current.get(TOPIC_PREFIX, "")}
     fixed |= {SOURCE_CLUSTER: current[SOURCE_CLUSTER]} if current.get(SOURCE_CLUSTER) else {}
     for key, text in fixed.items():

@@ -142,7 +142,7 @@ class ObservedMirror:
 class ObservedContents:
     """The part of a cluster's contents that matters to one `WantedContents`.
 
-    No Kafka request returns the last four fields, so the caller fills them in.
+    No Kafka request returns `schemas`, `stale_passwords`, `stale_mirrors` or `login`, so the caller fills them in.
     """
 
     brokers: tuple[int, ...] = ()

@@ -27,6 +27,7 @@ API_VERSIONS: Final = {
     "StatefulSet": "apps/v1",
 }
 READ_REPETITIONS: Final = 2
+"""How many times a failed GET is repeated."""
 PAGE: Final = 200
 """The objects in one response, which bounds the memory that a list needs."""
 

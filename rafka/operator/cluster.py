@@ -155,7 +155,10 @@ class ManagedCluster:
         return ",".join(listeners)
 
     def restore_options(self) -> list[str]:
-        """Return the options with which each node finds the same restore point. Raises SettingError."""
+        """Return the options of `rafka restore` with which all nodes restore the same moment of a backup.
+
+        Raises SettingError.
+        """
         restore, created = self.spec.restore, self.resource["metadata"]["creationTimestamp"]
         assert restore is not None
         if not (restore.store or self.spec.config.get(STORE_URL)):

@@ -44,6 +44,7 @@ from rafka.operator.steps import ApiObject, ClusterScript, OperatorSteps, TaskNo
 _Subject: TypeAlias = tuple[ContentKind, str]
 """A thing in the cluster, as its kind and name."""
 _UNREACHED = "the mirror has not caught up with its settings yet"
+"""The status message of a mirror whose latest settings are not in effect yet."""
 BATCH = 200
 """The resources of one plan, which bounds the memory that it needs."""
 
@@ -107,6 +108,7 @@ class ContentsPass:
         return None
 
     def _apply(self, declared: Sequence[Declaration]) -> OperatorSteps[None]:
+        """Apply a batch of declarations to the cluster, and write the status of each resource."""
         if not declared:
             return
         try:
@@ -166,6 +168,7 @@ def _seniority(resource: ApiObject) -> tuple[str, bool, str]:
 def _converged(
     declared: Sequence[Declaration], client: NetworkClient
 ) -> Steps[ContentsOutcome | ClientError]:
+    """Run `converge` once, and return its error instead of raising it."""
     return once(converge(declared, client))
 
 

@@ -83,6 +83,7 @@ def declare(
     if kind == "user" and name == NODE_USER:
         raise SettingError((), f"{name} is the nodes' own user")
     if is_marked(resource, DELETE):
+        # To delete, declare nothing and allow pruning under the resource's name.
         kinds: tuple[ContentKind, ...] = ("user", "acl", "quota") if kind == "user" else (kind,)
         return Declaration(resource, name, WantedContents(prefixes=dict.fromkeys(kinds, (name,))))
     if kind == "topic":
@@ -95,6 +96,7 @@ def declare(
 def _user(
     api: NamespaceApi, cluster: ManagedCluster, resource: ApiObject, entropy: Entropy
 ) -> OperatorSteps[Declaration]:
+    """Read a RafkaUser and the Secret with its password."""
     user = user_of(resource)
     password = None
     secrets = []
@@ -152,6 +154,7 @@ def _own_secret(
 
 
 def _generated(cluster: ManagedCluster, resource: ApiObject, password: str) -> ApiObject:
+    """Return the Secret for a user, with the password and ready-made client settings."""
     name = resource["metadata"]["name"]
     quoted = json.dumps(password, ensure_ascii=False)
     login = f'org.apache.kafka.common.security.scram.ScramLoginModule required username="{name}" password={quoted};'
@@ -190,6 +193,7 @@ def _mirror(
 
 
 def _entry(secret: ApiObject | None, name: str, key: str) -> Secret:
+    """Return the text under `key` in the Secret `name`. Raises Obstacle if there is none."""
     if (text := secret_text(secret, key)) is None:
         raise Obstacle(
             f"the Secret {name} " + (f"has no text under the key {key}" if secret else "does not exist")

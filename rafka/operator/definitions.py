@@ -54,6 +54,7 @@ _LIMITS: Final[Mapping[str, ApiObject]] = {
     "RafkaCluster.nodes": {"default": 3, "minimum": 1, "maximum": NODES_MAX},
     "RafkaCluster.voters": {"default": 3, "enum": [3, 5, 7]},
     "RafkaCluster.logins": {"default": True},
+    # `super.users` separates its entries with `;`, and `$` could begin a reference such as ${env:NAME}.
     "RafkaCluster.superUsers[]": {"pattern": r"^[^;$\s]([^;$]*[^;$\s])?$"},
     "RafkaCluster.tlsSecret": _SECRET_NAME,
     "RafkaCluster.rackLabel": {"pattern": rf"^({_DOMAIN}/)?[a-zA-Z0-9]([-\w.]{{0,61}}[a-zA-Z0-9])?$"},
@@ -99,6 +100,11 @@ _STATUS_FIELDS: Final[Mapping[str, Mapping[str, type]]] = {
     },
     "RafkaMirror": {"secretVersions": str},
 }
+"""The further fields in the status of each kind.
+
+`spreadOverNodes` is the number of nodes over which replicas were last spread. `secretVersions` is a digest of the
+versions of the Secrets that were last applied.
+"""
 
 
 def definitions() -> list[ApiObject]:

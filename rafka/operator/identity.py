@@ -33,6 +33,7 @@ def identity_of(
     data = at(found, "data") or {}
     uid = cluster.resource["metadata"]["uid"]
     restore = cluster.spec.restore
+    # A ConfigMap that a deleted resource of the same name has left behind says nothing about the volumes.
     recorded_id = data.get("VOLUMES_ID") if has_nodes or data.get("RESOURCE_UID") == uid else None
     volumes_id = _volumes_id(recorded_id, claims)
     new_id = (RESTORED if restore else "") + manifests.derived_id(uid)
@@ -55,6 +56,7 @@ def identity_of(
         )
     voters = manifests.first_voters(cluster, new_id) if volumes_id is None else ""
     volumes_id = volumes_id or new_id
+    # No ConfigMap describes these volumes yet.
     if data.get("VOLUMES_ID") != volumes_id:
         return ClusterIdentity(
             volumes_id, "" if volumes_id.startswith(RESTORED) else volumes_id, voters, all_nodes
@@ -91,6 +93,7 @@ def advanced(known: ClusterIdentity, facts: ClusterFacts | str) -> ClusterIdenti
     """
     if isinstance(facts, str) or facts.quorum is None:
         return known
+    # A broker that is registered, but missing from the metadata, has not joined yet.
     have_joined = {*known.restored_nodes.split(",")}.isdisjoint(map(str, facts.racks.keys() - facts.listed))
     return ClusterIdentity(
         known.volumes_id, facts.cluster_id, "", "" if have_joined else known.restored_nodes

@@ -46,6 +46,7 @@ voters=--no-initial-controllers
 case ",$FIRST_VOTERS" in *",$KAFKA_NODE_ID@"*) voters="--initial-controllers=$FIRST_VOTERS" ;; esac
 config="--config {_SETTINGS_FOLDER}/node.toml --config env:"
 """
+"""The start of each container's shell script. The node id is the number at the end of the pod's name."""
 _NEED_RACK: Final = """\
 : "${KAFKA_BROKER_RACK:?the pod lacks the label that spec.rackLabel names}"
 """
@@ -82,6 +83,7 @@ _SERVING: Final[ApiObject] = {
         "failureThreshold": 6,
     },
 }
+"""The ports and probes of the broker's container."""
 
 
 @value
@@ -105,6 +107,7 @@ def digest(content: object) -> str:
 
 def derived_id(text: str) -> str:
     """Derive a cluster id or directory id from a text, deterministically. The id begins with a letter."""
+    # The first byte makes the base64 text begin with "R". An id that began with "-" would look like an option.
     return uuid_text(Uuid(b"\x44" + sha256(text.encode()).digest()[:15]))
 
 

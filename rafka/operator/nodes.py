@@ -1,7 +1,8 @@
 """Reconciles the nodes of a RafkaCluster.
 
 One pass writes the cluster's Kubernetes objects, observes its nodes, and takes the one step that the planner in
-`balance/nodes` chooses.
+`balance/nodes` chooses. A "claim" is a node's PersistentVolumeClaim. The PodDisruptionBudget is "open" if it allows
+one pod to be unavailable, and "closed" if it allows none.
 
 An observation is always stale by the time of the action. Three things keep a restart safe anyway. The planner asks
 every broker. A running pod is removed by an eviction, which the disruption budget refuses while another pod is not
@@ -79,14 +80,14 @@ class NodesPass:
         identity = identity_of(cluster, config_map, claims, has_nodes=existing_set is not None)
         config_map = yield from objects.ensure(api, manifests.identity(cluster, identity), config_map)
         # Replicas are spread after the cluster has grown, and are otherwise left where the user has put them.
-        spread = min(
+        spread_over_nodes = min(
             at(cluster.resource, "status", "spreadOverNodes") or cluster.spec.nodes, cluster.spec.nodes
         )
         self.fields |= {
             "clusterId": identity.cluster_id,
             "bootstrapServers": cluster.bootstrap,
             "externalBootstrapServers": cluster.external_bootstrap,
-            "spreadOverNodes": spread,
+            "spreadOverNodes": spread_over_nodes,
         }
         if existing_set is None:
             yield from objects.ensure_login(api, cluster, self.entropy)
@@ -103,7 +104,7 @@ class NodesPass:
         identity = advanced(identity, facts)
         yield from objects.ensure(api, manifests.identity(cluster, identity), config_map)
         self.fields["clusterId"] = identity.cluster_id
-        goal = goal_of(cluster, stateful_set, pods, claims, spreads=spread < cluster.spec.nodes)
+        goal = goal_of(cluster, stateful_set, pods, claims, spreads=spread_over_nodes < cluster.spec.nodes)
         step, is_open = next_step(goal, facts), disruption_refusal(goal, facts) is None
         budget = yield from objects.read_own(api, cluster, "PodDisruptionBudget")
         # A pod that has crashed uses up an open budget, so Kubernetes then lets only that pod go.
@@ -155,6 +156,7 @@ class NodesPass:
         return objects.ensure(self.api, manifests.stateful_set(cluster, template, replicas, claims), existing)
 
     def _pods(self) -> OperatorSteps[dict[int, ApiObject]]:
+        """Return the cluster's pods by node id."""
         selector = ",".join(f"{key}={label}" for key, label in manifests.node_labels(self.cluster).items())
         pods = yield from self.api.read_all("Pod", selector)
         names = ((pod["metadata"]["name"].removeprefix(f"{self.cluster.name}-"), pod) for pod in pods)
@@ -224,6 +226,7 @@ class NodesPass:
         return (yield from self._done(step))
 
     def _done(self, step: NodeStep) -> OperatorSteps[tuple[StatusReason, str]]:
+        """Log a step that was taken, and return the status that reports it."""
         text = f"{step.action.value}: {step.reason}"
         yield TaskNote(f"{self.cluster.name}: {text}")
         return "Working", text
@@ -320,6 +323,7 @@ def goal_of(
 
 
 def _advised(wait: NodeStep) -> str:
+    """Return the reason for a wait, followed by advice if a person must end it."""
     return f"{wait.reason}: {_ADVICE[wait.remedy]}" if wait.remedy else wait.reason
 
 

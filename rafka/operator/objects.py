@@ -20,6 +20,7 @@ from rafka.tls.certificates import hosts_in, read_certificate
 from rafka.tls.stores import StoreContent, pem_contents
 
 _QUANTITY: Final = re.compile(r"([\d.]+(?:[eE][-+]?\d+)?)(?:([kKMGTPE])(i?)|(m))?")
+"""A Kubernetes quantity. The groups are the number, the unit prefix, "i" for a binary unit, and "m" for milli."""
 
 
 def new_password(entropy: Entropy) -> str:
@@ -63,6 +64,7 @@ def ensure(api: NamespaceApi, wanted: ApiObject, found: ApiObject | None) -> Ope
     metadata = found["metadata"] | wanted["metadata"]
     for key in ("labels", "annotations"):
         metadata[key] = found["metadata"].get(key, {}) | wanted["metadata"].get(key, {})
+    # Remove the annotations that the operator has set earlier, and no longer wants.
     for key in (at(found, "metadata", "annotations", OWN_ANNOTATIONS) or "").split(","):
         if key not in wanted["metadata"].get("annotations", {}):
             metadata["annotations"].pop(key, None)

@@ -18,6 +18,11 @@ DELETE: Final = f"{GROUP}/delete"
 PAUSE: Final = f"{GROUP}/pause"
 MESSAGE_MAX: Final = 2000
 StatusReason: TypeAlias = Literal["Ready", "Working", "Waiting", "Invalid", "Refused", "Paused", "Deleted"]
+"""The reason in a resource's Ready condition.
+
+"Working" means that the operator is making changes, and "Waiting" that something else must happen first. "Invalid"
+is a mistake in the resource, and "Refused" a change that Kafka or Kubernetes has rejected.
+"""
 
 
 class Obstacle(RafkaError):

@@ -30,9 +30,11 @@ def converge_settings(
     observed = yield from observe_contents(client, wanted)
     plan = plan_contents(wanted, observed, prune=False)
     actions = list(plan.actions)
-    if hiding := sorted(observed.cluster.keys() & {*of_pods} - shared.keys()):
-        reason = f"{', '.join(hiding)} hides spec.config"
-        actions.append(ContentsAction("remove", "cluster", "", reason, SettingsEdit(dict.fromkeys(hiding))))
+    if overriding := sorted(observed.cluster.keys() & {*of_pods} - shared.keys()):
+        reason = f"{', '.join(overriding)} hides spec.config"
+        actions.append(
+            ContentsAction("remove", "cluster", "", reason, SettingsEdit(dict.fromkeys(overriding)))
+        )
     if plan.problems:
         return "Refused", f"spec.config: {plan.problems[0].reason}"
     if actions:

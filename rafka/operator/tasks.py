@@ -66,6 +66,7 @@ def run_task(task: OperatorTask, api: NamespaceApi, entropy: Entropy) -> Operato
             is_missing = error.status == 404 and task == ROOT
             advice = "; apply the output of `rafka operator --definitions`" if is_missing else ""
             now_ms = yield Rest(0, is_light=False)
+            # An error that keeps recurring is logged only once in RESYNC_MS.
             if not error.is_race and (str(error) != logged or now_ms > logged_ms + RESYNC_MS):
                 logged, logged_ms = str(error), now_ms
                 yield TaskNote(f"{task.name or api.namespace}: {error}{advice}")
@@ -99,7 +100,10 @@ def _namespace(api: NamespaceApi) -> OperatorSteps[None]:
 
 
 def _watch(api: NamespaceApi, kind: str) -> OperatorSteps[None]:
-    """Follow a kind. Whatever ends a watch, the next begins from a new list."""
+    """Watch the objects of a kind, and wake the tasks that their changes concern.
+
+    Each watch starts from the resource version of a new list request, whatever has ended the previous watch.
+    """
     selector = CLUSTER_LABEL if kind == "Pod" else ""
     while True:
         listed = yield from send(ApiRequest("GET", api.path(kind, labelSelector=selector, limit=1)))

@@ -115,4 +115,5 @@ def measurements_in(record: bytes) -> Measurements | None:
 
 @lru_cache(1024)
 def _are_subjects(names: tuple[str, ...]) -> bool:
+    """Whether each name is the cluster's or a valid name of a tenant."""
     return not any(name != CLUSTER and wrong_with_tenant(name) for name in names)

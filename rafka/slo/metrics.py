@@ -1,4 +1,8 @@
-"""The probe's measurements for Prometheus, which computes the burn rates (`observe/alerts.py`)."""
+"""The probe's measurements for Prometheus, which computes the burn rates (`observe/alerts.py`).
+
+The probe checks the cluster in rounds, and has results for each "subject": a tenant, or the whole cluster (see
+`measurements.py`). An "event" is a measured second for availability, and a successful check for latency.
+"""
 
 from typing import Final
 

@@ -2,7 +2,8 @@
 
 In each round it runs a check on every partition of its topic: it writes a record and reads it back. A check retries
 as a client would, so a quick change of leader shows as latency. A check ends by opening a new connection, because
-an old connection would survive an expired certificate or a listener that admits nobody.
+an old connection would survive an expired certificate or a listener that admits nobody. The results are attributed
+to "subjects": each tenant, and the whole cluster.
 
 The probe records only what it has seen. A time in which it was paused, or its own login was refused, leaves a gap.
 Measurements (see `measurements.py`) go to a second topic, and wait in memory while the cluster cannot store them.
@@ -46,7 +47,7 @@ CARE_MS: Final = 60_000
 """The timeout of background work: maintaining the probe's topics, and storing measurements."""
 _REFUSALS: Final = (AuthenticationFailed, NotAuthorized)
 _NEW_CONNECTIONS: Final = "new"
-"""The lane whose connections end with each round."""
+"""The lane (a separate set of connections to the brokers) that is closed after each round."""
 
 
 def _is_own_fault(error: object) -> bool:
@@ -135,6 +136,7 @@ class ProbeMachine(ClientMachine):
     # ---- rounds --------------------------------------------------------------------------------------
 
     def _started(self, attempt: Callable[[], Steps[T]], about: str) -> Pending[T]:
+        """Start a script that is retried until the check timeout has passed."""
         return self.run(persist(attempt), self._now, about, self._timeout_ms)
 
     def _prepared(self) -> _Waits[ClusterSurvey]:
@@ -159,6 +161,7 @@ class ProbeMachine(ClientMachine):
             yield MonoNs(self._now.mono + self._interval_ms * MS)
 
     def _rounds(self) -> _Waits[None]:
+        """Run the main loop: check all partitions, survey the cluster, record the round, and sleep."""
         survey = yield from self._prepared()
         self.tell(f"probing {len(survey.partitions(PROBE_TOPIC))} partitions of {PROBE_TOPIC}")
         before: Now | None = None
@@ -193,7 +196,11 @@ class ProbeMachine(ClientMachine):
     def _doubt(
         self, before: Now, began: Now, checks: dict[int, Pending[float]], looking: Pending[ClusterSurvey]
     ) -> str:
-        """Return why a round says nothing about the cluster, or ""."""
+        """Return why a round says nothing about the cluster and must not be recorded, or "" if the round is valid.
+
+        `before` and `began` are the start times of the previous round and of this one. `looking` is this round's
+        survey.
+        """
         errors = [outcome.error for outcome in checks.values() if outcome.error]
         longest_ms = 2 * self._timeout_ms + LATENESS_MS
         is_late = not 0 <= began.wall - before.wall <= max(self._interval_ms + LATENESS_MS, longest_ms)
@@ -282,6 +289,7 @@ class ProbeMachine(ClientMachine):
         return persist(once)
 
     def _append(self, place: TopicPartition, content: bytes, time_ms: int) -> Steps[int]:
+        """Produce one record to the partition's leader, and return its offset."""
         topology, limit_ms = self.cluster.topology, self._timeout_ms
         if (leader := topology.leader(*place)) < 0:
             raise Unanswered(f"{place} has no leader")
@@ -351,7 +359,7 @@ class ProbeMachine(ClientMachine):
             self._storing = self.run(self._store(), now, "storing measurements", CARE_MS)
 
     def _store(self) -> Steps[None]:
-        """A retry may store a record twice, which a report ignores."""
+        """Produce the queued records in order. A retry may store a record twice, which a report ignores."""
         place = TopicPartition(MEASUREMENTS_TOPIC, 0)
         while self._unsent:
             end_ms, record = self._unsent[0]

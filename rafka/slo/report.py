@@ -1,8 +1,8 @@
 """Computes the service levels of a period from the probe's records (see `measurements.py`).
 
-The records may come in any order, and from any number of probes. Time is kept as sets of spans, so a repeated
-record counts once, and "down" wins where two probes disagree. A tenant is measured over the time in which it had a
-partition, plus the gaps in the measurements that border on that time.
+A "subject" is a tenant or the whole cluster. The records may come in any order, and from any number of probes. Time
+is kept as sets of spans, so a repeated record counts once, and "down" wins where two probes disagree. A tenant is
+measured over the time in which it had a partition, plus the gaps in the measurements that border on that time.
 
 A report divides its period into "steps" of equal length: minutes, hours or days.
 """
@@ -120,6 +120,7 @@ class LevelLedger:
     def __init__(self, start_ms: int, end_ms: int, now_ms: int) -> None:
         self.start_ms, self.end_ms, self.until_ms = start_ms, end_ms, min(end_ms, now_ms)
         length = end_ms - start_ms
+        # The step is the shortest of a minute, an hour and whole days that gives at most STEPS_MAX steps.
         days = math.ceil(length / STEPS_MAX / DAY_MS) * DAY_MS
         self.step_ms = next(
             (step_ms for step_ms in (MINUTE_MS, HOUR_MS) if length <= STEPS_MAX * step_ms), days
@@ -166,6 +167,7 @@ class LevelLedger:
     def _level(
         self, subject: str, objective: ServiceObjective, shares: list[_SharedRounds], gaps: TimeSpans
     ) -> ServiceLevel:
+        """Compute the report on one subject. `gaps` are the times in which no probe has measured anything."""
         outages: list[Outage] = []
         for outage in sorted(self._outages[subject]):
             _add_outage(outages, outage)
@@ -190,11 +192,13 @@ class LevelLedger:
         whole = LevelFigures(
             lifetime[0][0], available_ms, down_ms, unknown_ms, sum(latencies.values(), Counter())
         )
+        # A subject that still exists also gets the budget for the rest of the period.
         ahead_ms = self.end_ms - self.until_ms if lifetime[-1][1] == self.until_ms else 0
         budget_ms = math.floor(allowance(objective.availability) * (whole.total_ms + ahead_ms))
         return ServiceLevel(subject, objective, budget_ms, whole, steps, outages)
 
     def _by_step(self, spans: TimeSpans) -> Counter[int]:
+        """Return how many milliseconds of these spans fall into each step."""
         lengths, size = Counter[int](), self.step_ms
         for start, end in spans:
             for step in range(start // size, (end - 1) // size + 1):
@@ -203,6 +207,7 @@ class LevelLedger:
 
 
 def _extend(spans: TimeSpans, start: int, end: int) -> None:
+    """Append a span, or merge it into the last span if it starts within that one."""
     if spans and spans[-1][0] <= start <= spans[-1][1]:
         spans[-1] = spans[-1][0], max(spans[-1][1], end)
     else:
@@ -227,14 +232,14 @@ def _united(sets: Iterable[TimeSpans]) -> TimeSpans:
 def _without(spans: TimeSpans, holes: TimeSpans) -> TimeSpans:
     """Return `spans` without `holes`. Both must be sorted."""
     remaining: TimeSpans = []
-    ahead = holes[::-1]
+    holes_ahead = holes[::-1]
     for start, end in spans:
         position = start
-        while ahead and ahead[-1][0] < end:
-            remaining += [(position, ahead[-1][0])] if position < ahead[-1][0] else []
-            position = max(position, ahead[-1][1])
+        while holes_ahead and holes_ahead[-1][0] < end:
+            remaining += [(position, holes_ahead[-1][0])] if position < holes_ahead[-1][0] else []
+            position = max(position, holes_ahead[-1][1])
             if position > end:
                 break
-            ahead.pop()
+            holes_ahead.pop()
         remaining += [(position, end)] if position < end else []
     return remaining

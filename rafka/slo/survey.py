@@ -40,6 +40,7 @@ _WHATEVER_THE_DEFAULTS: Final = {
     "retention.bytes": "-1",
     "message.timestamp.before.max.ms": NEVER,  # measurements wait for the end of an outage
 }
+"""The settings of both topics, which override the cluster's defaults."""
 _SETTINGS: Final = {
     PROBE_TOPIC: {"retention.ms": "3600000", "segment.ms": "3600000"},
     MEASUREMENTS_TOPIC: {"retention.ms": str(400 * 86_400_000), "max.message.bytes": str(16 << 20)},
@@ -133,6 +134,7 @@ def reach_broker(survey: ClusterSurvey, broker: int) -> Steps[None]:
         check((yield from call(election, ElectLeadersResponse)).error_code, "an election")
         return
     others = sorted(other.node_id for other in survey.metadata.brokers if other.node_id != broker)
+    # No partition prefers this broker, so add one. Its followers are the next brokers by id, wrapping around.
     if len(partitions) < PARTITIONS_PER_BROKER_MAX * (len(others) + 1):
         replicas = [broker, *sorted(others, key=lambda node: node < broker)][
             : len(partitions[0].replica_nodes)

@@ -35,6 +35,7 @@ TRIALS_MAX = 64
 READERS_MAX = 128
 """The number of requests with which one caller may read topics at once."""
 WRITERS_MAX = 128
+"""The number of requests with which one caller may produce at once."""
 IDLE_PRODUCERS_MAX = 32
 RECORD_BYTES_MAX = 8 << 20
 
@@ -138,6 +139,7 @@ class Caller:
                 yield producer
             finally:
                 self._writers -= 1
+            # This is reached only after success. `pop_all` keeps the producer open for the next request.
             if len(self._idle) < IDLE_PRODUCERS_MAX:
                 self._idle.append((producer, opened.pop_all()))
 
@@ -245,6 +247,7 @@ class CallerPool:
         return caller
 
     def _make_room(self) -> None:
+        """Drop expired logins, and idle ones while the pool is full. Raises HttpError if it stays full."""
         for login, caller in list(self._callers.items()):
             if _has_expired(login, caller) or (len(self._callers) >= CALLERS_MAX and not caller.requests):
                 self._close_if_idle(self._callers.pop(login))
@@ -260,6 +263,7 @@ class CallerPool:
 
 @asynccontextmanager
 async def _holding(gate: asyncio.Lock | asyncio.Semaphore) -> AsyncIterator[None]:
+    """Hold a lock or semaphore within the block. Raises HttpError if it is not free within TIMEOUT_MS."""
     try:
         async with asyncio.timeout(TIMEOUT_MS / 1000):
             await gate.acquire()

@@ -40,7 +40,7 @@ class PartitionFacts:
     lone_in_rack: tuple[int, ...] = ()
     """The replicas whose loss would leave the partition in fewer racks than min.insync.racks requires."""
     can_move: bool = False
-    """Whether the partition is diskless, so that another broker would take it over."""
+    """Whether the partition is diskless (its records are in an object store), so another broker can take it over."""
 
     @property
     def is_scarce(self) -> bool:

@@ -232,7 +232,10 @@ def _problems(
 
 
 def _scarcity(goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus, node: int | None) -> str | None:
-    """Return why the quorum or a partition is too small to spare `node` (None: any node), or None if it is not."""
+    """Return why the quorum or a partition is too small to spare `node` (None: any node), or None if it is not.
+
+    Unlike the reasons of `_problems`, such a reason does not go away by waiting.
+    """
     if goal.may_interrupt:
         return None
     if len(quorum.voters) < 3 and (node is None or quorum.voter(node) is not None):
@@ -290,9 +293,9 @@ def _removal(goal: NodeGoal, quorum: QuorumStatus, node: int, reason: str) -> No
     """Return the removal of a voter, or a wait if the remaining healthy voters would not be a majority."""
     voter = quorum.voter(node)
     assert voter is not None
-    weak = sorted(_weak_voters(goal, quorum) - {node})
-    if 2 * len(weak) >= len(quorum.voters) - 1:
-        why = f"voter {weak[0]} has not caught up" if weak else "it is the only voter"
+    unreliable = sorted(_weak_voters(goal, quorum) - {node})
+    if 2 * len(unreliable) >= len(quorum.voters) - 1:
+        why = f"voter {unreliable[0]} has not caught up" if unreliable else "it is the only voter"
         return _wait(f"{reason}, but the majority needs its vote: {why}", node)
     return NodeStep(NodeAction.REMOVE_VOTER, reason, node, voter.directory_id)
 

@@ -1,4 +1,8 @@
-"""The state of a rolling upgrade between two releases, and the next step to complete it or to roll it back."""
+"""The state of a rolling upgrade between two releases, and the next step to complete it or to roll it back.
+
+Rafka numbers its releases with integers, and RELEASE is the number of this one. Nodes can go back to the previous
+release until the upgrade is "finalized", which raises the cluster's feature levels.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 

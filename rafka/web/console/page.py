@@ -138,6 +138,7 @@ class PageRequest:
         return ""
 
     def text(self, name: str) -> str:
+        """Return a parameter that is short enough to be a name; "" if it is missing."""
         if len(value := self.content(name)) > NAME_CHARS_MAX:
             raise PageError(f"The {name} is longer than {NAME_CHARS_MAX:,} characters.")
         return value
@@ -156,6 +157,7 @@ class PageRequest:
         return int(text.replace(",", ""))
 
     def moment(self, name: str) -> int:
+        """Return a parameter that holds a time, in milliseconds since the epoch."""
         try:
             return moment_of(self.text(name).strip())
         except ValueError as error:
@@ -226,6 +228,11 @@ class PageRequest:
         return self._registry(is_guarded=True)
 
     def _registry(self, *, is_guarded: bool) -> "RegistryClient":
+        """Return the registry client for this user.
+
+        The user's own credentials go to the registry if the console forwards logins. Otherwise the console uses its
+        own access, and `LentRegistry` limits that access to what the user's ACLs allow.
+        """
         registry, login = self.settings.registry, self.session.grant.login
         if registry is None:
             raise PageError("The console has no schema registry: add --registry or --registry-listen.", 404)
@@ -245,6 +252,7 @@ class PageRequest:
 
     def link(self, **changes: object) -> str:
         """Return the address of this page with some parameters changed; None removes one."""
+        # Browsers read a path that begins with // or /\ as the address of another host.
         path = "/" + self.request.scope["raw_path"].decode("latin-1").lstrip("/\\")
         return url(
             path.removeprefix(self.state.root), **{**self.request.query_params, "done": None, **changes}
