@@ -34,11 +34,13 @@ def _c_wall_clock() -> Callable[[], int]:
         return _time_ns
     import ctypes
 
-    clock_gettime, timespec, realtime = ctypes.PyDLL(None).clock_gettime, ctypes.c_long * 2, 0
+    clock_gettime = ctypes.PyDLL(None).clock_gettime
+    timespec_type = ctypes.c_long * 2  # struct timespec: seconds and nanoseconds
+    clock_realtime = 0
 
     def read() -> int:
-        found = timespec()
-        clock_gettime(realtime, found)
-        return int(found[0] * 1_000_000_000 + found[1])
+        timespec = timespec_type()
+        clock_gettime(clock_realtime, timespec)
+        return int(timespec[0] * 1_000_000_000 + timespec[1])
 
     return read

@@ -72,7 +72,8 @@ class ReplicaLayout:
     def crowd(self, place: int, node: int, leaving: int | None = None) -> int:
         """Count a partition's replicas in the rack of `node`, excluding the replica on `leaving`."""
         rack = self._racks[node]
-        return self._racks_of[place].count(rack) - (leaving is not None and self._racks[leaving] == rack)
+        count = self._racks_of[place].count(rack)
+        return count - 1 if leaving is not None and self._racks[leaving] == rack else count
 
     def may_go(self, place: int, source: int, target: int) -> bool:
         """Whether a replica may go from one broker to another."""

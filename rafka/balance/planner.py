@@ -226,7 +226,8 @@ def _shift(layout: ReplicaLayout, source: int, target: int) -> bool:
     """Move replicas until either broker has its share; at least one if a legal move exists."""
     held, size_bytes = layout.held, layout.size_bytes
     total = sum(len(held[node]) for node in layout.open)
-    least, most = total // len(layout.open), -(-total // len(layout.open))
+    least = total // len(layout.open)
+    most = -(-total // len(layout.open))  # the mean, rounded up
     count = max(1, min(len(held[source]) - most, least - len(held[target])))
     movable = _movable(layout, source, target)
     if not movable:
@@ -234,15 +235,15 @@ def _shift(layout: ReplicaLayout, source: int, target: int) -> bool:
     for _ in range(min(count, len(movable))):
         gap = max(0, size_bytes[source] - size_bytes[target])
         ideal_bytes = gap // (len(held[source]) - len(held[target]))
+        # Prefer a topic that is rare on the target. Then prefer a size near the ideal one, with a bonus for a move
+        # that adds less than a whole copy because it changes a move that is already planned.
         _, _, chosen = min(
             (
-                not layout.is_rarer(candidate[-1], source, target),
-                abs(candidate[0] - ideal_bytes)
-                + layout.copied_bytes(candidate[-1], source, target)
-                - candidate[0],
-                candidate,
+                not layout.is_rarer(place, source, target),
+                abs(replica_bytes - ideal_bytes) + layout.copied_bytes(place, source, target) - replica_bytes,
+                (replica_bytes, index, place),
             )
-            for candidate in _near(movable, ideal_bytes)
+            for replica_bytes, index, place in _near(movable, ideal_bytes)
         )
         movable.remove(chosen)
         layout.move(chosen[-1], source, target)

@@ -18,8 +18,12 @@ from rafka.core.errors import ErrorCode
 TOPIC: Final = 2
 """Kafka's `ConfigResource.Type` of topics."""
 BROKER: Final = 4
-EVERY_BROKER, EVERY_BROKER_SAID = "", "the settings of all brokers"
+EVERY_BROKER = ""
+"""The resource name of the defaults that apply to all brokers."""
+EVERY_BROKER_SAID = "the settings of all brokers"
+"""How error messages name that resource."""
 SET, DELETE, APPEND = 0, 1, 2
+"""The operations of IncrementalAlterConfigs."""
 SettingsResource: TypeAlias = tuple[int, str]
 """A resource that has settings, as its `ConfigResource.Type` and its name."""
 

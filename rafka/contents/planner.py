@@ -128,13 +128,11 @@ def _meaning(key: str, content: str | float) -> object:
 
 def _shown(content: str | float | None) -> str:
     """Format a setting's value for the reason of an action."""
-    return (
-        "unset"
-        if content is None
-        else f"{content:.15g}"
-        if isinstance(content, float)
-        else str(content) or '""'
-    )
+    if content is None:
+        return "unset"
+    if isinstance(content, float):
+        return f"{content:.15g}"
+    return str(content) or '""'
 
 
 def _listed(settings: Mapping[str, V]) -> list[str]:
@@ -178,7 +176,8 @@ def _cluster(wanted: WantedContents, observed: ObservedContents) -> Differences:
 def _tenants(wanted: WantedContents, observed: ObservedContents) -> Differences:
     for name, settings in sorted(wanted.tenants.items()):
         if name in observed.tenants:
-            # Without `users` a tenant admits everybody, and without its key it stores in plain. --ttl sets its end.
+            # These are never pruned. Without `users` a tenant would admit everybody, and without its key it would
+            # store records unencrypted. `expires.at.ms` is set by the option --ttl.
             spared = ("id", "users", "encryption.key", "expires.at.ms")
             yield from _edits("tenant", name, settings, observed.tenants[name], SettingsEdit, spared)
         else:
@@ -243,7 +242,8 @@ def _topic_settings(name: str, topic: WantedTopic, existing: ObservedTopic) -> D
     A "fork" is a topic that was created as a copy of another topic. Forks and mirrored topics inherit settings from
     their source, so none of their settings are pruned.
     """
-    settings = {key: text for key, text in topic.settings.items() if key != FORK_OF}  # only a creation has it
+    # The source of a fork can be set only when the topic is created.
+    settings = {key: text for key, text in topic.settings.items() if key != FORK_OF}
     min_isr, factor = _min_in_sync(topic, existing), topic.replication_factor or min(existing.replica_counts)
     # Raising min.insync.replicas above the current ISR size would fail all writes with acks=all.
     if existing.min_in_sync < min_isr and existing.in_sync < min_isr <= factor:
@@ -406,7 +406,8 @@ def _mirror_settings(name: str, mirror: WantedMirror, current: OwnSettings, *, i
     }
     extra = dict.fromkeys(sorted(_SOURCE & current.keys() - wanted.keys() - mirror.secrets.keys()))
     renewed = [key for key in mirror.secrets if is_stale or key not in current]
-    if changed or renewed:  # a login is one whole: a protocol refuses the settings of another
+    if changed or renewed:
+        # Remove the old login's settings in the same request: a new protocol would refuse them.
         changes: dict[str, str | None] = {**changed, **(extra if changed else {})}
         descriptions = [
             f"{key} {_shown(current.get(key))} -> {_shown(text)}" for key, text in changes.items()

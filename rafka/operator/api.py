@@ -73,7 +73,7 @@ def send(request: ApiRequest) -> OperatorSteps[ApiObject]:
     """
     response: ApiResponse = yield request
     for _ in range(READ_REPETITIONS if request.method == "GET" else 0):
-        if response.status // 100 in (0, 5):
+        if response.status // 100 in (0, 5):  # no answer (status 0), or a server error
             response = yield request
     if response.status // 100 != 2:
         raise ApiFailure(request, response)

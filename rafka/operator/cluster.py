@@ -171,7 +171,8 @@ class ManagedCluster:
             raise SettingError(
                 ("spec", "restore", "at"), "expected a time such as 2026-03-01T12:00:00Z"
             ) from None
-        if at_ms > ms_of(created):  # a running cluster adds points, of which each node would take another
+        if at_ms > ms_of(created):
+            # A running source cluster adds restore points, so each node might choose a different one.
             raise SettingError(
                 ("spec", "restore", "at"), f"it is after the creation of this resource, {created}"
             )

@@ -118,9 +118,8 @@ class ContentsPass:
             outcome = error
         if not isinstance(outcome, ContentsOutcome):
             self.is_settled = False
-            for (
-                declaration
-            ) in declared:  # an outage is the cluster's news, and not that of each of its topics
+            # A resource that is Ready keeps that status: an outage is reported on the RafkaCluster alone.
+            for declaration in declared:
                 if reason_of(declaration.resource) != "Ready":
                     why = f"the cluster {self.cluster.name} does not answer: {outcome}"
                     yield from self._report(declaration.resource, "Waiting", why)
@@ -218,9 +217,8 @@ def converge(declared: Sequence[Declaration], client: NetworkClient) -> Steps[Co
     halts: dict[_Subject, str] = {
         ("mirror", mirror.name): halt for mirror in mirrors if (halt := _halt(mirror))
     }
-    halts |= {
-        ("mirror", action.name): _UNREACHED for action in done if action.kind == "mirror"
-    }  # not tried yet
+    # A mirror that has just been changed has not tried its new settings yet.
+    halts |= {("mirror", action.name): _UNREACHED for action in done if action.kind == "mirror"}
     return ContentsOutcome(done, troubles, halts)
 
 

@@ -117,7 +117,8 @@ def _user(
         if user.password_key is None:
             secret = yield from _own_secret(api, cluster, resource, secret, entropy)
         password, secrets = _password(secret, name, key), [(secret, key)]
-    # A password that is set by hand gets another salt, and so does one from another version of the Secret.
+    # The cluster reports a credential's salt, but never its password. So the salt is derived from the Secret's
+    # version: any other salt shows that the Secret has changed, or that someone has set the password by hand.
     salt = sha256(f"{user.name} {_versions(cluster, secrets)}".encode()).digest()[:SALT_BYTES]
     users = {user.name: evolve(user.wanted(password), salt=salt)}
     return Declaration(

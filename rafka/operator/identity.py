@@ -45,7 +45,7 @@ def identity_of(
             f"the claims data-{cluster.name}-* hold a cluster already: remove spec.restore to start that one, "
             "or restore under another name"
         )
-    if cluster.spec.nodes == 1 and 1 in claims:
+    if cluster.spec.nodes == 1 and 1 in claims:  # node 1 is the second node
         raise Obstacle(
             "the claims are those of several nodes: delete this resource, and create it with as many"
         )

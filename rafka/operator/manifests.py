@@ -298,9 +298,8 @@ def pod_template(cluster: ManagedCluster) -> ApiObject:
 
 def _restorer(cluster: ManagedCluster) -> ApiObject:
     """Return the container that runs before the node. No probe limits its time."""
-    options = [
-        option.replace("$", "$$") for option in cluster.restore_options()
-    ]  # the kubelet expands $(NAME)
+    # The kubelet would expand $(NAME) in an argument; "$$" stands for a literal "$".
+    options = [option.replace("$", "$$") for option in cluster.restore_options()]
     return _container(cluster, "restore", _RESTORE) | {"args": ["restore", *options]}
 
 

@@ -105,7 +105,8 @@ class NodesPass:
         yield from objects.ensure(api, manifests.identity(cluster, identity), config_map)
         self.fields["clusterId"] = identity.cluster_id
         goal = goal_of(cluster, stateful_set, pods, claims, spreads=spread_over_nodes < cluster.spec.nodes)
-        step, is_open = next_step(goal, facts), disruption_refusal(goal, facts) is None
+        step = next_step(goal, facts)
+        is_open = disruption_refusal(goal, facts) is None
         budget = yield from objects.read_own(api, cluster, "PodDisruptionBudget")
         # A pod that has crashed uses up an open budget, so Kubernetes then lets only that pod go.
         may_evict = is_open or any(is_only_trouble(goal, facts, node) for node in _crashed(pods))
@@ -171,9 +172,8 @@ class NodesPass:
             return "no node runs", pods
         facts = yield ClusterScript(settings, _observed, "observing the cluster")
         if isinstance(facts, ClientError):
-            facts = "the cluster does not answer: " + re.sub(
-                r"^node -\d+: ", "", str(facts)
-            )  # a bootstrap address
+            # Bootstrap addresses have negative node ids, which would mean nothing to the user.
+            facts = "the cluster does not answer: " + re.sub(r"^node -\d+: ", "", str(facts))
         elif cluster_id not in ("", facts.cluster_id):
             facts = f"the nodes answer for the cluster {facts.cluster_id}, not for {cluster_id}"
         return facts, (yield from self._pods())

@@ -105,9 +105,8 @@ def measurements_in(record: bytes) -> Measurements | None:
             )
             for entry in fields["rounds"]
         ]
-        "".join(
-            why for probe_round in rounds for why in probe_round.down
-        ).encode()  # JSON allows half a character
+        # JSON allows a lone surrogate, which no report could print. Encoding one raises a ValueError.
+        "".join(why for probe_round in rounds for why in probe_round.down).encode()
     except (ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError):
         return None
     return Measurements(subjects, rounds) if all(map(_are_subjects, subjects.values())) else None

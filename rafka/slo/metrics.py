@@ -36,8 +36,11 @@ class ProbeCounters:
             latencies, is_covered = one.latencies(brokers), one.covers(brokers)
             for name in names:
                 slow = sum(ms > self._objectives.of(name).latency_ms for ms in latencies)
+                # If a subject is neither known to be up nor known to be down, the time is not counted.
+                measured_s = seconds if is_covered or name in down else 0.0
+                down_s = seconds if name in down else 0.0
                 for objective, events, bad in (
-                    ("availability", seconds * (is_covered or name in down), seconds * (name in down)),
+                    ("availability", measured_s, down_s),
                     ("latency", len(latencies), slow),
                 ):
                     before = self._counts.get((name, objective), (0, 0))

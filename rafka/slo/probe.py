@@ -176,7 +176,9 @@ class ProbeMachine(ClientMachine):
             self.cluster.close_lane(_NEW_CONNECTIONS, self._now)
             surveying = self._started(lambda: survey_cluster(self.cluster), "reading the metadata")
             yield [surveying]
-            earlier, survey = survey, survey if surveying.error else surveying.result()
+            earlier = survey
+            if not surveying.error:
+                survey = surveying.result()
             doubt = self._doubt(before or began, began, checks, surveying)
             self._say("doubt", "nothing is measured", doubt, "measuring again")
             if before is not None and not doubt:
@@ -257,9 +259,8 @@ class ProbeMachine(ClientMachine):
             position = FetchPosition(place, topology.topic_id(PROBE_TOPIC), offset)
             data = yield from fetch_partition(topology, position, 4096)
             batches = batches_in(data.records, offset) if data else []
-            if [row[1] for batch in batches for row in batch.rows(Compression(), offset, offset + 1)] != [
-                mark
-            ]:
+            values = [row[1] for batch in batches for row in batch.rows(Compression(), offset, offset + 1)]
+            if values != [mark]:
                 raise Unanswered(f"{place} does not give back the record at {offset}")
 
         def connect() -> Steps[None]:

@@ -122,7 +122,8 @@ def provide_topics(cluster: NetworkClient, survey: ClusterSurvey) -> Steps[None]
 def reach_broker(survey: ClusterSurvey, broker: int) -> Steps[None]:
     """Make a broker the leader of one of the probe's partitions, unless replicas are moving: it may be leaving."""
     partitions = survey.partitions(PROBE_TOPIC)
-    if (yield from targets(survey.metadata))[1]:
+    _, moving = yield from targets(survey.metadata)
+    if moving:
         return
     if preferred := [
         partition.partition_index for partition in partitions if partition.replica_nodes[0] == broker

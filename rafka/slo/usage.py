@@ -63,7 +63,9 @@ class UsageLedger:
             return
         time_ms, run = current["time_ms"], (current["broker"], current["since_ms"])
         self.first_ms = time_ms if self.first_ms is None else self.first_ms
-        # A run writes of all tenants at once, so one that it has left out of a whole turn is new.
+        # A tenant's first record counts in full only if no earlier record can be missing: the topic is complete,
+        # or the run began after the first record that was read. A broker writes the records of all tenants at once,
+        # so a tenant that is missing from its second write is new too. (The first may have been read only in part.)
         times = self._times[run]
         is_new = (
             self._is_from_first
@@ -74,7 +76,7 @@ class UsageLedger:
             times.append(time_ms)
         previous = self._last.get((current["id"], *run))
         if previous is not None and any(current[key] < previous[key] for key in TOTALS):
-            return  # a retry that was overtaken
+            return  # totals never fall, so this is an old record that a retry has delivered late
         self._last[current["id"], *run] = current | {
             "time_ms": max(time_ms, (previous or current)["time_ms"])
         }

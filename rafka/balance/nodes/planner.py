@@ -224,9 +224,8 @@ def _problems(
     if behind:
         example, node = behind[0]
         yield f"{len(dict(behind))} partition(s) not in sync yet, such as {example} on node {node}"
-    outdated = {
-        planned.node_id for planned in goal.nodes if planned.is_outdated
-    }  # a restart may be their remedy
+    # A refusal by an outdated node is ignored, because restarting that node may be the remedy.
+    outdated = {planned.node_id for planned in goal.nodes if planned.is_outdated}
     for refused in [unserved for unserved in facts.unserved if unserved.leader not in outdated][:1]:
         yield f"node {refused.leader} refuses {refused.topic}-{refused.partition} with {refused.reason}"
 

@@ -79,7 +79,8 @@ class UpgradeFacts:
         Only an upgraded broker reports the releases of the controllers, so the last such broker waits for them.
         """
         controllers = [node for node in self.upgraded if node not in self.cluster.racks]
-        return controllers if len(controllers) == len(self.upgraded) - 1 > 0 else self.upgraded
+        has_one_upgraded_broker = len(self.upgraded) == len(controllers) + 1
+        return controllers if controllers and has_one_upgraded_broker else self.upgraded
 
     @property
     def final_levels(self) -> dict[str, int]:
@@ -95,7 +96,8 @@ class UpgradeFacts:
     def step(self, restarting: Collection[int]) -> NodeStep | None:
         """Return the restart of one of these nodes, or a wait; None if there are none, and the cluster is sound."""
         brokers = self.cluster.racks
-        nodes = [  # none as a controller, so that the voters stay as they are
+        # No node is marked as a controller, so that the planner neither adds nor removes voters.
+        nodes = [
             PlannedNode(node, is_broker=node in brokers, is_controller=False, is_outdated=node in restarting)
             for node in sorted({*self.releases, *brokers}, key=lambda node: (node in brokers, node))
         ]
@@ -117,7 +119,7 @@ def _with_fresh_quorum(cluster: ClusterFacts) -> Steps[ClusterFacts]:
     ):
         yield Sleep(POLL_MS)
         leader_id, quorum = quorum.leader_id, (yield from describe_quorum(0, PROBE_MS))
-        if quorum.leader_id != leader_id:  # it has another clock
+        if quorum.leader_id != leader_id:  # fetch times come from the leader's clock, so start again
             began_ms = max(voter.fetched_ms for voter in quorum.voters)
     return evolve(cluster, quorum=quorum)
 
@@ -149,5 +151,6 @@ def observe_upgrade(topology: Topology) -> Steps[UpgradeFacts]:
     releases |= {node: release for node, release in running.items() if release <= releases.get(node, release)}
     previous = newest.previous_release
     if not previous and running[informant] < RELEASE:
-        previous = running[informant]  # it takes its own release for the last, but the upgrade begins there
+        # The broker runs an older release and reports no upgrade. So the upgrade will start from its release.
+        previous = running[informant]
     return UpgradeFacts(cluster, releases, previous, newest.obstacles, newest.withheld)
