@@ -100,11 +100,13 @@ def failed_fetch(
 
 
 def _joined(refused: Message, response: Message) -> Message:
+    """Return `response` with the items of the error response `refused` appended to its lists."""
     lists = (name for name, kind, *_ in refused.SCHEMA if kind == "[]struct" and getattr(refused, name))
     return replaced(response, **{name: [*getattr(response, name), *getattr(refused, name)] for name in lists})
 
 
 def _named(kind: str, message: object, parent: str = "") -> Iterator[object]:
+    """Yield the names and ids of the topics or groups (by `kind`) that a message mentions."""
     assert isinstance(message, Message)
     for path in paths_to(kind, type(message), parent):
         yield from _at(message, path)

@@ -184,6 +184,7 @@ class Deployment(FaultTarget, ABC):
         """Return the nodes that are running."""
 
     def _serving(self) -> list[Runner]:
+        """Return the nodes that accept clients. Raises RafkaError if there are none."""
         runners = [runner for runner in self._runners() if runner.port]
         if not runners:
             raise RafkaError("the test broker is not running: start it, or use it within its `with`")
@@ -195,6 +196,7 @@ class Deployment(FaultTarget, ABC):
         return FaultyNode(node, [*node_faults, self._faults], self._clock, watch, internal_ports)
 
     def _note(self, notes: list[Note], port: int, note: Note) -> None:
+        """Keep an entry of a node's log output: in `notes`, and for the report of a failed test."""
         notes.append(note)
         if note.level != "debug":
             RECENT.append((wall_ns(), f"{HOST}:{port}", note))
@@ -441,6 +443,7 @@ class Deployment(FaultTarget, ABC):
             raise RafkaError(
                 f"{group} is a share group: its members own no partitions that they could give up"
             )
+        # Only a KIP-848 group returns an epoch. Its members must give up their partitions before they get new ones.
         if epoch := max(self._at_watches(partial(begin_rebalance, group))):
             try:
                 is_waiting = partial(is_revoking, group, epoch)
@@ -453,14 +456,17 @@ class Deployment(FaultTarget, ABC):
         return self.wait_for_assignment(group, poll=poll, timeout_s=max(deadline - monotonic_s(), 0))
 
     def _sightings(self) -> list[NodeSighting]:
+        """Return a snapshot of the groups and fetches at each node."""
         from rafka.testing.groups.assignment import sight
 
         return self._at_watches(sight)
 
     def _at_watches(self, function: Callable[[ConsumerWatch, Node, Now], T]) -> list[T]:
+        """Call a function in each node's thread, with that node's observations of consumers."""
         return self._at_nodes(lambda node, now: function(self._watches[node.identity.node_id], node, now))
 
     def _at_nodes(self, function: Callable[[Node, Now], T]) -> list[T]:
+        """Call a function in the thread of each node that serves, and return the results."""
         return [runner.call(function) for runner in self._serving()]
 
     # ---- the clock ---------------------------------------------------------------------------------

@@ -34,6 +34,7 @@ def refusal(event: Requested, code: ErrorCode) -> Message:
 
 
 def _mirrored(cls: type[Message], source: object, code: ErrorCode, version: int) -> Message:
+    """Build a response, or one item of it, that echoes the names and ids of `source` with the error code."""
     response = cls()
     lists = _lists_of(source)
     for field in fields_of(cls, version):
@@ -52,6 +53,7 @@ def _mirrored(cls: type[Message], source: object, code: ErrorCode, version: int)
 
 
 def _can_fail(struct: type[Message]) -> bool:
+    """Whether a structure has an error code, directly or in a nested list."""
     return any(
         name == "error_code" or (kind == "[]struct" and inner is not None and _can_fail(inner))
         for name, kind, inner, *_ in struct.SCHEMA
@@ -59,6 +61,7 @@ def _can_fail(struct: type[Message]) -> bool:
 
 
 def _lists_of(source: object) -> list[Sequence[object]]:
+    """Return the lists of a request, or of one of its items, that are not empty."""
     if not isinstance(source, Message):
         return []
     rows = [(name, getattr(source, name)) for name, kind, *_ in source.SCHEMA if kind.startswith("[]")]

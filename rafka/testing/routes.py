@@ -274,6 +274,7 @@ def _meaning(text: str) -> object:
 
 
 def _batches(records: Sequence[Record]) -> Iterator[list[Record]]:
+    """Split records into batches of about BATCH_BYTES."""
     batch: list[Record] = []
     size_bytes = 0
     for record in records:

@@ -32,6 +32,7 @@ from rafka.testing.waits import TIMEOUT_S, WaitTimeout, attempts
 
 T = TypeVar("T")
 KILLED = 137
+"""The exit code of a process that SIGKILL has ended."""
 
 
 def need_process(pid: int) -> None:
@@ -155,6 +156,7 @@ class Runner:
 
         self._harness.calls.append(run)
         with contextlib.suppress(RuntimeError):  # the driver has ended
+            # Wake the node's event loop.
             self._driver.soon(lambda: None)
         with self._changed:
             self._changed.wait_for(lambda: results or self.has_ended)

@@ -87,6 +87,7 @@ class HttpsContext(DelegatingContext):
         self._chains.pop(transport, None)
 
     def _server(self) -> ssl.SSLContext:
+        """Return the current server context, after making it trust this process's own client certificate."""
         context = self._stores.contexts.server
         assert context is not None
         if self._own_client is not None and context is not self._admits_own:
@@ -95,6 +96,7 @@ class HttpsContext(DelegatingContext):
         return context
 
     def _client_of(self, served: Certificate) -> ssl.SSLContext:
+        """Return a client context that trusts only the certificate `served`."""
         names = ("ssl.keystore.key", "ssl.keystore.certificate.chain")
         identity = dict.fromkeys(names, self._own_client[0]) if self._own_client else {}
         return client_context(pinned(served) | identity | {HOST_CHECK: ""})

@@ -39,6 +39,7 @@ _CODES = {
     ErrorCode.THROTTLING_QUOTA_EXCEEDED: 429,
     ErrorCode.UNKNOWN_SERVER_ERROR: 502,
 }
+"""The API's error code for each error of Kafka. A code with five digits begins with its HTTP status."""
 
 
 class CallerRoute:
@@ -58,6 +59,7 @@ class CallerRoute:
         if len(scope["raw_path"]) > PATH_BYTES_MAX:
             raise HttpError(414, f"A path may have {PATH_BYTES_MAX} bytes.")
         login = self._pool.login(request.headers.get("authorization", ""))
+        # The worker processes for schemas need to know for whom they work.
         REQUESTER.set(login or (request.client and request.client.host))
         async with self._pool.acting_as(login) as caller:
             response = await self._endpoint(request, caller)

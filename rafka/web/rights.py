@@ -26,7 +26,7 @@ R = TypeVar("R", bound=Message)
 NAMES_PER_REQUEST = 500
 KNOWN_BYTES_MAX = 1 << 20
 STALE_AFTER_MS = 2000
-"""While no broker answers for this long, the last answer stays in use."""
+"""If the brokers do not answer within this time, cached rights stay in use."""
 
 
 class Grant(NamedTuple):
@@ -87,7 +87,10 @@ class CallerRights:
         return self._cluster
 
     async def is_in_tenant(self) -> bool:
-        """Return whether the caller is inside a tenant. Only there is an empty list of tokens denied."""
+        """Return whether the caller belongs to a tenant.
+
+        It asks for the delegation tokens of an empty list of owners, which brokers deny only to a tenant's clients.
+        """
         if self._is_in_tenant is None:
             probe = DescribeDelegationTokenRequest(owners=[])
             try:

@@ -97,6 +97,7 @@ def _unread(
         for key, other_group in groups.items()
         if key != name and other_group.is_attended and not other_group.is_share
     ]
+    # The members of other groups. Their fetches look the same if they have the same client id.
     rivals = [
         member
         for other_group in others

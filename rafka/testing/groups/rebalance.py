@@ -77,6 +77,7 @@ def _begin_epoch(name: str, node: Node, now: Now, *, revokes: bool) -> None:
 
 
 def _write_epoch(store: GroupStore, name: str, update: GroupUpdate, *, revokes: bool) -> None:
+    """Raise a consumer group's epoch. With `revokes`, also give every member an empty target assignment."""
     if isinstance(group := store.find(name), ConsumerGroup):
         change = GroupTransition(store, group, update)
         change.refresh(must_bump=True)

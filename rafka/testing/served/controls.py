@@ -22,6 +22,7 @@ from rafka.testing.standalone import Broker
 
 BODY_BYTES_MAX = 16 << 20
 _AIM, _READING = "times? topic? group? client?", "partition? isolation_level? encoding?"
+"""The fields that narrow a fault, and the fields of the controls that read records."""
 CONTROLS = {
     "slow": f"api? ms {_AIM}",
     "drop_acks": f"api? {_AIM}",

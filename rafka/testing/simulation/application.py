@@ -159,6 +159,7 @@ class ApplicationUnderTest:
             self._life[1].cancel()
 
     def _finished(self, task: asyncio.Task[object]) -> None:
+        """Handle the end of the application's function: a stop, a return, a restart, or a failure of the test."""
         result, error = None, None
         try:
             result = task.result()
@@ -189,6 +190,7 @@ class ApplicationUnderTest:
         return isinstance(error, BaseExceptionGroup) and all(map(self._restarts_after, error.exceptions))
 
     def _end(self, how: str) -> None:
+        """End the current life, and schedule the next. `how` is the text for the timeline."""
         world = self._run.world
         if self._life is not None:
             self._run.tell(self.name, how)
@@ -239,6 +241,7 @@ class ApplicationUnderTest:
             self._pause(int(pause * PAUSE_NS))
 
     def _takes_ack(self) -> bool:
+        """Decide whether an acknowledgement reaches the application. A fault may lose it, or kill the application."""
         if kill := self._faults.strikes_ack("app.kill-at-ack"):
             self._crash(kill)
         return not kill and not self._faults.strikes_ack("ack.lost")

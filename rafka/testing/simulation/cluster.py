@@ -242,6 +242,7 @@ def attach(cluster: SimulatedCluster, run: ClusterRun) -> None:
 
 @asynccontextmanager
 async def _limited(timeout_s: float, awaited: Callable[[], str]) -> AsyncIterator[None]:
+    """Limit the time of a block. Raises WaitTimeout, whose message says what was `awaited`."""
     limit = asyncio.timeout(timeout_s)
     try:
         async with limit:

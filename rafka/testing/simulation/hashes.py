@@ -1,6 +1,7 @@
 """Hashes that do not depend on addresses, so that a set of objects has the same order in every process.
 
-An object without a hash of its own gets the next number when it is first hashed.
+Python hashes an object without a `__hash__` of its own by its address, so a simulated test would not repeat
+exactly. Here such an object gets the next number of a counter when it is first hashed.
 """
 
 import gc
@@ -35,18 +36,19 @@ def number_objects() -> None:
     """Number the future instances of the classes that exist now. Present instances keep their hashes."""
     gc.unfreeze()
     everything = gc.get_objects()
-    kinds = sorted(
+    classes = sorted(
         (candidate for candidate in everything if issubclass(type(candidate), type)),
         key=lambda candidate: len(candidate.__mro__),
     )
-    plain = {id(kind) for kind in kinds if _hashes_by_address(kind)}
-    for kind in kinds:  # bases come first, and their subclasses inherit
+    plain = {id(kind) for kind in classes if _hashes_by_address(kind)}
+    for kind in classes:  # bases come first, and their subclasses inherit
         package = str(kind.__module__).partition(".")[0]
         can_change = kind.__flags__ & HEAP_TYPE and kind.__flags__ & TRACKED and not issubclass(kind, type)
         if can_change and package not in UNCHANGED and _hashes_by_address(kind):
             with suppress(TypeError):  # an immutable type of an extension
                 _number(kind)
-    changed = {id(kind) for kind in kinds if id(kind) in plain and not _hashes_by_address(kind)}
+    # An existing instance may be in a set or dict already, so its hash must not change.
+    changed = {id(kind) for kind in classes if id(kind) in plain and not _hashes_by_address(kind)}
     _hashes.update(
         {
             id(instance): (object.__hash__(instance), instance)
@@ -61,6 +63,8 @@ def _hashes_by_address(kind: Any) -> bool:
 
 
 def _number(kind: Any) -> None:
+    """Give a class a `__hash__` that numbers its instances."""
+
     def hash_of(self: Any) -> int:
         inherited: Any = super(kind, self).__hash__  # a subclass may have a base with a hash of its own
         return numbered(self) if getattr(inherited, "__objclass__", None) is object else inherited()

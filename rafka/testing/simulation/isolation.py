@@ -85,6 +85,7 @@ def enter(
         _forwarders[f"{name}_ns"].target = lambda: origin_ns + now_ns()
 
     def calendar(name: str, position: int, now: Callable[[], object]) -> None:
+        """Make a calendar function use `now()` if its time argument, at index `position`, is missing or None."""
         real = _forwarders[name].target
         _forwarders[name].target = lambda *args: (
             real(*args[:position], now()) if args[position:] in ((), (None,)) else real(*args)

@@ -28,6 +28,7 @@ START = (
     "import sys; sys.path[:] = sys.argv[1:]; from rafka.testing.simulation.isolation import forward; forward(); "
     "from rafka.testing.simulation.worker import main; main()"
 )
+"""The worker's program. It replaces the clocks before any module that could keep a reference to them is imported."""
 
 
 class SeedFailed(RafkaError, AssertionError):

@@ -28,6 +28,7 @@ BUSY_TURNS = 1000
 time.
 """
 DIAL_NS = 200_000
+"""The mean time to open a connection."""
 CURRENT: ContextVar["UserProcess"] = ContextVar("process")
 
 
@@ -181,6 +182,7 @@ class SimulatedLoop:
             self._world.at(self._world.time_ns + delay_ns, self._turn, None)
 
     def _turn(self, _: None) -> None:
+        """Run the ready callbacks. Those of a paused or dead process are held back, in their order."""
         ready, self._ready = self._ready, []
         began_ns = self._world.time_ns
         for handle, process in ready:

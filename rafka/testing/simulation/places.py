@@ -11,11 +11,13 @@ from traceback import FrameSummary, StackSummary, TracebackException
 from typing import Any
 
 HIDDEN = (f"{Path(__file__).parent}{os.sep}", contextlib.__file__)
+"""The path prefixes of the frames that a traceback leaves out."""
 LIBRARIES = (
     *(sysconfig.get_path(name) + os.sep for name in ("stdlib", "purelib", "platlib")),
     f"{Path(__file__).parents[2]}{os.sep}",
     "<",
 )
+"""The path prefixes of code that is not the user's. "<" begins the names of generated and frozen modules."""
 
 
 def place_in(frames: Iterable[FrameSummary]) -> str:

@@ -29,17 +29,20 @@ OF_APPLICATIONS = {
         ],
     ),
 }
+"""The faults that hit applications. Each has a name, its rates at the levels light and heavy, and a description."""
 USUAL = (
     *(f"net.{name}" for name in ("delay", "lopsided", "tail", "stall", "reset")),
     *(f"proc.{name}" for name in ("kill", "power", "slow-reboot", "pause", "shutdown")),
     *(f"part.{name}" for name in ("isolate", "one-way", "pair")),
     "node.rolling",
 )
+"""The faults of the cluster that a test gets by default."""
 ON_REQUEST = (
     *(f"net.{name}" for name in ("refused", "blackhole", "half-open", "partial", "slow")),
     "node.silent",
     "node.all",
 )
+"""The faults of the cluster that a test gets only if it names them."""
 RARER = 4
 """How many times rarer faults are than in the broker's own simulations, since here the application is under test."""
 
@@ -140,6 +143,7 @@ def replay_text(seed: int, only: Iterable[str]) -> str:
 
 
 def _replay() -> tuple[list[int], list[str] | None] | None:
+    """Return the seed and the fault keys that the variable REPLAY names, or None if it is not set."""
     text = os.environ.get(REPLAY)
     if not text:
         return None

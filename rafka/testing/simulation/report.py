@@ -1,4 +1,8 @@
-"""The report of a failed seed: what broke, the faults that it needs, a timeline, and the command that repeats it."""
+"""The report of a failed seed: what broke, the faults that it needs, a timeline, and the command that repeats it.
+
+A "decision" is one fault that happened, with a key by which a replay selects it. In a `RunLog`, a "lane" is a node
+or process, a "mark" is an event in one lane, and an "arrow" is a message between two lanes.
+"""
 
 import re
 import shlex
@@ -21,6 +25,7 @@ BEFORE, AFTER = 4, 8
 """How many lines the timeline shows before and after each fault. It also shows the last lines of the run."""
 FAULTS_SHOWN = 6
 FOLD_FROM = 4
+"""This many equal lines in a row, or more, are folded into one."""
 WIDTH = 150
 UNSTEADY = """\
 The run does not repeat exactly: its trace hash was {} and then {}.
@@ -101,6 +106,7 @@ def _crashes(log: RunLog) -> list[StoryLine]:
 
 
 def _written(log: RunLog, name: str) -> str:
+    """Write the HTML page of the timeline, and return a sentence that says where it is."""
     stem = re.sub(r"[^\w.-]+", "-", name).strip("-")[:100]
     path = FOLDER / f"{stem}-seed-{log.outcome.seed}.html"
     try:

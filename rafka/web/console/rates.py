@@ -16,6 +16,7 @@ LIVE = "live"
 SPANS = {LIVE: ("Live", 0), "1h": ("Hour", 3600), "24h": ("Day", 86_400), "7d": ("Week", 604_800)}
 """Each span's name and seconds."""
 STEPS = 30
+"""The number of points in the chart of a past span."""
 RECALL_S = 60
 """The time for which the rates of a past span are reused."""
 PARTITIONS_PER_REQUEST = 2000
@@ -41,6 +42,7 @@ async def measure_rates(page: PageRequest) -> None:
     if span != LIVE:
         span_s = SPANS[span][1]
         history.recall(await past_growth(page, usages, span_s, STEPS), span_s / STEPS, usages)
+        # Wait at least ten times as long as the measurement took, which limits the load on a large cluster.
         history.due_s = began_s + max(RECALL_S, 10 * (time.monotonic() - began_s))
     elif began_s >= history.due_s:  # or another tab has looked meanwhile
         history.add(
@@ -52,7 +54,7 @@ async def past_growth(
     page: PageRequest, usages: Mapping[str, TopicUsage], span_s: int, count: int
 ) -> list[Counter[str]]:
     """Count the retained offsets of each topic in each step of a span up to now, by their timestamps."""
-    later = {
+    step_ends = {
         TopicPartition(name, index): partition_usage.end or 0
         for name, usage in usages.items()
         for index, partition_usage in usage.partitions.items()
@@ -60,13 +62,13 @@ async def past_growth(
     }
     now_ms, steps = time.time_ns() // 1_000_000, [Counter[str]() for _ in range(count)]
     for age, step in enumerate(reversed(steps), 1):
-        partitions, at_ms = iter(list(later)), now_ms - age * span_s * 1000 // count
+        partitions, at_ms = iter(list(step_ends)), now_ms - age * span_s * 1000 // count
         while wanted := dict.fromkeys(islice(partitions, PARTITIONS_PER_REQUEST), at_ms):
             results, _ = await page.admin.perform(ask_leaders, wanted)
             for partition, result in results.items():
-                if 0 <= result.offset < later[partition]:
-                    step[partition.topic] += later[partition] - result.offset
-                    later[partition] = result.offset
+                if 0 <= result.offset < step_ends[partition]:
+                    step[partition.topic] += step_ends[partition] - result.offset
+                    step_ends[partition] = result.offset
                 if result.offset == usages[partition.topic].partitions[partition.partition].start:
-                    del later[partition]  # it has nothing older
+                    del step_ends[partition]  # it has nothing older
     return steps

@@ -17,7 +17,9 @@ from rafka.formats.timestamps import iso
 from rafka.formats.units import counted, size_text, time_text
 
 JSON_TOKEN = re.compile(r'("(?:[^"\\]++|\\.?)*+"?)(?=(\s*+:)?)|\{\s*+\}|\[\s*+\]|[^\s"{}\[\],:]+|\S')
+"""One token of JSON. Group 1 is a string, and group 2 the colon after a string that is the name of a field."""
 INVISIBLE = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+"""Control characters, and the characters that change the direction of text."""
 INDENT_MAX = 24
 STATIC = Path(__file__).with_name("static")
 CLUSTER_ROOT: ContextVar[str] = ContextVar("cluster root", default="")

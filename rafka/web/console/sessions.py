@@ -55,6 +55,7 @@ class ConsoleAdmin(ScriptAdmin):
         self, script: Callable[Concatenate[Topology, P], Steps[T]], /, *args: P.args, **named: P.kwargs
     ) -> T:
         limit_ms = self.machine.settings.request_timeout_ms // 8
+        """Run a script with the known metadata and these arguments, and retry it briefly after retriable errors."""
         return await self.run(
             persist(lambda: script(self.topology, *args, **named), limit_ms=limit_ms), "the request"
         )
@@ -81,6 +82,7 @@ class SessionGrant:
 
     @property
     def next_check_at(self) -> float:
+        """When to verify the credentials next: after LOGIN_S, or halfway to the expiry of a renewable token."""
         now = time.monotonic()
         return now + min(LOGIN_S, (self.expires_at - now) / 2 if self.renew else inf)
 
@@ -92,7 +94,10 @@ class ConsoleSession:
     grant: SessionGrant
     admin: ConsoleAdmin
     resources: list[AsyncExitStack]
-    """What closes `admin`, preceded by that of the previous admin, which running requests may still use."""
+    """The exit stacks that close the admin clients, oldest first.
+
+    After a token is renewed, the previous client stays open, because running requests may still use it.
+    """
     ends_at: float
     """When the session ends, by `time.monotonic`."""
     check_at: float

@@ -19,6 +19,7 @@ from rafka.web.rights import CallerRights, Grant
 def operation_of(method: str, path: str) -> AclOperation | None:
     """Return the right on a subject that a request needs; None if no such right is enough."""
     parts = path.partition("?")[0].split("/")[1:]
+    # A POST to /subjects/NAME only looks a schema up.
     if method == "GET" or parts[0] == "compatibility" or (method == "POST" and len(parts) == 2):
         return AclOperation.READ
     if parts[0] == "subjects":

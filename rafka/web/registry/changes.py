@@ -1,5 +1,7 @@
-"""Decides deletions, and changes of settings and modes. Each function returns the records to append and the
-response.
+"""Decides the schema registry's deletions, and its changes of settings and modes.
+
+Each function takes the registry's state (its "image"), and returns the records to append and the response. A
+deletion has two steps, as in Confluent's registry: a soft one that hides a version, and then a permanent one.
 """
 
 from collections.abc import Callable, Iterable
@@ -54,6 +56,7 @@ def delete_version(
     """
     target = image.version(subject, number, deleted=permanent or number != LATEST)
     check_writable(image, subject)
+    # A permanent deletion needs a version that is soft-deleted, and a soft deletion one that is not.
     if target.is_deleted != permanent:
         code = RegistryCode.VERSION_NOT_SOFT_DELETED if permanent else RegistryCode.VERSION_SOFT_DELETED
         raise _wrong_step(code, f"Version {target.version} of '{subject}'", permanent=permanent)
@@ -68,7 +71,7 @@ def delete_subject(
     image: RegistryImage, subject: str, shows: Callable[[str], bool], *, permanent: bool
 ) -> RegistryChange:
     """Soft-delete all versions, or with `permanent` remove a subject whose versions are all soft-deleted."""
-    every, live = image.existing_versions(subject, deleted=True), image.versions(subject)
+    all_versions, live = image.existing_versions(subject, deleted=True), image.versions(subject)
     check_writable(image, subject)
     if bool(live) == permanent:
         code = RegistryCode.SUBJECT_NOT_SOFT_DELETED if permanent else RegistryCode.SUBJECT_SOFT_DELETED
@@ -82,8 +85,8 @@ def delete_subject(
         shows,
     )
     if permanent:
-        return _removal(image, subject, every), [version.version for version in every]
-    return [subject_record("DELETE_SUBJECT", subject, {"version": every[-1].version})], [
+        return _removal(image, subject, all_versions), [version.version for version in all_versions]
+    return [subject_record("DELETE_SUBJECT", subject, {"version": all_versions[-1].version})], [
         version.version for version in live
     ]
 
@@ -148,6 +151,11 @@ def delete_context(image: RegistryImage, context: str) -> RegistryChange:
 
 
 def _removal(image: RegistryImage, subject: str, versions: list[SubjectVersion]) -> list[Record]:
+    """Return the records that remove versions permanently.
+
+    A subject that loses its last version also loses its settings and mode. The last record preserves the highest
+    schema id, so that no id is reused after compaction.
+    """
     records = [version.tombstone() for version in versions]
     if len(versions) == len(image.subjects[subject]):
         owned = (("CONFIG", image.configs), ("MODE", image.modes))
@@ -156,6 +164,7 @@ def _removal(image: RegistryImage, subject: str, versions: list[SubjectVersion])
 
 
 def _refuse_referrers(referrers: Iterable[SubjectVersion], shows: Callable[[str], bool]) -> None:
+    """Raise RegistryError if any version references the schema. Only a subject that the caller may see is named."""
     why = None
     for referrer in referrers:
         if shows(referrer.subject):

@@ -1,4 +1,9 @@
-"""Serves callers whose rights are on subjects, not on the topic. The registry acts for them with its own login."""
+"""Serves the schema registry's callers whose ACLs cover single subjects, and not the whole schemas topic.
+
+Such a caller cannot read or write the topic, so the registry checks the caller's rights and then uses its own
+login. An endpoint's `name` is its key in QUERIES or DECISIONS (`endpoints.py`), such as "GET /subjects". An "image"
+is the registry's state.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -101,6 +106,7 @@ class SubjectDelegate:
 
 @contextmanager
 def _as_own_failure() -> Iterator[None]:
+    """Report a refusal of the registry's own login as a failure of the server, and not as the caller's fault."""
     try:
         yield
     except (NotAuthorized, AuthenticationFailed) as error:
@@ -113,6 +119,8 @@ async def _checked_query(name: str, asked: RegistryCall, access: SubjectAccess) 
     """Return a query that shows only what its caller may read. Raises RegistryError."""
     path = asked.request.path_params
     if name in SEARCHES:
+        # These queries also search the subjects of the same name in other contexts. Keep those that the caller may
+        # read.
         visible = set()
         for subject in asked.namesakes():
             if (needed := {subject, *_referenced(asked, subject)}) == await access.allowed(
@@ -172,6 +180,7 @@ def _named(name: str, asked: RegistryCall) -> list[str]:
 
 
 def _referenced(asked: RegistryCall, subject: str) -> list[str]:
+    """Return the subjects that the schema in the request's body references."""
     if "references" not in asked.body:
         return []
     return [

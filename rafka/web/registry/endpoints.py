@@ -1,7 +1,8 @@
 """Confluent's Schema Registry API: the parameters and the response of each path.
 
 QUERIES only read the registry's state, its "image". DECISIONS also return records for `store.py` to append. A
-subject's "namesakes" are the subjects of the same name in other contexts.
+"context" is a namespace of subjects and schema ids, and a subject's "namesakes" are the subjects of the same name
+in other contexts. A "contract" is the metadata and the rules that go with a schema.
 """
 
 from collections.abc import Awaitable, Callable, Container, Iterable
@@ -109,6 +110,7 @@ class RegistryCall:
 
     @property
     def number(self) -> int:
+        """The version number in the path, or LATEST."""
         text = self.request.path_params.get("version", "latest")
         is_latest = text.lower() in ("latest", "-1")
         return LATEST if is_latest else integer(text, "version", 1, code=RegistryCode.INVALID_VERSION)
@@ -153,11 +155,14 @@ class RegistryCall:
         return qualified(subject, in_context(self.context))
 
     def listed(self, versions: Iterable[SubjectVersion]) -> list[SubjectVersion]:
+        """Filter versions by the query's flags: the live ones by default, all with `deleted`, or `deletedOnly`."""
         wanted = (True,) if self.flag("deletedOnly") else (False, self.flag("deleted"))
         return [version for version in versions if version.is_deleted in wanted]
 
     def subjects(self) -> list[str]:
-        """Return those with the query's prefix, which by default is that of every context."""
+        """Return the visible subjects that match the query's `subjectPrefix`, which by default covers every
+        context.
+        """
         everywhere = "" if "context" in self.request.path_params else ANY_CONTEXT
         prefix = self.request.query_params.get("subjectPrefix", everywhere)
         context, start = None, prefix.removeprefix(ANY_CONTEXT)
@@ -171,6 +176,7 @@ class RegistryCall:
         )
 
     def page(self, items: Iterable[T]) -> list[T]:
+        """Apply the query's `offset` and `limit`."""
         query = self.request.query_params
         start = integer(query.get("offset", "0"), "offset")
         limit = integer(query.get("limit", "-1"), "limit", -1)
@@ -188,6 +194,7 @@ class RegistryCall:
         return one.content.text
 
     async def shown(self, one: SubjectVersion) -> JsonObject:
+        """Return a version as the JSON of a response."""
         deleted = {"deleted": True} if one.is_deleted else {}
         return {**one.to_json(), "schema": await self.text(one), "guid": one.content.guid, **deleted}
 
@@ -204,10 +211,11 @@ async def _contexts(call: RegistryCall) -> object:
 
 async def _subjects(call: RegistryCall) -> object:
     subjects = call.image.subjects
-    most_alive = (
+    # A subject counts as deleted only if all of its versions are. So a live version stands for it, if there is one.
+    representatives = (
         min(subjects[name].values(), key=lambda entry: entry.is_deleted) for name in call.subjects()
     )
-    return call.page(entry.subject for entry in call.listed(most_alive))
+    return call.page(entry.subject for entry in call.listed(representatives))
 
 
 async def _versions(call: RegistryCall) -> object:
@@ -314,6 +322,7 @@ async def _mode(call: RegistryCall) -> object:
 
 
 async def _register(call: RegistryCall) -> RegistryChange:
+    # An id or version that is missing, zero or negative means that the registry chooses it.
     schema_id, version = (max(optional(call.body, name, int) or 0, 0) or None for name in ("id", "version"))
     content, versions = SchemaContent.from_json(call.body), call.image.versions(call.subject)
     if content.contract and not content.text.strip() and versions:  # a new contract for the latest schema

@@ -1,4 +1,7 @@
-"""A registry's state. It changes only by applying the records of its topic."""
+"""A schema registry's state, its "image". It changes only by applying the records of the schemas topic.
+
+A "context" is a namespace of subjects and schema ids. A "guid" identifies a schema's content in all contexts.
+"""
 
 from collections.abc import Iterator
 from typing import Any
@@ -47,7 +50,7 @@ class RegistryImage:
     _by_identity: dict[tuple[str, int] | str, dict[tuple[str, int], SubjectVersion]] = attrs.Factory(dict)
     """The versions of each id in a context, and of each guid."""
     _keys: dict[str, set[bytes]] = attrs.Factory(dict)
-    """The stored keys of each entry. Other registries may spell one differently."""
+    """The record keys that are stored for each entry. Other registries may write the same key as different JSON."""
 
     def apply(self, record: Record) -> str | None:
         """Apply a record, or return the reason that it is skipped."""
@@ -141,6 +144,7 @@ class RegistryImage:
         return "READONLY_OVERRIDE" if "READONLY_OVERRIDE" in (*modes, self.modes.get(None)) else modes[-1]
 
     def _apply(self, key: JsonObject, subject: str | None, value: Any) -> None:
+        """Apply one record by its `keytype`. A `value` of None is a tombstone. Unknown types are ignored."""
         match key.get("keytype"), value:
             case "SCHEMA", None:
                 self._remove(subject or "", required(key, "version", int))
@@ -200,6 +204,7 @@ class RegistryImage:
 
 
 def _entry_of(key: JsonObject) -> str:
+    """Return the identity of a record's key, which does not depend on how its JSON is written."""
     return repr([key.get(name) for name in ("keytype", "subject", "version", "context")])
 
 

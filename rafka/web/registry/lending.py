@@ -23,6 +23,7 @@ class LentRegistry(RegistryClient):
     """
 
     def __init__(self, own: RegistryClient, rights: CallerRights, topic: str, *, by_subject: bool) -> None:
+        # Share the server's connections, caches and settings, instead of calling the base class's constructor.
         vars(self).update(vars(own))
         self._own = own
         self._rights = rights
@@ -33,6 +34,7 @@ class LentRegistry(RegistryClient):
         """Make a request about one subject, or list the subjects, or the uses of an id, that the caller may read."""
         operation, parts = operation_of(method, path), path.partition("?")[0].split("/")[1:]
         if (method, path) == ("GET", "/subjects"):
+            # With no subjects, this only refuses a caller who is in a tenant.
             await self._allowed(AclOperation.READ, ())
             return sorted(await self._allowed(AclOperation.READ, await self._own.get(path)))
         if method == "GET" and parts[:2] == ["schemas", "ids"] and parts[3:] == ["versions"]:
@@ -97,6 +99,7 @@ class LentRegistry(RegistryClient):
         return qualified(subject, in_context(self.context))
 
     async def _allowed(self, operation: AclOperation, subjects: Collection[str]) -> set[str]:
+        """Return the subjects on which the caller may perform an operation. Raises RegistryError in a tenant."""
         if await self._may_use_all(operation):
             return set(subjects)
         of_topic = set()
@@ -109,6 +112,7 @@ class LentRegistry(RegistryClient):
         return of_topic | await self._access.allowed(operation, set(subjects) - of_topic)
 
     async def _may_use_all(self, operation: AclOperation) -> bool:
+        """Whether the caller's rights on the cluster or on the schemas topic cover every subject."""
         if await self._rights.is_in_tenant():
             why = (
                 "This server's registry is not your tenant's: its operator can start it with --forward-login."

@@ -1,4 +1,8 @@
-"""Decides whether a schema is known, compatible, or a subject's next version."""
+"""Decides whether a schema is already registered, whether it is compatible, and which id and version it gets.
+
+The "image" is the registry's state. A schema's "contract" is its metadata and rules, and a "context" is a namespace
+of subjects and schema ids.
+"""
 
 import attrs
 
@@ -130,17 +134,21 @@ class SchemaCandidate:
         if (image.mode(subject) == "IMPORT") == (schema_id is None):
             why = f"Subject '{subject}' is in {image.mode(subject)} mode. A schema brings its id only in IMPORT mode."
             raise RegistryError(RegistryCode.NOT_PERMITTED, why)
-        following = max(image.subjects.get(subject, ()), default=0) + 1
+        next_version = max(image.subjects.get(subject, ()), default=0) + 1
         if schema_id is None:
-            new = await self._next_version(following, version)
+            new = await self._next_version(next_version, version)
         else:
-            new = await self._imported(schema_id, version or following)
+            new = await self._imported(schema_id, version or next_version)
         if max(new.schema_id, new.version) > INT32_MAX:
             raise RegistryError(RegistryCode.NOT_PERMITTED, f"Ids and versions end at {INT32_MAX}.")
         is_first = new.context != DEFAULT_CONTEXT and new.context not in image.contexts
         return [*([context_record(new.context, exists=True)] if is_first else []), new.record()], new
 
     async def _next_version(self, following: int, wanted: int | None) -> SubjectVersion:
+        """Check the schema, and return it as version `following`. It keeps its id if the context already has it.
+
+        `wanted` is the version number that the request names, if any.
+        """
         image, subject = self.image, self.subject
         if wanted not in (None, following):
             raise RegistryError(
@@ -185,6 +193,7 @@ class SchemaCandidate:
         return await cached_in_worker(operations.prepare, self.source, self.normalize)
 
     async def _reserved_problems(self, versions: list[SubjectVersion]) -> list[str]:
+        """Return the violations of `confluent:reserved`: reserved fields that are used, or are no longer reserved."""
         reserved = _reserved_fields(self._with_inherited_contract())
         freed = _reserved_fields(versions[-1].content) - reserved if versions else set()
         used = reserved.intersection(await cached_in_worker(operations.field_names, self.source))
@@ -197,6 +206,7 @@ class SchemaCandidate:
         ]
 
     def _with_inherited_contract(self) -> SchemaContent:
+        """Return the content, with the latest version's metadata and rules where the request gives none."""
         versions = self.image.versions(self.subject)
         inherited = versions[-1].content.contract if versions else {}
         return attrs.evolve(self.content, contract=inherited | self.content.contract)

@@ -1,7 +1,8 @@
-"""Reads and changes a registry as the caller of a request.
+"""Reads and changes a schema registry with the Kafka clients of a request's caller.
 
-Each read first fetches from the topic. That shows the changes of other instances, and lets the broker check the
-caller's permission. While no broker answers, a caller who has read before gets the last image.
+Each read first fetches from the schemas topic. That shows the changes of other instances, and lets the broker check
+the caller's permission. While no broker answers, a caller who has read before gets the last "image" (the registry's
+state) that it has seen.
 """
 
 import asyncio
@@ -95,6 +96,7 @@ class RegistryStore:
         return topic_id, state.image
 
     async def _load_soon(self, caller: Caller) -> RegistryImage | None:
+        """Read to the end of the topic; return None if that takes longer than STALE_AFTER_MS."""
         try:
             return (await self.load(caller, STALE_AFTER_MS))[1]
         except TimedOut:

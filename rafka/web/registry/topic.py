@@ -41,6 +41,7 @@ _IDS_REUSED = (
     "the ids of lost schemas may be given to others; import them again before new ones are registered"
 )
 _TAKEN = (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.DUPLICATE_SEQUENCE_NUMBER)
+"""The errors that mean that another change has already been appended at the same offset."""
 
 
 @attrs.define
@@ -111,6 +112,7 @@ class SchemasTopic:
         return self._at_leader(topology, once)
 
     def _at_leader(self, topology: Topology, attempt: Callable[[], Steps[T]]) -> Steps[T]:
+        """Retry `attempt`. Fetch the metadata before each retry, and before the first try if no leader is known."""
         is_known = topology.leader(self.name, 0) >= 0
 
         def once() -> Steps[T]:
@@ -123,6 +125,10 @@ class SchemasTopic:
         return persist(once)
 
     def _find_or_create(self, topology: Topology) -> Steps[None]:
+        """Fetch the topic's metadata, and create the topic if it is missing.
+
+        It raises the metadata's error even after a creation, so that the caller retries with new metadata.
+        """
         seen_before = set(topology.topics)
         metadata = yield from fetch_metadata([self.name], topology)
         code = metadata.topics[0].error_code

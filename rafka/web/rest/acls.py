@@ -1,4 +1,4 @@
-"""The cluster's ACLs. The fields of a body and the parameters of a filter have the same names."""
+"""The HTTP API's handlers for ACLs. The fields of a body and the parameters of a filter have the same names."""
 
 from collections.abc import Mapping
 from enum import IntEnum

@@ -91,6 +91,7 @@ class RestCall:
     def resource(self, kind: str, path: tuple[object, ...], **fields: object) -> JsonObject:
         """Return a resource. `path` alternates collections and names in them, and may end with one more segment."""
         cluster = self.metadata.cluster_id
+        # The resource name turns a path such as topics/orders/partitions/0 into /topic=orders/partition=0.
         pairs = (path[index : index + 2] for index in range(0, len(path), 2))
         names = "".join(
             "/" + "=".join([str(name).removesuffix("s"), *map(str, rest)]) for name, *rest in pairs

@@ -1,4 +1,7 @@
-"""The cluster, its brokers and its consumer groups."""
+"""The HTTP API's handlers for the cluster, its brokers and its consumer groups.
+
+The docstring of each handler is published as its summary in the OpenAPI description.
+"""
 
 import re
 

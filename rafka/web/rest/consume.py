@@ -103,6 +103,7 @@ class _Reader:
         items = self._items(record)
         key = await payload_json(record.key, self.types[0], items[0], self.call.registry, decoded)
         value = await payload_json(record.value, self.types[1], items[1], self.call.registry, decoded)
+        # The key and the value are JSON already, so splice them in after removing the closing brace of `head`.
         return b'%b,"key":%b,"value":%b,"headers":%b}' % (
             dump_json(head)[:-1],
             key,
@@ -190,6 +191,7 @@ async def _events(reader: _Reader) -> AsyncGenerator[bytes, None]:
 
 @asynccontextmanager
 async def _reading(call: RestCall, default_start: str) -> AsyncIterator[_Reader]:
+    """Open a consumer at the position that the request asks for."""
     topic, types = call.topic, (_choice(call, "key_type"), _choice(call, "value_type"))
     chosen = sorted(map(call.partition, call.request.query_params.getlist("partition_id")))
     partitions = [TopicPartition(topic.name, index) for index in chosen or range(len(topic.partitions))]

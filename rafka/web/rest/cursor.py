@@ -1,4 +1,7 @@
-"""A reader's position in a topic: partition:offset pairs, as in 0:17,1:4. The server keeps none."""
+"""The cursor of the HTTP API: a reader's position in a topic, as partition:offset pairs such as 0:17,1:4.
+
+The client sends its cursor with each request. The server keeps no positions.
+"""
 
 import re
 from collections.abc import Iterable, Mapping

@@ -8,7 +8,9 @@ from rafka.formats.http_error import HttpError
 _BETWEEN = re.compile(rb"[\s\xef\xbb\xbf]*+")
 """White space, and the bytes of a byte order mark."""
 _OUTSIDE_STRING = re.compile(rb'[^{}"]*(?:"[^"\\]*"[^{}"]*)*')
+"""Everything up to the next brace, or up to a string that has an escape or is incomplete."""
 _INSIDE_STRING = re.compile(rb'[^"\\]*(?:\\.[^"\\]*)*', re.DOTALL)
+"""The rest of a string, up to its closing quote or to a backslash at the end of the buffer."""
 _BRACES = {ord("{"): 1, ord("}"): -1}
 
 
@@ -37,6 +39,7 @@ class ObjectFramer:
             self._at = self._after(_INSIDE_STRING if self._is_in_string else _OUTSIDE_STRING)
             if self._at >= self._bytes_max:
                 raise HttpError(413, f"The JSON of a record may have {self._bytes_max} bytes.")
+            # Wait for more bytes. The scan stops at a backslash only if the escaped character has not arrived yet.
             if self._at == len(data) or data[self._at] == ord("\\"):
                 return
             self._depth += _BRACES.get(data[self._at], 0)
@@ -53,6 +56,7 @@ class ObjectFramer:
             raise HttpError(400, "The body ends inside a JSON object.")
 
     def _after(self, pattern: re.Pattern[bytes]) -> int:
+        """Return the position at which a pattern ends, when it is matched from the scan position."""
         match = pattern.match(self._buffer, self._at)
         assert match is not None
         return match.end()

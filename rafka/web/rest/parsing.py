@@ -1,5 +1,6 @@
-"""Parses the JSON of new records. It may run in a worker, so keys and values are returned as text, which copies
-cheaply.
+"""Parses the JSON of the records that are produced over HTTP.
+
+It may run in a worker process, so the data of keys and values is returned as JSON text, which is cheap to copy.
 """
 
 from typing import Any
@@ -12,9 +13,10 @@ from rafka.web.large_json import check_values, is_large
 
 
 def parse_records(data: bytes, is_batch: bool) -> Any:
-    """Return a record, or a batch. Data of the type JSON is a JsonText with unrounded numbers, or an HttpError.
+    """Parse the body of a request: one record, or a batch. Raises HttpError.
 
-    Raises HttpError.
+    In a key or value of the type JSON, "data" is replaced by a JsonText whose numbers are not rounded, or by the
+    HttpError that says why that is impossible. This takes a second pass, with a parser that keeps the digits.
     """
     try:
         body, is_compacted, exact = load_json(data, has_unique_names=True), is_large(data), []

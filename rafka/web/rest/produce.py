@@ -30,6 +30,7 @@ from rafka.web.serving import BODY_BYTES_MAX, allow_endless_body, until_shutdown
 REPORTS_MAX = 50_000
 """With this many unread reports, the server stops reading records."""
 RECORDS_PER_TURN = 64
+"""After this many records, or BYTES_PER_TURN bytes, other requests get a turn on the event loop."""
 BYTES_PER_TURN = 64 << 10
 BATCH_RECORDS_MAX = 1000
 
@@ -102,6 +103,7 @@ class _ProduceStream:
             )
 
     async def _write(self, report: _Report | None, send: Send) -> None:
+        """Send a line for each report, until the queue gives None. Lines are buffered only while no wait is needed."""
         await send(
             {
                 "type": "http.response.start",
@@ -125,6 +127,7 @@ class _ProduceStream:
         await flush(has_more=False)
 
     async def _read(self) -> None:
+        """Read the body, produce its records, and queue their reports. None in the queue marks the end."""
         request, framer = self._call.request, ObjectFramer(BODY_BYTES_MAX)
         allow_endless_body(request)
         try:
@@ -185,12 +188,14 @@ async def _producing(call: RestCall) -> AsyncIterator[Producer]:
 
 
 async def _parse(call: RestCall, data: bytes, *, is_batch: bool) -> JsonObject:
+    """Parse a body. A large one is parsed only for a caller who may write, because that occupies a worker."""
     if is_large(data):
         await call.need_write()
     return json_object(await off_loop(parse_records, data, is_batch), "The body")
 
 
 async def _check(call: RestCall, shape: str, record: JsonObject) -> _CheckedRecord | _Report:
+    """Validate a record against the JSON Schema named `shape`. A mistake is returned as the record's report."""
     try:
         json_object(record, "A record", fields_of(shape))
         partition = optional(record, "partition_id", int)

@@ -1,6 +1,7 @@
-"""Receipts: signed proofs, from a partition's hash tree, that a record is stored.
+"""The HTTP API's handlers for receipts: signed proofs that a record is stored.
 
-The partition's leader makes these documents, and the handlers pass them on.
+A partition with receipts has a Merkle tree over its records. The tree's "head" is its signed root hash at a given
+size. The partition's leader makes these documents, and the handlers pass them on.
 """
 
 from rafka.client.errors import BrokerError
@@ -59,11 +60,13 @@ def _place(call: RestCall) -> tuple[str, int]:
 
 
 def _size(call: RestCall, name: str) -> int:
+    """Return a tree size from the query, or -1 if the parameter is missing."""
     text = call.request.query_params.get(name)
     return -1 if text is None else integer(text, name, 0, INT64_MAX)
 
 
 async def _fetch(call: RestCall, request: DescribeProducersRequest) -> JsonObject:
+    """Request a proof, with fresh metadata for each retry. Rafka carries these requests in DescribeProducers."""
     admin, attempts = call.caller.admin, 0
 
     def once() -> Steps[JsonObject]:

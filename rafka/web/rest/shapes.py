@@ -24,6 +24,7 @@ def fields_of(name: str) -> Collection[str]:
 
 
 def _object(*required: str, **fields: JsonObject) -> JsonObject:
+    """Return the schema of an object. The positional arguments name the required fields."""
     return {"type": "object", "properties": fields, "required": list(required)}
 
 
@@ -48,6 +49,7 @@ def _links(*names: str) -> JsonObject:
 
 
 def _resource(kind: str, /, **fields: JsonObject) -> dict[str, JsonObject]:
+    """Return the schemas of a REST resource and of a list of such resources, by their names."""
     common = {
         "kind": _TEXT,
         "metadata": _object("self", self=_TEXT, resource_name=_TEXT),
@@ -62,6 +64,7 @@ def _resource(kind: str, /, **fields: JsonObject) -> dict[str, JsonObject]:
 
 
 def _document(kind: str, /, **fields: JsonObject) -> JsonObject:
+    """Return the schema of a receipt or a related proof. All of its fields except `record` are required."""
     required = [name for name in fields if name != "record"]
     return _object("type", "version", *required, type=_enum(kind), version=_INT, **fields)
 
@@ -106,7 +109,7 @@ ACL_FIELDS: dict[str, JsonObject] = {
     "host": _TEXT,
     "permission": _codes(AclPermission),
 }
-"""In the order of an Acl's fields."""
+"""The fields of an ACL, in the order in which `Acl` has them."""
 SHAPES: dict[str, JsonObject] = {
     "Error": _object("error_code", "message", error_code=_INT, message=_TEXT),
     "Link": _object("related", related=_TEXT),

@@ -1,4 +1,7 @@
-"""Topics, their partitions and their replicas."""
+"""The HTTP API's handlers for topics, their partitions and their replicas.
+
+The docstring of each handler is published as its summary in the OpenAPI description.
+"""
 
 from starlette.responses import Response
 
@@ -179,6 +182,7 @@ def _topic(call: RestCall, name: str, partitions: int, replicas: int) -> JsonObj
 
 
 def _chosen(call: RestCall) -> PartitionDescription:
+    """Return the partition that the path names."""
     return call.topic.partitions[call.partition(call.name("partition_id"))]
 
 

@@ -1,4 +1,7 @@
-"""The views of continuous SQL. The caller's own login reads their topics."""
+"""The HTTP API's handlers for materialized views: the results of continuous SQL queries, each stored in a topic.
+
+The topics are read with the caller's own login.
+"""
 
 from rafka.client.script import persist
 from rafka.client.views import (
@@ -54,6 +57,7 @@ async def read_rows(call: RestCall) -> JsonObject:
     )
     rows = [(key, row) for key, row in keyed if key > query.get("after", "") and key == query.get("key", key)]
     page = rows[:limit]
+    # Each row of a view has headers that name its sources, and a JSON value.
     if not all(ViewLineage.of(row[2]) and is_json(row[1] or b"") for _, row in page):
         raise HttpError(404, f"The topic {records.topic} is no view.")
     return {

@@ -20,6 +20,7 @@ from rafka.web.console.rendering import url
 from rafka.web.console.topics import RETENTION_KEYS, topic_page
 
 TOPIC_SOURCE, GROUP_SOURCE = 1, 8
+"""Kafka's `ConfigSource` numbers for a value that is set on the topic, or on the group."""
 SOURCES = {
     TOPIC_SOURCE: "topic",
     2: "broker, while running",
@@ -86,6 +87,10 @@ async def alter_group(page: PageRequest) -> Response:
 
 
 async def _alter(page: PageRequest, kind: int, owner: str, back: str) -> Response:
+    """Set or reset one setting, after asking for confirmation.
+
+    `kind` is Kafka's resource type, `owner` is the name of the topic or group, and `back` is the page to return to.
+    """
     name, text = page.text("name"), None if page.text("reset") else page.text("value").strip()
     if page.is_confirmed:
         await page.admin.alter_configs(owner, {name: text}, kind)
@@ -126,12 +131,13 @@ async def _settings(
 
 
 def _row(entry: DescribeConfigsResourceResult) -> SettingRow:
+    """Convert an entry of DescribeConfigs. Its first synonym from another source gives the inherited value."""
     source = "" if entry.config_source == DEFAULT_SOURCE else SOURCES.get(entry.config_source, "")
-    below = next((synonym for synonym in entry.synonyms if synonym.source != entry.config_source), None)
-    inherited = None if below is None else below.value
-    if below is not None and not below.name.endswith(entry.name.rpartition(".")[2]):
-        inherited = f"{below.name}={inherited}"  # its unit may differ, as that of log.retention.hours
-    if below is None and entry.config_source == TOPIC_SOURCE and entry.name in TOPIC_SETTINGS:
+    fallback = next((synonym for synonym in entry.synonyms if synonym.source != entry.config_source), None)
+    inherited = None if fallback is None else fallback.value
+    if fallback is not None and not fallback.name.endswith(entry.name.rpartition(".")[2]):
+        inherited = f"{fallback.name}={inherited}"  # its unit may differ, as that of log.retention.hours
+    if fallback is None and entry.config_source == TOPIC_SOURCE and entry.name in TOPIC_SETTINGS:
         inherited = TOPIC_SETTINGS[entry.name].default
     # Apache Kafka sends paragraphs of HTML.
     text = re.sub(r"</?(?:a|b|br|code|i|li|p|ul)\b[^<>]*>", "", entry.documentation or "")

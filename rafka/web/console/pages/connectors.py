@@ -1,6 +1,7 @@
-"""The connectors of `rafka connect`, by their status topic, and those of a Kafka Connect cluster, by its REST API.
+"""The console's pages for connectors.
 
-Secrets in their settings never reach a page.
+They cover the "pipelines" that Rafka's own `rafka connect` runs, which report to a status topic, and the connectors
+of a Kafka Connect cluster, through its REST API. Secrets in their settings never reach a page.
 """
 
 import json
@@ -34,7 +35,7 @@ ACTIONS = {
     ),
     "delete": ("DELETE", "", "Deleted", "Its tasks stop and its settings are lost. Topics and offsets stay."),
 }
-"""Method, path, the word for the result, and the effect to confirm."""
+"""For each action: the HTTP method, the path, the word that reports success, and the effect to confirm, if any."""
 PIPELINE_ORDERS: SortKeys[ConnectorStatus] = {
     "Pipeline": lambda status: status.pipeline.casefold(),
     "Connector": lambda status: (status.type, status.role),
@@ -42,6 +43,7 @@ PIPELINE_ORDERS: SortKeys[ConnectorStatus] = {
     "Progress": lambda status: status.written,
 }
 OWN_TOPICS = {"records": "Records on their way", "offsets": "Positions of the source"}
+"""The labels of a pipeline's internal topics, by the suffix of the topic's name."""
 
 
 async def listing(page: PageRequest) -> Response:
@@ -88,6 +90,7 @@ async def pipeline(page: PageRequest) -> Response:
 
 
 async def _statuses(page: PageRequest, now_ms: int) -> list[ConnectorStatus]:
+    """Read the connectors' statuses. An error text is hidden if it may quote a masked field of a record."""
     statuses = await page.admin.perform(connector_statuses, CODECS)
     masks = page.settings.masks_of(STATUS_TOPIC)
     for status in statuses:
@@ -102,6 +105,7 @@ async def detail(page: PageRequest) -> Response:
     status = await _call(page, "GET", f"{_path(page)}/status")
     config = await _call(page, "GET", f"{_path(page)}/config")
     shown = _masked(config)
+    # A stack trace may quote a secret setting.
     for part in (status["connector"], *status["tasks"]):
         for name in config.keys() if "trace" in part else ():
             if shown[name] == MASK:
@@ -146,6 +150,7 @@ async def control(page: PageRequest) -> Response:
 
 
 async def _call(page: PageRequest, method: str, path: str, body: object = None) -> Any:
+    """Send a request to Kafka Connect's REST API, if the user's rights on the cluster allow it."""
     await need_cluster_right(page, AclOperation.DESCRIBE_CONFIGS if method == "GET" else AclOperation.ALTER)
     if page.settings.connect_url is None:
         raise PageError("Start the console with --connect URL to manage connectors.", 404)
@@ -162,6 +167,7 @@ def _path(page: PageRequest) -> str:
 
 
 def _config(page: PageRequest) -> dict[str, object]:
+    """Parse the form's JSON: either the settings themselves, or an object that has them under "config"."""
     try:
         config = json.loads(page.content("config"))
     except (ValueError, RecursionError) as error:

@@ -39,10 +39,12 @@ from rafka.web.console.rendering import url
 from rafka.web.console.topics import settings_of, usages_of
 
 ENABLED = "errors.deadletterqueue.group.enable"
+"""The topic setting that allows share groups to use the topic as a dead-letter queue."""
 DESCRIBED_TOPICS_MAX = 1000
 LETTERS_MAX = 10_000
 """The number of letters in one "Redrive all"."""
 NO_COPY = RecordContent("no copy", "", None)
+"""Shown in place of a value if a letter has no copy of its record, and the original cannot be read."""
 AUDIENCE = "Every group that reads the topic gets the record again. The letter stays in the queue."
 
 
@@ -169,6 +171,7 @@ async def _progress(page: PageRequest, indexes: Iterable[int]) -> dict[int, Redr
 
 
 async def _store(page: PageRequest, partition: int, progress: RedriveProgress) -> None:
+    """Commit the progress in one partition of the queue. Raises PageError if it does not fit an offset's metadata."""
     if len(progress.metadata) > METADATA_CHARS_MAX:
         raise PageError(f"{len(progress.singles) - 1:,} letters of this partition were redriven singly.")
     queue_partition = TopicPartition(page.text("topic"), partition)
@@ -177,6 +180,7 @@ async def _store(page: PageRequest, partition: int, progress: RedriveProgress) -
 
 
 async def _redrive(page: PageRequest, query: RecordQuery, ranges: Mapping[int, range]) -> str:
+    """Redrive the waiting letters in these ranges of offsets, and return a summary for the user."""
     originals = _Originals(page)
     sent = 0
     skipped = []

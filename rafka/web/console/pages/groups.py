@@ -1,4 +1,4 @@
-"""Groups of every type: members, lag in records and in seconds, and changes to their offsets."""
+"""The console's pages for groups of every type: members, lag in records and in seconds, and offset resets."""
 
 import asyncio
 import re
@@ -37,6 +37,7 @@ GOALS = {
 }
 GROUPS_PER_PAGE = 25
 AGE = "Oldest unread"
+"""The heading of the column with the age of the oldest unread record."""
 QUEUE_SETTING = "errors.deadletterqueue.topic.name"
 AGES_MAX = 200
 """The most records that one page reads to compute ages from their timestamps, unless it is sorted by age."""
@@ -46,6 +47,7 @@ MEMBER_ORDERS: SortKeys[MemberDescription] = {
     "Partitions": lambda member: len(member.partitions),
 }
 PLANNED = re.compile(r"(\S{1,249}):([0-9]{1,9}):([0-9]{1,18})")
+"""One entry in the plan of a confirmed offset reset: topic, partition and offset."""
 
 
 async def listing(page: PageRequest) -> Response:
@@ -102,6 +104,9 @@ async def _table(page: PageRequest, listed: list[GroupListing], topic: str | Non
             )
 
     async def fetch_ages(groups: Sequence[GroupListing], reads_left: float) -> None:
+        """Compute the ages of the groups that fit in a budget of `reads_left`. Each lagging partition costs one
+        read.
+        """
         for name in (group.group_id for group in groups if group.group_id in lags):
             behind = [pair for pair in lags[name].partitions.items() if pair[1].lag]
             if offline.isdisjoint(lags[name].partitions) and len(behind) <= reads_left:
@@ -266,6 +271,7 @@ async def _lag(
 
 
 async def _inactive(page: PageRequest) -> GroupLag:
+    """Return the lag of the page's group. Raises PageError if the group has active members."""
     lag = await _lag(page, await page.admin.metadata(None))
     if members := lag.group.members:
         raise PageError(
@@ -324,4 +330,5 @@ async def _age_s(page: PageRequest, partition: TopicPartition, lag: PartitionLag
 
 
 def _oldest(ages: list[float | None]) -> float | None:
+    """Return the greatest age, or None if any age is unknown."""
     return None if None in ages else max(filter(None, ages), default=0)

@@ -1,4 +1,4 @@
-"""The end of a broker's log output."""
+"""The console's page that shows the last lines of a broker's log output."""
 
 import json
 import re
@@ -15,7 +15,7 @@ LEVELS = ("debug", "info", "warning", "error")
 LINE = re.compile(
     r"\[?(\d{4}-[\d-]+[T ][\d:.,]+)(Z?)\]? +(debug|info|warn|error)(?:ing)? +(.*)", re.IGNORECASE
 )
-"""A line of Rafka or of Apache Kafka."""
+"""A log line of Rafka or of Apache Kafka. The groups are the time, a "Z" for UTC, the level and the text."""
 
 
 class LogLine(NamedTuple):
@@ -38,6 +38,7 @@ async def listing(page: PageRequest) -> Response:
 
 
 def _parsed(line: str) -> LogLine:
+    """Parse a log line in text or JSON format. Any other line is returned without a time and a level."""
     if line.startswith("{"):
         with suppress(ValueError, KeyError, RecursionError):
             fields = json.loads(line)

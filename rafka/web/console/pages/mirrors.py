@@ -1,4 +1,4 @@
-"""The mirrors of a cluster, with the lag of each topic."""
+"""The console's page for mirrors, which copy topics from other clusters, with the lag of each topic."""
 
 from typing import NamedTuple
 

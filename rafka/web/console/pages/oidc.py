@@ -30,7 +30,9 @@ from rafka.web.console.settings import OidcSettings
 
 SERVICE = "The OpenID provider"
 LOGIN_S = 600
+"""How long the user has to complete a login at the provider."""
 DISCOVERY_S = 300
+"""How long the provider's discovery document is cached."""
 
 
 async def begin(page: PageRequest) -> Response:
@@ -59,6 +61,7 @@ async def begin(page: PageRequest) -> Response:
 async def finish(page: PageRequest) -> Response:
     """Exchange the provider's code for a token, and start a session."""
     oidc = _settings(page)
+    # The cookie holds "state:verifier:target". The added colons make a missing cookie unpack to empty strings.
     state, verifier, target, *_ = f"{page.request.cookies.get(f'{page.cookie_name}-oidc', '')}::".split(":")
     if not state or not secrets.compare_digest(state.encode(), page.text("state").encode()):
         raise PageError("This login was not started in this browser, or took too long. Log in again.", 403)
@@ -92,6 +95,7 @@ async def _grant(state: ConsoleState, oidc: OidcSettings, form: dict[str, str]) 
 
 
 async def _renewed(state: ConsoleState, oidc: OidcSettings, refresh: str) -> SessionGrant:
+    """Exchange a refresh token for a new grant. Raises AuthenticationFailed if the provider refuses the token."""
     form = {"grant_type": "refresh_token", "refresh_token": refresh}
     try:
         return await _grant(state, oidc, form)
@@ -142,6 +146,7 @@ async def _provider(state: ConsoleState, oidc: OidcSettings) -> dict[str, Any]:
 
 
 def _check_issuer(oidc: OidcSettings, named: object, status: int) -> None:
+    """Raise PageError with `status` if the provider has named an issuer other than the configured one."""
     if named and str(named).rstrip("/") != oidc.issuer.rstrip("/"):
         raise PageError(f"{SERVICE} calls itself {named!s:.200}, which --oidc-issuer does not name.", status)
 

@@ -1,4 +1,8 @@
-"""Writes records: one from a form, many from a file, or a copy of one."""
+"""The console's pages that produce records: one from a form, many from a file, or a copy of an existing record.
+
+A "side" is the key or the value of a record. A stored record (`row`) is a tuple of key, value, headers, timestamp
+and offset.
+"""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -108,7 +112,10 @@ async def _form(
     copied: Sequence[FieldInput] = (),
     warnings: Sequence[str] = (),
 ) -> Response:
-    """Show the forms. A topic's schemas are chosen in advance, since its consumers could not read plain JSON."""
+    """Show the forms. A topic's schemas are chosen in advance, since its consumers could not read plain JSON.
+
+    `draft` holds the texts to put in the fields, and `copied` the key and value of a record that is being copied.
+    """
     copied_schemas = {field.side: field.schema for field in copied if field.schema.schema_id}
     partitions = len((await page.topic()).partitions)
     subjects, key, value = await asyncio.gather(

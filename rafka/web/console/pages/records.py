@@ -1,4 +1,8 @@
-"""The record browser: pages, the live tail, one record, and downloads."""
+"""The record browser: pages of records, the live tail, one record, and downloads.
+
+A `RecordRow` is a stored record, as a tuple of key, value, headers, timestamp and offset. A `ShownRecord` is the
+same record decoded, and with the "masked" fields hidden: those that the operator has chosen not to show.
+"""
 
 from collections.abc import AsyncIterator, Mapping
 from urllib.parse import quote
@@ -30,6 +34,7 @@ from rafka.web.console.rendering import url
 from rafka.web.console.topics import topic_page
 
 SELECTION = ("partition", "key", "filter", *FORMAT_FIELDS, "committed", "columns")
+"""The parameters that select and format records. Links to downloads and to the live tail keep them."""
 PROBLEMS_MAX = 5
 
 
@@ -202,10 +207,13 @@ def _decoded(row: RecordRow, record: ShownRecord) -> RecordRow:
 
 
 def _is_encoded(content: RecordContent) -> bool:
+    """Whether content was decoded from a binary format, such as a number, Avro, Protobuf or MessagePack."""
     return content.kind in NUMBER_FORMATS or (content.is_json and content.kind != "JSON")
 
 
 def _as_shown(record: ShownRecord) -> RecordRow:
+    """Return a row whose key, value and headers are the texts that the pages show."""
+
     def bytes_of(content: RecordContent) -> bytes | None:
         return None if content == NULL else content.text.encode(errors="backslashreplace")
 

@@ -27,7 +27,7 @@ from rafka.web.registry.changes import LEVELS
 
 SUBJECTS_PER_PAGE = 25
 DIFF_LINES_MAX = 2000
-"""The time of a comparison grows with the square of the lines."""
+"""Longer schemas are not compared, because the time for a diff grows with the square of the number of lines."""
 
 
 async def listing(page: PageRequest) -> Response:
@@ -61,6 +61,7 @@ async def detail(page: PageRequest) -> Response:
         sides = _content(await page.registry.get(f"{path}/versions/{other}")), schema
         before, after = (side.text.splitlines() for side in sides)
         if max(len(before), len(after)) <= DIFF_LINES_MAX:
+            # Skip the two file headers and the first hunk header.
             changes = list(unified_diff(before, after, lineterm=""))[3:]
     config = await page.registry.get(f"{_config_path(page)}?defaultToGlobal=true")
     return page.render(
@@ -181,6 +182,7 @@ async def _topic_of(page: PageRequest) -> str | None:
 
 
 async def _call(page: PageRequest, method: str, path: str, body: object = None) -> Any:
+    """Send a request to the registry. If nothing checks the user's rights on subjects, check those on the cluster."""
     if not (page.settings.forwards_login or page.settings.has_subject_acls):
         is_change = method != "GET" and not path.startswith("/compatibility")
         await need_cluster_right(page, AclOperation.ALTER if is_change else AclOperation.DESCRIBE_CONFIGS)

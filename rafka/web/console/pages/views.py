@@ -1,4 +1,4 @@
-"""The views of continuous SQL, and their rows as they change."""
+"""The console's pages for materialized views: the results of continuous SQL queries, each stored in a topic."""
 
 import asyncio
 from collections.abc import Callable
@@ -15,7 +15,7 @@ from rafka.web.console.records.query import RecordQuery
 from rafka.web.console.records.scan import CODECS, PREVIEW_CHARS, RUN_RECORDS
 
 VIEW_BYTES_MAX = 8 << 20
-"""A session holds the rows of the view that it last looked at."""
+"""The size limit of a view. Each session keeps the rows of the view that it last looked at in memory."""
 
 _Row = dict[str, object]
 
@@ -59,6 +59,7 @@ async def rows(page: PageRequest) -> Response:
             type(row.get(name)) is not bool and isinstance(row.get(name), int | float) for row in view_rows
         )
     }
+    # The table's template takes a heading that begins with "#" for that of a numeric column.
     headings = {name: name.lstrip("#") or "_" for name in names}
     orders: dict[str, Callable[[_Row], object]] = {headings[name]: partial(_rank, name) for name in names}
     return page.render(
@@ -86,5 +87,6 @@ def _cell(value: object) -> str:
 
 
 def _rank(name: str, row: _Row) -> tuple[float, str] | None:
+    """Return a row's sort key for the column `name`; None for NULL."""
     value = row.get(name)
     return None if value is None else (value, "") if isinstance(value, int | float) else (0, _cell(value))

@@ -1,4 +1,4 @@
-"""The history of one record."""
+"""The console's page that explains what has happened to one record, as the command `rafka why` does."""
 
 import attrs
 from starlette.responses import Response

@@ -54,11 +54,14 @@ HEADER_FORMATS = {form: name for form, name in FORMATS.items() if form != "schem
 SCHEMA_KINDS = {"AVRO": "Avro", "JSON": "JSON Schema", "PROTOBUF": "Protobuf"}
 MASK = "•••••"
 BINARY = re.compile(rb"[\x00-\x08\x0e-\x1a]")
+"""Control characters, which show that valid UTF-8 is binary data and not text."""
 HEX_DUMP = re.compile(r"(?:[0-9a-f]{2} )++[0-9a-f]{2}")
 MSGPACK_CONTAINERS = frozenset((*range(0x80, 0xA0), *range(0xDC, 0xE0)))
+"""The first bytes of MessagePack's maps and arrays."""
 PROTOBUF_DEPTH_MAX = 16
 ESCAPE = re.compile(r"\\++(?:u([0-9a-fA-F]{4}))?")
 ESCAPE_DEPTH_MAX = 6
+"""How many layers of escaping are undone in the search for a masked name. A text with more counts as a match."""
 QUICK_BYTES = 16 << 10
 """Before a larger record is decoded, other requests get a turn on the event loop."""
 LARGE_BYTES = 256 << 10
@@ -213,6 +216,11 @@ def _names_schema(data: bytes, headers: Headers, side: str) -> bool:
 
 
 def _shown(empty: ShownRecord, names: list[str], parts: list[_Part], view: _View) -> ShownRecord | None:
+    """Decode, mask and filter a record; None if the filter rejects it.
+
+    `empty` has the record's position, time and size. `parts` are its key, value and headers, and `names` are the
+    names of the headers.
+    """
     key, value, *headers = (_content(part, view.masks) for part in parts)
     record = empty._replace(key=key, value=value, headers=list(zip(names, headers, strict=True)))
     if view.wanted is not None and not view.wanted(record):
@@ -223,7 +231,7 @@ def _shown(empty: ShownRecord, names: list[str], parts: list[_Part], view: _View
 def _shown_as_text(
     empty: ShownRecord, names: list[str], parts: list[_Part], view: _View
 ) -> ShownRecord | None:
-    """Run in a worker. Parsed values would take as long to copy back as to parse."""
+    """Do as `_shown`, but drop the parsed values: copying them back from a worker takes as long as parsing them."""
     if (record := _shown(empty, names, parts, view)) is None:
         return None
     key, value, *cells = (
@@ -245,6 +253,7 @@ def _content(part: _Part, masks: Collection[str]) -> RecordContent:
 
 
 def _undecoded(part: _Part, problem: str) -> RecordContent:
+    """Return a part as plain text or hex, with the reason why it could not be decoded."""
     if isinstance(part, _Encoded):
         return _plain(part.data)._replace(problem=problem or "the bytes are not in this format")
     return part or MASKED
@@ -256,6 +265,7 @@ def structured(kind: str, data: object) -> RecordContent:
 
 
 def _detected(data: bytes) -> RecordContent:
+    """Guess the format of bytes that have no schema: a binary number, JSON, MessagePack, text, or else hex."""
     content = _plain(data)
     if content.kind == "hex" and (form := likely_number(data)):
         return _number(form, data)

@@ -1,6 +1,7 @@
-"""The records in which the coordinators keep their state, as JSON values.
+"""Decodes the records of the coordinators' internal topics, such as `__consumer_offsets`, to JSON values.
 
-A key is an int16 type and its message. A value is an int16 version and the message for the key's type.
+A key is an int16 record type followed by a message. A value is an int16 version followed by the message for the
+key's type.
 """
 
 from base64 import urlsafe_b64encode
@@ -43,6 +44,7 @@ def _fields(name: str, version: int, data: bytes) -> Any:
 
 
 def _plain(item: object, version: int, kind: str = "") -> object:
+    """Convert a message or one of its fields to JSON values. `kind` is the field's type in the message's schema."""
     match item:
         case Message():
             fields = (field for field in fields_of(type(item), version) if field.present)

@@ -40,6 +40,7 @@ ROOTS: dict[str, Callable[[ShownRecord], list[object]]] = {
     "size": lambda record: [record.size],
 }
 FIGURES = ("partition", "offset", "timestamp", "size")
+"""The roots that are always numbers."""
 NUMERIC = "a number"
 KINDS = {str: "a text", bool: "true or false", type(None): "null", list: "an array", dict: "an object"}
 NAME = r"[\w-]+"
@@ -183,6 +184,7 @@ class _Parser:
         return paths
 
     def _take(self, pattern: str) -> str | None:
+        """Consume and return the next token if it matches `pattern`; otherwise return None."""
         match = re.match(pattern, self._rest)
         if match is None:
             return None
@@ -190,6 +192,7 @@ class _Parser:
         return match[0]
 
     def _need(self, pattern: str, wanted: str) -> str:
+        """Consume a token that must match `pattern`. The error message calls the token `wanted`."""
         if (token := self._take(pattern)) is None:
             where = f"before “{self._rest[:20]}”" if self._rest else "at its end"
             advice = " To find it as text, put it in quotes." if self._noun == "filter" else ""
@@ -255,6 +258,7 @@ def _unquoted(quoted: str) -> str:
 
 
 def _search(text: str) -> RecordFilter:
+    """Return a filter that finds a text in the key, the value or a header, ignoring case."""
     wanted = text.casefold()
     compact = re.sub(r"(?<=[:,]) ", "", wanted)  # pages put a space there
 
@@ -273,6 +277,7 @@ def _search(text: str) -> RecordFilter:
 
 
 def _selected(values: list[object], steps: Iterable[tuple[bool, str | int | None]]) -> list[object]:
+    """Follow the steps of a path (see `_Path.steps`) from these values, and return the values at its end."""
     for is_deep, selector in steps:
         parents = _containers(values) if is_deep else values
         values = [child for parent in parents for child in _children(parent, selector)]
@@ -292,6 +297,7 @@ def _containers(values: list[object]) -> list[object]:
 
 
 def _children(data: object, selector: str | int | None) -> Iterable[object]:
+    """Return the child with a name or index, if there is one; all children if `selector` is None."""
     if isinstance(data, dict):
         return data.values() if selector is None else [data[selector]] if selector in data else ()
     if isinstance(data, list) and not isinstance(selector, str):

@@ -1,4 +1,8 @@
-"""The records that a link asks for: partitions, start, key, filter, formats and columns."""
+"""A query of the record browser, read from a link: partitions, start, key, filter, formats and columns.
+
+A `RecordRow` is a tuple of key, value, headers, timestamp and offset. A "mask" is the name of a field whose content
+the operator has chosen to hide. A "side" is the key or the value.
+"""
 
 import re
 from collections.abc import Mapping
@@ -40,6 +44,7 @@ PAGE_RECORDS = 50
 SEARCH_S = 1.0
 """The time after which a search returns the records that it has found, with a link that continues it."""
 RANGE = re.compile(r"([0-9]{1,9})\.([0-9]{1,18})-([0-9]{1,18})")
+"""A range of offsets in a link, as PARTITION.START-STOP."""
 
 
 class RecordQuery:
@@ -122,6 +127,7 @@ class RecordQuery:
     async def prepare(self, rows: list[RecordRow]) -> None:
         """Decode the next records by their schemas together, because a call to a worker is slow."""
         if self._page.settings.registry is not None and self._registry_error is None:
+            # A search by key decodes only the keys in advance, since few of the values will be needed.
             sides = [
                 side for side in range(1 if self._key else 2) if self._formats[side] in ("auto", "schema")
             ]

@@ -25,6 +25,7 @@ from rafka.web.console.records.filters import field_paths
 
 FETCH_BYTES = 256 << 10
 FIRST_WINDOW = 64
+"""The number of offsets that the first fetch of a backward scan tries to cover."""
 RUN_RECORDS = 100
 """The number of records that are handled together, where that costs a round trip."""
 PREVIEW_CHARS = 240
@@ -120,6 +121,7 @@ async def backward(
         batches = await fetch(partition, start)
         reached = batches[-1].header.last_offset + 1 if batches else rest.stop
         if reached < rest.stop:
+            # The fetch has ended before the end of the window, so try a smaller window.
             window = max(1, min(reached - start, rest.stop - reached))
             continue
         batches = [batch for batch in batches if batch.header.base_offset < rest.stop]
@@ -156,6 +158,7 @@ class RecordScan:
                 page.errors[partition] = error
             merged = heapq.merge(page.records, previews, key=lambda preview: self._rank(preview.timestamp))
             page.records = list(islice(merged, self.limit))
+            # The previews that did not fit go back into the remaining ranges, for the next page.
             for preview in reversed(list(merged)):
                 self._resume_at(page, preview.partition, preview.offset)
         page.rest = {partition: rest for partition, rest in page.rest.items() if rest}
@@ -165,12 +168,12 @@ class RecordScan:
         """Add the partition's records that may belong on the page."""
         began = time.monotonic()
         is_full = len(page.records) == self.limit
-        worst = max((self._rank(preview.timestamp) for preview in page.records), default=0)
+        last_rank = max((self._rank(preview.timestamp) for preview in page.records), default=0)
         read = backward if self.is_backward else forward
         async for rows, rest in read(self.fetch, partition, page.rest[partition]):
             for index, row in enumerate(rows):
                 is_late = index > 0 and self._is_late(page, began)
-                if is_late or len(previews) == self.limit or (is_full and self._rank(row[3]) >= worst):
+                if is_late or len(previews) == self.limit or (is_full and self._rank(row[3]) >= last_rank):
                     self._resume_at(page, partition, row[4])
                     return
                 if self.prepare is not None and index % RUN_RECORDS == 0:
@@ -190,6 +193,7 @@ class RecordScan:
         return -timestamp if self.is_backward else timestamp
 
     def _resume_at(self, page: RecordPage, partition: int, offset: int) -> None:
+        """Make the next page continue at this offset of the partition."""
         rest = page.rest[partition]
         page.rest[partition] = range(rest.start, offset + 1) if self.is_backward else range(offset, rest.stop)
 

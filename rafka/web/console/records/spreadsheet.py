@@ -15,8 +15,9 @@ from rafka.schemas.numbers import NUMBER_FORMATS
 from rafka.web.console.records.content import RecordContent, ShownRecord
 
 MARK = "\ufeff"
-"""Without it, Excel does not read UTF-8."""
+"""The byte order mark. Without it, Excel does not read the file as UTF-8."""
 DIGITS_MAX = 15
+"""The number of significant digits that a spreadsheet keeps."""
 NUMBER = re.compile(r"-?([0-9.]+)(?:[eE][-+]?[0-9]{1,2})?")
 MONTH = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}+"
 NOT_KEPT = re.compile(

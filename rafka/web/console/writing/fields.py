@@ -33,6 +33,7 @@ SIDE_ENCODINGS = {
 }
 HEADER_ENCODINGS = ("text", "hex", "null", *NUMBER_FORMATS)
 BY_KIND = {"text": "text", "JSON": "json", "MessagePack": "msgpack"} | {form: form for form in NUMBER_FORMATS}
+"""The encoding that the form proposes for each format in which a key or value was decoded."""
 
 
 class FieldInput(NamedTuple):
@@ -66,6 +67,7 @@ async def encoded(page: PageRequest, field: FieldInput, headers: Headers) -> tup
     others = tuple(pair for pair in headers if pair[0] != ID_HEADERS[side])
     if not isinstance(schema.schema_id, UUID):
         return data, others
+    # A schema that is known by its guid is named in a header, and not by an id before the data.
     guid, data = split_header(data, (await page.registry.source(schema.schema_id, subject)).kind)
     header = ID_HEADERS[side], guid
     return data, headers if header in headers else (*others, header)
@@ -118,6 +120,7 @@ def header_line(name: str, data: bytes | None) -> str | None:
 
 
 def _split_label(label: str) -> tuple[str, str]:
+    """Split the part of a header's line before "=" into the name and the encoding, which is "text" by default."""
     name, colon, encoding = label.rpartition(":")
     return (name, encoding) if colon and encoding in HEADER_ENCODINGS else (label, "text")
 
@@ -146,6 +149,7 @@ def _from_json(data: bytes, encoding: str) -> bytes:
 
 
 def _double(text: str) -> float:
+    """Parse a JSON number as a double. Raises ValueError if that would lose digits."""
     if Decimal(repr(number := float(text))) != Decimal(text):
         raise ValueError(f"as a double of MessagePack, {text[:40]} would become {number}")
     return number

@@ -1,4 +1,7 @@
-"""The records of an uploaded file, as they will be sent."""
+"""Parses an uploaded file (JSON, CSV, lines of text, or downloaded records) into the records to produce.
+
+A "side" is the key or the value of a record. Either side may be encoded with a schema from the registry.
+"""
 
 import asyncio
 import re
@@ -51,9 +54,9 @@ async def file_records(
     page: PageRequest, partitions: int, notify: Callable[[str], None]
 ) -> AsyncIterator[list[InputRecord]]:
     """Yield the records of the form's file as they will be sent. Raises InputError."""
-    values, of_values = await _chosen(page, "value", "by_schema")
+    value_schema, value_outline = await _chosen(page, "value", "by_schema")
     keys, of_keys = await _chosen(page, "key", "keys_by_schema")
-    entries = _entries(page, notify, of_values.columns)
+    entries = _entries(page, notify, value_outline.columns)
     while batch := await asyncio.to_thread(lambda: list(islice(entries, RECORDS_PER_FLUSH))):
         for entry in batch:
             if (entry.partition or 0) >= partitions:
@@ -63,7 +66,9 @@ async def file_records(
         if keys is not None:
             batch = await _by_schema(page, "key", keys, batch, partial(_key_json, page, of_keys))
         yield (
-            batch if values is None else await _by_schema(page, "value", values, batch, lambda data, _: data)
+            batch
+            if value_schema is None
+            else await _by_schema(page, "value", value_schema, batch, lambda data, _: data)
         )
 
 
@@ -182,6 +187,7 @@ def _typed(row: InputRecord, columns: Mapping[str, ColumnType], number: str) -> 
 
 
 def _kind_of(name: str, head: bytes) -> str:
+    """Guess which of FILE_KINDS a file is, from its name and its first bytes. Raises InputError."""
     if name.lower().endswith((".csv", ".tsv", ".xlsx", ".xls", ".zip", ".gz")):  # the parser refuses archives
         return "csv"
     if b"\0" in head:

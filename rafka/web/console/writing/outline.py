@@ -1,4 +1,8 @@
-"""What a form needs of a schema: a sample value, its messages, and the types of its columns. It runs in a worker."""
+"""Derives from an Avro, Protobuf or JSON schema what the console's form for producing records needs.
+
+This "outline" has a sample value, the names of the Protobuf messages, and the types of the top-level fields. A
+field's "cast" says how a CSV cell is converted for that field. The code runs in a worker process.
+"""
 
 from datetime import UTC, datetime
 from functools import reduce
@@ -101,6 +105,7 @@ def _formatted(name: str) -> str | None:
 
 
 def _logical(avro_type: "AvroType") -> str:
+    """Return a type's logical type without its last part, such as "timestamp" for "timestamp-millis"; "" if none."""
     from rafka.schemas.avro.logical import logical_type
 
     name = str(avro_type.props["logicalType"]) if logical_type(avro_type) else ""
@@ -108,10 +113,13 @@ def _logical(avro_type: "AvroType") -> str:
 
 
 def _avro_sample(avro_type: "AvroType", within: tuple["AvroType", ...]) -> object:
+    """Return a sample value of an Avro type. `within` holds the enclosing types, to stop a recursion."""
+
     def is_open(inner: "AvroType") -> bool:
         return inner not in within and len(within) < DEPTH_MAX
 
     if logical := _logical(avro_type):
+        # A logical type without a sample, such as a decimal, gets a zero with as many places as its scale.
         return _formatted(logical) or f"{0:.{min(avro_type.props.get('scale', 0), 40)}f}"
     match avro_type.kind:
         case "record":
@@ -158,6 +166,7 @@ def _avro_column(avro_type: "AvroType") -> ColumnType:
 
 def _protobuf_outline(top: list[Any], wanted: str | None) -> SchemaOutline:
     messages = list(top)
+    # The list grows during the loop, so nested messages of any depth are visited.
     for message in messages:
         messages += [inner for inner in message.nested_types if not inner.GetOptions().map_entry]
     chosen = next((message for message in messages if message.full_name == wanted), messages[0])
@@ -171,6 +180,7 @@ def _protobuf_outline(top: list[Any], wanted: str | None) -> SchemaOutline:
 
 
 def _message_sample(message: Any, within: tuple[Any, ...]) -> object:
+    """Return a sample of a Protobuf message, with the first field of each oneof; None if it nests too deeply."""
     if message.file.package == "google.protobuf":
         if message.name == "Timestamp":
             return _formatted("timestamp")
@@ -246,6 +256,7 @@ class _JsonSchemas:
                 return []
             name, _, pointer = reference.partition("#")
             document = name if name in self._documents and name else node.document
+            # Follow the JSON pointer (RFC 6901), in which ~1 stands for "/" and ~0 for "~".
             steps = (unquote(step).replace("~1", "/").replace("~0", "~") for step in pointer.split("/")[1:])
             target = reduce(
                 lambda parent, step: parent[int(step) if isinstance(parent, list) else step],

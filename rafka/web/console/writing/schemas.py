@@ -1,4 +1,7 @@
-"""The schema by which a form encodes keys or values."""
+"""Finds the schema with which the console's form for producing records encodes keys or values.
+
+The parameter `side` is "key" or "value".
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -58,6 +61,7 @@ async def offered_schema(page: PageRequest, side: str, choice: FormSchema | None
     if page.settings.registry is None:
         return choice
     with suppress(TimeoutError):
+        # Wait for half of the page's timeout, in seconds.
         async with asyncio.timeout(page.settings.timeout_ms / 2000):
             try:
                 if choice.subject or choice.schema_id is None:
@@ -79,6 +83,7 @@ async def outline_for(page: PageRequest, choice: FormSchema) -> SchemaOutline:
 async def offered_subjects(page: PageRequest) -> list[str]:
     """Return the subjects that the person may see, if the registry tells them in time."""
     with suppress(RafkaError, TimeoutError):
+        # Wait for a quarter of the page's timeout, in seconds.
         async with asyncio.timeout(page.settings.timeout_ms / 4000):
             return sorted(await page.guarded_registry.get("/subjects"))
     return []
@@ -117,6 +122,7 @@ async def _locate(page: PageRequest, side: str, choice: FormSchema) -> None:
 
 
 async def _describe(page: PageRequest, choice: FormSchema) -> None:
+    """Fill in the text and the outline of a schema whose id is known."""
     assert choice.schema_id is not None
     source = await page.guarded_registry.source(choice.schema_id, choice.subject)
     choice.content = schema_content(source.kind, source.text)
