@@ -31,9 +31,8 @@ def begin_rebalance(name: str, watch: ConsumerWatch, node: Node, now: Now) -> in
             group.is_restored = False
             if group.protocol == COOPERATIVE:
                 watch.to_revoke.add(name)
-            shard.rebalancer.begin(
-                group, GroupUpdate(now)
-            )  # no member has joined yet: no records, no replies
+            # No member has joined yet, so the update stays empty: it gets no records and no replies.
+            shard.rebalancer.begin(group, GroupUpdate(now))
             node.groups.tick(index, now)
             return 0
     epoch = max((group.epoch + 1 for _, _, group in _consumer_group(name, node)), default=0)

@@ -213,9 +213,9 @@ class SessionStore:
     async def _make_room(self, user: str) -> None:
         """End the user's oldest sessions. One user never ends those of another."""
         await self._expire()
-        for session in [candidate for candidate in self._sessions.values() if candidate.user == user][
-            : 1 - USER_SESSIONS_MAX
-        ]:
+        user_sessions = [candidate for candidate in self._sessions.values() if candidate.user == user]
+        # Keep the newest sessions, and leave room for one more.
+        for session in user_sessions[: 1 - USER_SESSIONS_MAX]:
             await self.close(session)
         if len(self._sessions) >= SESSIONS_MAX:
             raise RafkaError(

@@ -122,11 +122,12 @@ def delete_config(image: RegistryImage, subject: str | None) -> RegistryChange:
 
 def set_mode(image: RegistryImage, subject: str | None, body: JsonObject, *, force: bool) -> RegistryChange:
     """Change the mode, or clear it if the body has null. `force` allows IMPORT even though there are schemas."""
-    if body.get("mode", ...) is None:
+    if "mode" in body and body["mode"] is None:
         return [subject_record("MODE", subject, None)], {}
     mode = _choice("mode", body.get("mode"), MODES, RegistryCode.INVALID_MODE)
     affected = image.subjects_in(subject)
-    if mode == "IMPORT" != image.mode(subject) and not force and any(map(image.versions, affected)):
+    begins_import = mode == "IMPORT" and image.mode(subject) != "IMPORT"
+    if begins_import and not force and any(map(image.versions, affected)):
         raise RegistryError(
             RegistryCode.NOT_PERMITTED, "There are schemas already: add ?force=true to import."
         )

@@ -55,7 +55,7 @@ class LentRegistry(RegistryClient):
         if await self._allowed(operation, [subject]):
             return await self._about(subject, method, path, json, keep_s)
         if operation is AclOperation.WRITE and await self._allowed(AclOperation.READ, [subject]):
-            try:  # a schema that the subject has already changes nothing
+            try:  # without /versions the request only looks the schema up, for which Read is enough
                 return await self._about(subject, method, path.removesuffix("/versions"), json, keep_s)
             except RegistryError as error:
                 if error.status != 404:

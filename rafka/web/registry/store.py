@@ -68,7 +68,7 @@ class RegistryStore:
         if last is not None and await self._load_soon(caller) is None:
             with suppress(RegistryError):
                 records, result = await decide(last)
-                if not records:  # a producer that starts registers a known schema
+                if not records:  # a starting producer registers a known schema, which needs no broker
                     return result
         async with self._state(caller).writing:
             for _ in range(ATTEMPTS_MAX):

@@ -172,7 +172,8 @@ async def _events(reader: _Reader) -> AsyncGenerator[bytes, None]:
 
     try:
         while True:
-            yield event_id() + b"\n"  # without data it sets the place to resume at, and is no event
+            # An id without data is no event. It sets the position at which a reconnecting client resumes.
+            yield event_id() + b"\n"
             due = time.monotonic() + HEARTBEAT_S
             while (left_s := due - time.monotonic()) > 0:
                 records, events = await reader.consumer.poll(left_s, POLL_RECORDS), bytearray()
@@ -196,9 +197,8 @@ async def _reading(call: RestCall, default_start: str) -> AsyncIterator[_Reader]
     chosen = sorted(map(call.partition, call.request.query_params.getlist("partition_id")))
     partitions = [TopicPartition(topic.name, index) for index in chosen or range(len(topic.partitions))]
     offline = offline_partitions(call.metadata)
-    online = [
-        partition for partition in partitions if partition not in offline
-    ] or partitions  # with none, wait for a leader
+    # If no partition has a leader, ask for all of them, which waits for a leader.
+    online = [partition for partition in partitions if partition not in offline] or partitions
     async with call.caller.consumer(_choice(call, "isolation_level")) as consumer:
         ends = await consumer.end_offsets(online)
         reader = _Reader(

@@ -19,7 +19,9 @@ def parse_records(data: bytes, is_batch: bool) -> Any:
     HttpError that says why that is impossible. This takes a second pass, with a parser that keeps the digits.
     """
     try:
-        body, is_compacted, exact = load_json(data, has_unique_names=True), is_large(data), []
+        body = load_json(data, has_unique_names=True)
+        is_compacted = is_large(data)
+        exact = []  # the payloads whose data comes from the second pass
         for index, side, payload in _payloads(body, is_batch=is_batch):
             if str(payload.get("type")).upper() == "JSON":
                 if isinstance(payload["data"], str):

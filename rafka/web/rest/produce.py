@@ -133,7 +133,7 @@ class _ProduceStream:
         try:
             is_complete = False
             async for chunk in until_shutdown(request, request.stream()):
-                is_complete = not chunk
+                is_complete = not chunk  # the stream ends with an empty chunk, unless the server stops first
                 for start in range(0, len(chunk), BYTES_PER_TURN):
                     await self._produce(framer.feed(chunk[start : start + BYTES_PER_TURN]))
                     await asyncio.sleep(0)

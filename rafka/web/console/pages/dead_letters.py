@@ -187,7 +187,7 @@ async def _redrive(page: PageRequest, query: RecordQuery, ranges: Mapping[int, r
     async with page.session.producer() as producer:
         for partition, progress in (await _progress(page, ranges)).items():
             offsets = progress.rest(ranges[partition])
-            # Without the right to commit, nothing is sent.
+            # Commit first, so that a user who may not commit fails before any letter is sent.
             await _store(page, partition, progress.moved(offsets.start))
             async for rows, rest in forward(query.fetch, partition, offsets):
                 records = []
@@ -239,7 +239,9 @@ class _Originals:
                 self._partitions[origin.topic] = len((await self._page.topic(origin.topic)).partitions)
         if origin.partition >= self._partitions[origin.topic]:
             raise PageError(f"The letter at offset {offset} came from {partition}, which no longer exists.")
-        if origin.prefix == SHARE_PREFIX:  # such a letter lacks the record's headers, and may lack all of it
+        if origin.prefix == SHARE_PREFIX:
+            # A share group's letter lacks the record's headers, and may lack its key and value too. So the
+            # original is preferred, unless it differs from the letter's copy.
             is_copy = (key, value) != (None, None)
             original = await self._original(partition, origin.offset)
             if original is not None and (not is_copy or original[:2] == (key, value)):

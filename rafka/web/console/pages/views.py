@@ -29,7 +29,8 @@ async def listing(page: PageRequest) -> Response:
 async def rows(page: PageRequest) -> Response:
     """Show a view's rows. They are masked before they are searched or sorted."""
     name, session = page.text("topic"), page.session
-    records, session.view = session.view, None  # no two requests refresh the same one
+    # Take the rows out of the session, so that two concurrent requests do not refresh the same object.
+    records, session.view = session.view, None
     if records is None or records.topic != name:
         records = LatestRecords(name, VIEW_BYTES_MAX)
     try:

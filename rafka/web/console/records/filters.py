@@ -146,7 +146,8 @@ class _Comparison:
                 self._is_comparable = True
             elif value is not None or not self._other_kind:
                 self._other_kind = _kind(value)
-            if not holds if self._name == "!=" else holds:
+            is_match = not holds if self._name == "!=" else holds
+            if is_match:
                 return True
         return False
 
@@ -260,7 +261,8 @@ def _unquoted(quoted: str) -> str:
 def _search(text: str) -> RecordFilter:
     """Return a filter that finds a text in the key, the value or a header, ignoring case."""
     wanted = text.casefold()
-    compact = re.sub(r"(?<=[:,]) ", "", wanted)  # pages put a space there
+    # Pages show a space after each colon and comma of JSON, which the stored JSON may lack.
+    compact = re.sub(r"(?<=[:,]) ", "", wanted)
 
     def holds(record: ShownRecord) -> bool:
         value = record.value

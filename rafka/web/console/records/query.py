@@ -115,7 +115,8 @@ class RecordQuery:
     def decoder(self, row: RecordRow) -> ContentDecoder:
         """Return a record's decoder. A dead letter and a row of a view also have the masks of their origins."""
         settings = self._page.settings
-        if settings.masks and self.topic.startswith(APPLICATION_PREFIX):  # its rows name no fields
+        if settings.masks and self.topic.startswith(APPLICATION_PREFIX):
+            # The rows in this internal topic have no field names, so no mask could find its field: hide all.
             return self._decoder_with(frozenset([ANY_FIELD]), hidden=SIDES)
         if settings.masks and (lineage := ViewLineage.of(row[2])):
             masks = frozenset().union(*map(settings.masks_of, [self.topic, *lineage.topics]))

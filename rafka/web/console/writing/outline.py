@@ -126,9 +126,8 @@ def _avro_sample(avro_type: "AvroType", within: tuple["AvroType", ...]) -> objec
             return {field.name: _avro_sample(field.type, (*within, avro_type)) for field in avro_type.fields}
         case "union":
             types = [branch for branch in avro_type.branches if branch.kind != "null"]
-            if (branch := next(filter(is_open, types), None)) is None and len(types) < len(
-                avro_type.branches
-            ):
+            is_nullable = len(types) < len(avro_type.branches)
+            if (branch := next(filter(is_open, types), None)) is None and is_nullable:
                 return None
             branch = branch or min(types, key=lambda other: other.kind == "record")
             sample = _avro_sample(branch, within)
