@@ -8,6 +8,7 @@ from rafka.formats.stream import InputError, excerpt
 from rafka.formats.strict_json import is_json, without_space
 
 NUMBER = re.compile(r"(?:\+|(-))?(?=\.?\d)0*(\d*)(?:(\.\d+)|\.)?([eE][+-]?\d+)?", re.ASCII)
+"""A number in a cell. The groups are a minus sign, the digits without leading zeros, the fraction and the exponent."""
 INTEGER = re.compile(r"[+-]?\d+", re.ASCII)
 BOOLEANS = {"true": "true", "yes": "true", "1": "true", "false": "false", "no": "false", "0": "false"}
 
@@ -15,6 +16,7 @@ _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
 def _number(cell: str) -> str | None:
+    """Rewrite a number as valid JSON, such as "+.5" as "0.5"; None if the cell is not a number."""
     matched = NUMBER.fullmatch(cell)
     return matched and f"{matched[1] or ''}{matched[2] or 0}{matched[3] or ''}{matched[4] or ''}"
 

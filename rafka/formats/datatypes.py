@@ -1,20 +1,22 @@
-"""The types of values, from a source to a sink. A type stands beside its values, which are Python's own.
+"""The data types of values on their way from a source connector to a sink.
 
-| kind | its values |
-|---|---|
-| boolean, int8 to int64 | bool, int |
-| float32, float64 | float, or the text "NaN", "Infinity" or "-Infinity" |
-| decimal | what `str` turns into its digits: text, Decimal, int, or a number of the exact JSON reader |
-| string, uuid | str |
-| bytes | bytes |
-| json | JsonText |
-| date, time, timestamp, duration | text in ISO 8601, as `temporal.py` writes it, or Python's class for it |
-| array | list |
-| map, struct | dict, with names of text |
-| union | UnionValue |
+Values are ordinary Python objects, and their `DataType` is passed separately.
 
-None is null. A struct that lacks a field says nothing about it, as in an update of some columns. What a kind cannot
-express, such as the date `infinity` or an array with its own bounds, is the source's own text.
+ | kind | its values |
+ |---|---|
+ | boolean, int8 to int64 | bool, int |
+ | float32, float64 | float, or the text "NaN", "Infinity" or "-Infinity" |
+ | decimal | what `str` turns into its digits: text, Decimal, int, or a number of the exact JSON reader |
+ | string, uuid | str |
+ | bytes | bytes |
+ | json | JsonText |
+ | date, time, timestamp, duration | text in ISO 8601, as `temporal.py` writes it, or Python's class for it |
+ | array | list |
+ | map, struct | dict, with names of text |
+ | union | UnionValue |
+
+None is null. A struct that lacks a field says nothing about it, as in an update of some columns. A value that its
+kind cannot express, such as the date `infinity` or an array with its own bounds, is the source's own text.
 """
 
 from base64 import b64encode
@@ -123,6 +125,7 @@ def type_of_values(values: Sequence[Any]) -> DataType:
         for value_class in set(map(type, values)) - {type(None)}
     }
     if kinds and kinds <= {"int64", "float64", "decimal"}:
+        # A float64 holds integers exactly up to 2**53. Larger ones need a decimal.
         limit = 1 << (53 if "float64" in kinds else 63)
         is_wide = "decimal" in kinds or any(
             type(value) is int and not -limit <= value < limit for value in values

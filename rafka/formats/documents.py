@@ -82,6 +82,7 @@ class Scanner:
         return document
 
     def _parse(self) -> tuple[object, int]:
+        """Parse the value at the current position, reading more input as needed. Return it and its end."""
         while True:
             try:
                 content, end = _decode(self._text, self._at)
@@ -94,6 +95,7 @@ class Scanner:
             except RecursionError as error:
                 raise InputError(self.line, TOO_DEEP) from error
             else:
+                # A number at the end of the text may continue in the next chunk.
                 if not (
                     isinstance(content, JsonText) and NUMBER_REST.match(self._text, end) and self._read()
                 ):

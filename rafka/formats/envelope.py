@@ -72,6 +72,7 @@ def _contents(
     headers: Headers,
     errors: str = "strict",
 ) -> str:
+    """Return the JSON fields for key, value and headers. If any is not UTF-8, its base64 twin is added."""
     try:
         pairs = (
             ", ".join([f"[{_encode(name)}, {_text(data, errors)}]" for name, data in headers])

@@ -35,6 +35,7 @@ class LineFormat(NamedTuple):
                     yield self.entry(number, line)
 
     def _is_record(self, blank: bytes) -> bool:
+        """Whether a line that has only white space still makes a record."""
         if self.separator is not None:
             return self.separator in blank and (self.keeps_blank or self.null is not None)
         return self.keeps_blank or blank == self.null

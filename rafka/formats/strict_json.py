@@ -153,6 +153,7 @@ def json_line(value: Any, plain: Callable[[Any], object] = _no_json) -> str:
     """
     scalar, parts = _SCALARS.get, []
     if isinstance(value, dict):
+        # The standard encoder is faster, and is enough if no member is nested or needs special treatment.
         if _STANDARD.issuperset(map(type, value.values())):
             return _encode(value)
         for name, child in value.items():

@@ -34,6 +34,7 @@ DECLARATION = re.compile(r'"?sep=(.)"?\n')
 UNLIKELY_NAME = re.compile(r"-?\d[\d.,:/ -]*|# .*")
 """A number, a date or a comment: its line may not be the header."""
 ARCHIVES = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")
+"""The first bytes of a zip file (such as .xlsx), of an old Excel workbook, and of a gzip file."""
 
 Quoting = Literal[0, 3]
 """csv.QUOTE_MINIMAL or csv.QUOTE_NONE."""
@@ -122,6 +123,7 @@ class TableFormat(NamedTuple):
         return False
 
     def _layout(self, head: list[bytes]) -> CsvLayout:
+        """Detect the separator and the header line: try each separator on the first lines, and keep the best fit."""
         if head[0].startswith(ARCHIVES):
             raise InputError(1, "this is a workbook or an archive: export or unpack it as CSV")
         first = self.header_line or 1
@@ -246,6 +248,7 @@ def _header_index(rows: list[list[str]]) -> int:
     wide = [index for index, width in enumerate(widths) if width > 1]
     if not wide:
         return 0
+    # The table's usual shape: its number of filled cells, and of all cells. On a tie, later rows win.
     filled = mode(widths[index] for index in reversed(wide))
     length = mode(len(rows[index]) for index in reversed(wide))
     full = next((index for index in wide if widths[index] >= filled and len(rows[index]) >= length), 0)

@@ -9,7 +9,7 @@ from datetime import date
 DAY_S = 86_400
 _EPOCH = date(1970, 1, 1).toordinal()
 _ERA_YEARS, _ERA_DAYS = 400, 146_097
-"""The calendar repeats itself after that long."""
+"""The Gregorian calendar repeats after 400 years, so any year can be mapped into the range of Python's `date`."""
 _DATE = r"([+-]?\d{4,12})-(\d\d)-(\d\d)"
 _TIME = r"(\d\d):([0-5]\d)(?::([0-5]\d)(?:\.(\d{1,12}))?)?(?:Z|([+-])(\d\d)(?::?(\d\d)(?::?(\d\d))?)?)?"
 _DATE_ALONE, _TIME_ALONE = re.compile(_DATE, re.ASCII), re.compile(_TIME, re.ASCII)
@@ -49,6 +49,7 @@ def duration_text(months: int, days: int, ticks: int, digits: int) -> str:
 
 
 def _places(fraction: int, digits: int) -> str:
+    """Return the fraction of a second as a point and digits without trailing zeros; "" for none."""
     return f".{fraction:0{digits}d}".rstrip("0") if fraction else ""
 
 

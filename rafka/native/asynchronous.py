@@ -1,6 +1,11 @@
-"""The client as an asynchronous context manager, the same over asyncio and over trio.
+"""The client of Rafka's native protocol as an asynchronous context manager, the same over asyncio and over trio.
 
-All waiting happens in a driver, which `rafka.native.aio` and `rafka.native.on_trio` supply.
+The logic is in a state machine without I/O (`machine`). All waiting happens in a driver, which `rafka.native.aio`
+and `rafka.native.on_trio` supply.
+
+A position is an offset, optionally with the hash of the record before it. `credit` limits how many records a broker
+may push ahead of the application. A "receipt" is a signed proof that a record is in its partition's hash tree,
+whose signed root is the "head".
 """
 
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -44,6 +49,7 @@ class _Calls:
         self._count = 0
 
     def do(self, call: Callable[[NativeMachine], T]) -> T:
+        """Call the machine at the current time, and let the driver perform what the call has started."""
         try:
             return call(self.machine.at(self.driver.now()))
         finally:

@@ -1,6 +1,12 @@
-"""The client without an event loop: its methods block, and may be called from any thread.
+"""The client of Rafka's native protocol without an event loop: its methods block, and may be called from any
+thread.
 
-One thread, `rafka.client.drivers.thread`, owns the connections, and a lock guards the machine.
+The logic is in a state machine without I/O (`machine`), which a lock guards. One thread,
+`rafka.client.drivers.thread`, owns the connections.
+
+A position is an offset, optionally with the hash of the record before it. `credit` limits how many records a broker
+may push ahead of the application. A "receipt" is a signed proof that a record is in its partition's hash tree,
+whose signed root is the "head".
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -44,6 +50,7 @@ class _Calls:
         self.driver = ThreadDriver(machine, clock)
 
     def do(self, call: Callable[[NativeMachine], T]) -> T:
+        """Call the machine at the current time, and let the driver perform what the call has started."""
         with self.driver.lock:
             try:
                 return call(self.machine.at(self.driver.now()))

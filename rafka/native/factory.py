@@ -1,4 +1,4 @@
-"""The constructor of the machine from keyword settings."""
+"""Builds the native client's state machine from the keyword arguments of a `Client`."""
 
 from collections.abc import Mapping, Sequence
 

@@ -61,6 +61,7 @@ class DirectoryStore:
                     file.seek(position)
                     return file.read(length)
             except FileNotFoundError:
+                # A missing root is a failure of the store, and must not look like a missing object.
                 self._root.stat()
                 raise StoreRequestError(StoreFailure.NOT_FOUND, "there is no such object") from None
 
@@ -84,6 +85,7 @@ class DirectoryStore:
             return list(islice(self._walk(f"{folder}/" if folder else "", after), count))
 
     def _walk(self, prefix: str, after: str) -> Iterator[Entry]:
+        """Yield the objects below `prefix` whose names sort after `after`, in order, and remove abandoned drafts."""
         try:
             with os.scandir(self._root / prefix) as scan:
                 children = list(scan)

@@ -74,6 +74,8 @@ def put_topics(page: Page, node: Node, labels: TopicLabels) -> CpuSteps[None]:
     page.one(of.OFFLINE, offline + node.control.partition.log.is_offline)
     page.one(of.UNNAMED, labels.others)
 
+    # Topics beyond the limit of labels are summed under the label OTHER, together with such topics that were
+    # deleted.
     shown: dict[str, Traffic] = {}
     sized: dict[str, TopicNumbers] = {}
     if labels.others or labels.gone.batch_bytes.total or labels.gone.fetched_bytes:

@@ -42,10 +42,16 @@ HEADERS_MAX: Final = 1000
 OPEN_MAX: Final = 256
 """The most traced requests without a response."""
 MARKS_MAX: Final = 256
+"""The most changes of offsets that are kept for one batch. Further changes overwrite one last entry."""
 _SAMPLED: Final = re.compile(
     rb"\x16traceparent\x6e00-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-[0-9a-f][13579bdf]"
 )
+"""A `traceparent` record header with the sampled flag set. The groups are the trace id and the parent span id.
+
+The bytes 0x16 and 0x6e are the varint lengths of the header's name and of its value.
+"""
 _UNTRUSTED: Final = (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+"""The errors for which no spans are exported, because the client was not allowed to write."""
 
 
 class TimedStep(NamedTuple):

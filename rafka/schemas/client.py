@@ -237,6 +237,7 @@ class RegistryClient:
         return bytes(content)
 
     def _refusal(self, status: int, content: bytes) -> RegistryError:
+        """Convert an error response. The registry's own code is kept if it matches the HTTP status."""
         if status == 401:
             return self._failure("refuses the login: check the user and password, or the token")
         with suppress(ValueError):

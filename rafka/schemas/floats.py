@@ -6,6 +6,7 @@ from struct import Struct
 FLOAT32 = Struct("<f")
 NOT_FINITE = ("NaN", "Infinity", "-Infinity")
 _NORMAL_MIN = 2.0**-126
+"""The smallest normal 32-bit float. Smaller ones have fewer significant digits."""
 
 
 def json_of_double(number: float) -> float | str:
@@ -20,6 +21,7 @@ def json_of_float(number: float) -> float | str:
     if math.isfinite(number):
         for digits in range(6 if abs(number) >= _NORMAL_MIN else 2, 10):
             short = float(f"{number:.{digits}g}")
+            # From this bound on, a number rounds to infinity in 32 bits, and `pack` would raise OverflowError.
             if abs(short) < 2**128 - 2**103 and FLOAT32.unpack(FLOAT32.pack(short))[0] == number:
                 return short
     return json_of_double(number)

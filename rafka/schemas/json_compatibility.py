@@ -18,6 +18,7 @@ from rafka.schemas.json_node import ALL_TYPES, JsonNode
 PROBLEMS_MAX = 20
 _TYPES = {type(None): "null", bool: "boolean", str: "string", list: "array", dict: "object"}
 _SIZES = {"string": "Length", "array": "Items", "object": "Properties"}
+"""For each type that has size limits, the suffix of its keywords, as in minLength and maxItems."""
 
 
 class JsonComparison:
@@ -51,6 +52,11 @@ class JsonComparison:
         return problems
 
     def _compare(self, writer: JsonNode, reader: JsonNode, path: str, types: frozenset[str]) -> Iterator[str]:
+        """Yield the problems of one pair of schemas.
+
+        A schema is a conjunction of parts (`$ref` and `allOf`). Each part of the reader must be implied by some
+        part of the writer. If the writer lists its values, each of them is simply validated against the reader.
+        """
         parts = list(writer.conjuncts(set()))
         types = types.intersection(*(part.types() for part in parts))
         if not types:
@@ -101,6 +107,7 @@ class JsonComparison:
     def _keywords(
         self, writer: JsonNode, reader: JsonNode, path: str, types: frozenset[str]
     ) -> Iterator[str]:
+        """Yield the problems in the keywords of one part of the writer and one of the reader, apart from unions."""
         if reader.schema is False:
             yield f"{path}: the writer allows this, and the reader does not"
         elif lacking := types - reader.types():
@@ -124,6 +131,9 @@ class JsonComparison:
     def _conditions(
         self, writer: JsonNode, reader: JsonNode, path: str, types: frozenset[str]
     ) -> Iterator[str]:
+        """Compare `not` and `if`. For `not` the roles are reversed: the writer must exclude all that the reader
+        does.
+        """
         excluded = writer.at(writer.get("not", False))
         if reader.get("not") is not None and self.problems(reader.child("not"), excluded, path, types):
             yield _stricter(path, "not")
@@ -180,6 +190,7 @@ class JsonComparison:
         yield from self.problems(writer.child(key), reader.child(key), f"{path}/{key}", frozenset(["string"]))
 
     def _requirements(self, writer: JsonNode, reader: JsonNode, path: str) -> Iterator[str]:
+        """Compare `required`, and the keywords by which the presence of one property requires more."""
         required = set(writer.get("required", ()))
         for name in reader.get("required", ()):
             if name not in required and reader.property_schemas(name)[0].get("default", ...) is ...:
@@ -206,6 +217,7 @@ def _best(attempts: Iterable[Iterable[str]]) -> list[str]:
 
 
 def _sizes(writer: JsonNode, reader: JsonNode, path: str, noun: str, least: int = 0) -> Iterator[str]:
+    """Compare the keywords `max<noun>` and `min<noun>`. `least` is the default of the minimum."""
     if reader.get(f"max{noun}", inf) < writer.get(f"max{noun}", inf):
         yield _stricter(path, f"max{noun}")
     if reader.get(f"min{noun}", least) > writer.get(f"min{noun}", least):

@@ -10,10 +10,17 @@ from itertools import groupby
 from typing import Any, Self
 
 _BY_NAME = ("properties", "patternProperties", "definitions", "$defs", "dependencies", "dependentSchemas")
+"""The keywords whose value maps names to subschemas."""
 _DATA = ("const", "enum", "default", "examples")
+"""The keywords whose value is data, and not a schema."""
 _PART = re.compile(
     r"\\([pP])(?:\{([^}]*)\}|(\w))|\\k<(\w+)>|\\u\{(\w+)\}|\\.|\(\?<(?=\w)|\[\^?|\]", re.DOTALL
 )
+"""A part of a pattern that may need translating.
+
+Groups 1 to 3 are the letter and the name of a Unicode property, group 4 is a named backreference, and group 5 a
+code point in braces. Other escapes, the starts of named groups and square brackets match without a group.
+"""
 _RESPELLED = {"(?<": "(?P<", r"\z": r"\Z", r"\h": r"[ \t]", r"\e": r"\x1b"}
 _CATEGORIES = {
     "Letter": "L",
@@ -129,6 +136,7 @@ def _spans(name: str, *, is_negated: bool) -> str:
 
 @cache
 def _by_category() -> dict[str, list[tuple[int, int]]]:
+    """Return the ranges of code points in each Unicode general category, each as its first and its last."""
     spans, start = defaultdict(list), 0
     for category, run in groupby(map(unicodedata.category, map(chr, range(sys.maxunicode + 1)))):
         size = len(list(run))

@@ -35,6 +35,7 @@ class JsonSchema:
         root = resource_of(document, draft)
         named = {name: resource_of(_usable(text), draft) for name, text in source.dependencies}
         # A name is the text of a `$ref`, so it is relative to the schema that has the reference.
+        # So register each referenced schema under every base URI against which its name may be resolved.
         ids = ["", *(resource.id() or "" for resource in (root, *named.values()))]
         bases = dict.fromkeys(
             urljoin(base, "_") for base in (*ids, *(urljoin(ids[1], name) for name in named))
@@ -146,6 +147,7 @@ def _digits(value: Any) -> Any:
 
 
 def _check_references(root: JsonNode) -> None:
+    """Raise ValueError if any `$ref` that can be reached from the schema does not resolve."""
     pending, seen = [root], set()
     while pending:
         node = pending.pop()

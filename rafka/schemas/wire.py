@@ -10,6 +10,7 @@ from rafka.schemas.source import PROTOBUF
 
 ID_HEADERS = {"key": "__key_schema_id", "value": "__value_schema_id"}
 _GUID_END = 17
+"""The length of the prefix for a GUID: the version byte 1, and the GUID's 16 bytes."""
 
 
 class SchemaData(NamedTuple):

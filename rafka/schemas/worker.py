@@ -99,6 +99,7 @@ def _shared() -> _LoopState:
 
 
 def _limited(cpu_s: float, operation: Callable[..., T], arguments: tuple[object, ...]) -> T:
+    """Run in the worker process: set the limits on memory and CPU time, and call the operation."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the server ends its workers
     if sys.platform != "win32":
         import resource

@@ -1,6 +1,7 @@
-"""The serde that encrypts chosen fields of a value with the keys of `person_keys.py`.
+"""The serde that encrypts chosen fields of a value with the key of the person whom the value is about.
 
-A field's name may be a path: `address.street` is the field `street` of the object `address`.
+`person_keys.py` stores the keys. Deleting a person's key makes these fields read as null. A field's name may be a
+path: `address.street` is the field `street` of the object `address`.
 """
 
 from collections.abc import Callable
@@ -31,6 +32,9 @@ def _holder(fields: Any, name: str) -> tuple[dict[str, Any], str]:
 
 
 def _encrypted(keys: _Cipher, person: str, names: list[str], value: Any) -> Any:
+    """Return a copy of a value as plain JSON, with the fields `names` encrypted for the person in the field
+    `person`.
+    """
     fields, name = JSON.decode(JSON.encode(value)), person
     try:
         holder, last = _holder(fields, person)
@@ -47,6 +51,9 @@ def _encrypted(keys: _Cipher, person: str, names: list[str], value: Any) -> Any:
 
 
 def _decrypted(keys: _Cipher, names: list[str], fields: Any) -> Any:
+    """Decrypt the fields `names` in place. A field whose key was deleted becomes null, and is listed in
+    ERASED_FIELDS.
+    """
     for name in reversed(names):
         try:
             holder, last = _holder(fields, name)

@@ -231,6 +231,9 @@ class PersonKeys:
         )
 
     def _key(self, key_id: bytes) -> bytes | None:
+        """Return the key with this id, or None if it was deleted. The topic is read first if the cache may be
+        stale.
+        """
         with self._lock:
             is_new = key_id not in self._keys and key_id not in self._forgotten
             if is_new or time.monotonic() > self._read_at + FRESH_S:
@@ -248,6 +251,7 @@ class PersonKeys:
             self._ids.pop(entry[KEY_BYTES:].decode(errors="surrogatepass"), None)
 
     def _wrapped(self, key_id: bytes, entry: bytes) -> bytes:
+        """Encrypt a key and its person's name with the newest master key, as the value of a record."""
         nonce = self._random(_NONCE_BYTES)
         return nonce + self._masters[0].encrypt(nonce, entry, key_id)
 
@@ -258,6 +262,7 @@ class PersonKeys:
         raise PersonKeysError(f"none of the master keys opens the key {key_id.hex()} in {self.topic}")
 
     def _read(self, *, may_create: bool = False) -> None:
+        """Apply the topic's new records to the cached keys. With `may_create`, a missing topic is created."""
         began = time.monotonic()
         if began > self._read_at + STALE_S:
             self.close()

@@ -106,10 +106,12 @@ NAMED_FORMATS: dict[str, Serde[Any]] = {serde.name: serde for serde in (BYTES, T
 
 
 def _is_foreign(kind: type) -> bool:
+    """Whether msgspec does not know how to decode a class."""
     return isinstance(msgspec.inspect.type_info(kind), msgspec.inspect.CustomType)
 
 
 def _installed(name: str) -> Serde[Any]:
+    """Return the serde that a plug-in provides under this name. Raises ValueError."""
     from rafka.plugins import PluginError, load_plugin, plugin_names
 
     try:

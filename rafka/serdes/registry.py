@@ -66,6 +66,7 @@ class SchemaRegistry:
         return self._serde(SchemaSource(JSON, _text(schema)), None, record)
 
     def _serde(self, declared: SchemaSource | None, message: str | None, record: type | None) -> Serde[Any]:
+        """Build a serde. `declared` is the user's schema, or None to write with the latest schema of the subject."""
         try:
             write = declared and writer_of(declared, message)
         except Exception as error:  # on malformed input the libraries raise errors of every kind

@@ -65,6 +65,7 @@ class Element(NamedTuple):
             if byte < 0x80:
                 arcs.append(arc)
                 arc = 0
+        # The first number encodes the first two arcs, as 40 * first + second.
         joined, *rest = arcs
         first = min(joined // 40, 2)
         return ".".join(map(str, (first, joined - 40 * first, *rest)))
@@ -85,6 +86,11 @@ def elements(data: bytes) -> list[Element]:
 
 
 def _element_at(data: bytes, position: int, depth: int) -> Element:
+    """Read the element at a position.
+
+    After the tag comes a length byte. Below 0x80 it is the length itself, 0x80 means that two zero bytes end the
+    content, and 0x80 + N means that the length follows in N bytes.
+    """
     tag, size = data[position : position + 2]
     start = end = position + 2
     if size == _INDEFINITE:

@@ -104,6 +104,7 @@ def _extensions(certificate: Certificate, oid: str) -> Iterator[Element]:
 
 
 def _seconds(time: Element) -> float:
+    """Convert an ASN.1 time to seconds since the epoch. A UTCTime has a year of two digits, for 1950 to 2049."""
     digits = time.content.decode("ascii")
     if time.tag == _UTC_TIME:
         digits = ("19" if digits >= "50" else "20") + digits

@@ -43,6 +43,7 @@ def _attribute(attribute: Element) -> str:
     if keyword is None or text is None:
         return f"{keyword or kind.oid}=#{content.encoded.hex()}"
     text = re.sub(r'[,=+<>#;"\\]', r"\\\g<0>", text).replace("\0", r"\00")
+    # Leading and trailing spaces are escaped too.
     start, end = len(text) - len(text.lstrip(" \r")), len(text.rstrip(" \r"))
     return f"{keyword}=" + "".join(
         character if start <= index < end else f"\\{character}" for index, character in enumerate(text)

@@ -17,7 +17,9 @@ from cryptography.hazmat.primitives.padding import PKCS7
 from rafka.tls.asn1 import SEQUENCE, Element, first_element
 
 _PLAIN: Final = "1.2.840.113549.1.7.1"
+"""The object identifier of a section that is not encrypted (`data` in PKCS#7)."""
 _KEY_BAGS: Final = ("1.2.840.113549.1.12.10.1.1", "1.2.840.113549.1.12.10.1.2")
+"""The object identifiers of keyBag and pkcs8ShroudedKeyBag."""
 _CERTIFICATE_BAG: Final = "1.2.840.113549.1.12.10.1.3"
 _ENTRY_MARKS: Final = ("1.2.840.113549.1.9.21", "2.16.840.1.113894.746875.1.1")
 """The attributes of a key's own certificate (localKeyId) and of a trusted entry (Java's trustedKeyUsage)."""
@@ -27,7 +29,9 @@ _DIGESTS: Final = {
     f"1.2.840.113549.2.{arc}": name
     for arc, name in enumerate(("sha1", "sha224", "sha256", "sha384", "sha512"), 7)
 }
+"""The hash function for each object identifier of an HMAC that PBKDF2 may use."""
 _AES_KEY_BYTES: Final = {f"2.16.840.1.101.3.4.1.{arc}": size for arc, size in ((2, 16), (22, 24), (42, 32))}
+"""The key length for each object identifier of AES in CBC mode."""
 
 
 def key_count(data: bytes) -> int:
@@ -57,6 +61,7 @@ def _typed(pair: Element) -> tuple[str, Element]:
 
 
 def _sections(data: bytes) -> list[tuple[str, Element]]:
+    """Return the type and the content of each section of the file (its AuthenticatedSafe). A section holds bags."""
     _, content, *_ = first_element(data).parts
     return list(map(_typed, first_element(_typed(content)[1].octets).parts))
 
@@ -73,6 +78,7 @@ def _bags(section: bytes) -> Iterator[tuple[str, Element, list[str]]]:
 
 
 def _decrypted(section: Element, password: bytes) -> bytes | None:
+    """Decrypt a section. Return None unless its scheme is PBES2 with PBKDF2 and AES."""
     _, info, *_ = section.parts
     _, algorithm, content = info.parts
     scheme, parameters = algorithm.parts

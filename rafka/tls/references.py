@@ -41,8 +41,10 @@ def _is_free_text(setting: Setting) -> bool:
 
 
 def exposed_secrets(settings: Mapping[str, str], found: Mapping[str, str]) -> Iterator[str]:
-    """Yield a warning for each setting that is recorded in plain text, but refers to a key that is named like a
-    secret.
+    """Yield a warning for each setting that is no password, but refers to a key that is named like a secret.
+
+    A flight recording (the broker's log of its inputs, for replay) would hold such a value in plain text.
+    `settings` has the references, and `found` the resolved values.
     """
     for name, text in found.items():
         setting = setting_of(name)

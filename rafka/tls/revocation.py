@@ -24,7 +24,7 @@ from rafka.tls.stores import StoreContent, pem_contents
 _DER: Final = 2
 """`_ssl.ENCODING_DER`."""
 _OID_TAG: Final = b"\x06"
-"""Every list in DER has this byte, and no text has it."""
+"""The ASN.1 tag of an object identifier. Every list in DER contains this byte, and no PEM text does."""
 
 
 class CertificateId(NamedTuple):
@@ -98,12 +98,14 @@ class RevocationLists:
             why = f"is from {self.lists[0].authority}, which is no authority of the trust store or the key store"
             raise store.error(why, "name another list, or add that certificate to the trust store")
         self._names = {authority.name for authority in authorities}
+        # The authorities that were trusted earlier, and are not now. Their old lists need not be kept.
         self._retired: set[str] = set() if old is None else (old._retired | old._names) - self._names  # noqa: SLF001
         self.kept = [] if old is None else self._missing_from(old)
         applied = sorted([*self.lists, *self.kept], key=lambda crl: crl.version)
         self._revoked = frozenset[CertificateId]().union(*(crl.revoked for crl in applied))
         self._applied = applied
         self._newest = {(crl.issuer, crl.scope): crl for crl in applied}
+        # The names of the authorities all of whose certificates are revoked.
         self._withdrawn = self._names - {
             authority.name for authority in authorities if id_of(authority) not in self._revoked
         }

@@ -33,7 +33,7 @@ def server_trust_of(
 ) -> ServerTrust:
     """Examine a listener's stores, by default as they are on disk. Raises ConfigError.
 
-    others: further certificates that may be its issuers.
+    `others` are further certificates that may be the issuers of the listener's certificate.
     """
     stores = read_stores(properties) if stores is None else stores
     entry = key_entry_of(stores, properties)

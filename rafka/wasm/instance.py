@@ -1,7 +1,9 @@
 """One running instance of a WebAssembly module.
 
 The module owns its main loop, so it runs in a thread. That thread and the caller take turns, and only one of them
-is ever awake. The caller puts a stride (a group of records) into shared memory, and calls `resume`.
+is ever awake. The caller puts a stride (a group of records) into shared memory, and calls `resume`. The "adapter"
+is a small Wasm module that implements the user's module's imports on that memory. "Fuel" is wasmtime's count of
+instructions.
 """
 
 import re
@@ -29,6 +31,7 @@ from rafka.wasm.module import WasmModule, compiled_adapter, first_cause, shared_
 from rafka.wasm.settings import WasmSettings
 
 START_FUEL = 1_000_000_000
+"""The least fuel for the module's start-up, before it asks for records."""
 TOPIC_OPTION = b"\x01"
 _CALLBACKS = threading.RLock()
 """wasmtime keeps the Python functions of all stores in one list, without a lock."""
@@ -48,6 +51,7 @@ class WasmInstance:
         """Why the instance has ended, or "" while it runs. An ended instance can only be read and closed."""
         self.fuel_used = 0
         self._is_closing = False
+        # Each lock is used as a signal: one side waits by acquiring it, and the other side releases it.
         self._module_turn, self._caller_turn = threading.Lock(), threading.Lock()
         self._module_turn.acquire()
         self._caller_turn.acquire()
@@ -65,6 +69,7 @@ class WasmInstance:
 
     def resume(self) -> None:
         """Let the module work on the stride that is in place, until it asks for the next or fails."""
+        # Reset the adapter's counters.
         self.put(layout.TAKEN, bytes(layout.FAULT - layout.TAKEN))
         self._module_turn.release()
         self._caller_turn.acquire()

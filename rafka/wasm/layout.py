@@ -37,6 +37,7 @@ OUT_HASHES: Final = OUT_OUTPUTS + 4 * WRITES_MAX
 IN_DATA: Final = OUT_HASHES + 4 * WRITES_MAX
 OUT_DATA: Final = IN_DATA + DATA_MAX
 PAGES: Final = (OUT_DATA + DATA_MAX >> 16) + 1
+"""The size of the memory, in Wasm's pages of 64 KiB."""
 
 # The values of FAULT, before the adapter traps.
 MALFORMED, UNKNOWN_OUTPUT, TOO_MUCH, NO_RECORD, EXITED = range(1, 6)

@@ -142,6 +142,8 @@ class WasmSandbox:
             self.close()
             raise
         self._log.take(instance)
+        # The next stride must not grow too fast, and should fit the fuel and STRIDE_BYTES of results at this
+        # stride's rates.
         self._stride = max(
             1,
             min(
@@ -157,6 +159,7 @@ class WasmSandbox:
 
 
 def _results(instance: WasmInstance, taken: int) -> WasmResults:
+    """Read from shared memory the results of the first `taken` input records."""
     shared = instance.shared
     sources = unpack_from(f"<{instance.number(layout.WRITES)}i", shared, layout.OUT_SOURCES)
     column = f"<{(count := bisect_left(sources, taken))}i"

@@ -13,6 +13,7 @@ TOKEN = re.compile(
     r'''"""(?:[^"\\]|\\.|"(?!""))*"{3,5}|'{3}.*?'{3,5}|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*'|#[^\n]*|[][{}\n]''',
     re.DOTALL,
 )
+"""The tokens that decide where a statement ends: strings of all four kinds, comments, brackets and line ends."""
 SYNTAX_ERROR = re.compile(r"(.*) \(at (?:line (\d+), column \d+|end of document)\)", re.DOTALL)
 SYNTAX_HINTS = {
     "Invalid value": '; text needs "straight quotes", and true and false are in lower case',
@@ -65,6 +66,7 @@ def line_of(text: str, path: tuple[str | int, ...]) -> int:
 
 @lru_cache(maxsize=1)
 def _lines(text: str) -> dict[tuple[str | int, ...], int]:
+    """Return the line of each table and key, by its path. A top-level array of tables has the index in its paths."""
     lines: dict[tuple[str | int, ...], int] = {}
     arrays = Counter[str]()
     table: tuple[str | int, ...] = ()

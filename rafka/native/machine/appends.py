@@ -139,6 +139,9 @@ class PartitionAppends:
         self._task.wake()
 
     def _run(self) -> Procedure[None]:
+        """Handle responses and timeouts, and send what may be sent. Then sleep until a deadline, a retry or a
+        wake-up.
+        """
         while True:
             self._judge()
             self._expire()
@@ -153,6 +156,7 @@ class PartitionAppends:
     # ---- sending -------------------------------------------------------------------------------------
 
     def _repeat(self) -> None:
+        """Send again the batches of the window whose attempts were cancelled."""
         for batch in self._window:
             if batch.call is None:
                 self._send(batch)
@@ -161,6 +165,7 @@ class PartitionAppends:
         while self._waiting and len(self._window) < (WINDOW if self._is_known else 1):
             if self._is_spent and (self._window or not self._renew_producer()):
                 return
+            # The window's connection has ended. Its batches must be sent again before any new one.
             if self._window and self._attempts.connection.error is not None:
                 return
             orders = self._next_orders()
@@ -275,6 +280,7 @@ class PartitionAppends:
         self._waiting.extendleft(reversed(orders))
 
     def _acknowledge(self, batch: _Batch, call: NativeCall) -> None:
+        """Give each order of a stored batch its offsets, and the time and hash of its last record."""
         final_record = batch.orders[-1].records[-1]
         try:
             first, time, stated_hash = self._checked(batch, call)

@@ -230,6 +230,7 @@ class NativeMachine:
         return follower
 
     def _enrol(self, signal: ReaderSignal) -> None:
+        """Keep a reader's signal so that `abandon` can end the reader, and drop those of readers that have ended."""
         self._signals = [existing for existing in self._signals if existing.error is None] + [signal]
 
     def _run(self, procedure: Procedure[T]) -> Pending[T]:

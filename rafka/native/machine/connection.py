@@ -198,6 +198,7 @@ class NativeLink:
         return b""
 
     def _on_untagged(self, response: BrokerResponse) -> None:
+        """Handle a response that belongs to no open command: a SASL challenge, a goodbye, an error or the greeting."""
         if response.tag == "+" and self._mechanism is not None:
             self._queue(b64encode(self._mechanism.respond(_decoded(response.text)) or b"") + b"\r\n")
         elif response.tag == "*" and response.name == "BYE":
@@ -214,6 +215,7 @@ class NativeLink:
         if response.name == "NO":
             code, *details = map(text_in, response.items or ["CANNOT"])
             if code.upper() == "CONFLICT":
+                # Check that `Conflict.end` will be able to read the offset.
                 number_in(leading(response, 2)[1])
             if code.upper() == "AUTHENTICATIONFAILED" and self._settings.security is not None:
                 raise _login_failed(f"{response.text}; {self._settings.security.advice}")  # before the BYE

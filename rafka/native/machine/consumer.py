@@ -96,6 +96,7 @@ class GroupConsumer:
         return self._enlist(task)
 
     def _enlist(self, task: ProcedureTask[None]) -> Pending[None]:
+        """Let a task wait for the due positions to be stored, and return its result."""
         self._waiting.append(task)
         self._keeper.wake()
         return task.pending
@@ -122,6 +123,7 @@ class GroupConsumer:
             self._processed.setdefault(feed.place, feed.position)
 
     def _on_lost(self) -> None:
+        """Forget all partitions and positions, because the membership has ended."""
         for partition in list(self.inbox.feeds):
             self.inbox.remove(partition)
         self._has_lost |= bool(self._taken or self._processed or self._due)
@@ -140,6 +142,8 @@ class GroupConsumer:
     def _store_and_confirm(self) -> Procedure[None]:
         store_at = self._scheduler.after(STORE_MS)
         while True:
+            # A new assignment is confirmed only when the application has finished the records of revoked
+            # partitions.
             may_confirm = self._assignment is not None and self._revoked.isdisjoint(self._taken)
             if self._auto_store and (self._scheduler.now.mono >= store_at or (may_confirm and self._revoked)):
                 self._make_due()
@@ -157,6 +161,7 @@ class GroupConsumer:
         self._processed.clear()
 
     def _send_due(self) -> Procedure[None]:
+        """Send a STORE for each due position. A position stays due after a transient error."""
         join, group = self._join.call, string_of(self._group)
         if join is None:
             self._on_lost()

@@ -82,6 +82,7 @@ def encode_record(given: Appendable, wall_ms: int) -> RecordText:
             [b"%b %b" % (_literal(name.encode()), _literal(header_value)) for name, header_value in headers]
         )
         parts.append(b" HEADERS (%b)" % listed)
+    # The list itself, and two items for each of TIME, VALUE, KEY and HEADERS that is present, and for each header.
     items = 1 + 2 * (len(parts) + 1 + len(headers))
     return RecordText(time, key, content, headers, b"".join([*parts, b")"]), items)
 

@@ -198,6 +198,7 @@ class RecordInbox:
             self._router.close_lane((self, lane), error)
 
     def _read(self, feed: IdleFeed, start: Procedure[Position | None]) -> Procedure[None]:
+        """Keep an IDLE command running for a feed. After each failure, send it again from the position reached."""
         feed.position = yield from start
         while True:
             if feed.share_group is not None:

@@ -20,10 +20,12 @@ _ATOM: Final = rb"[!#-'*-Z^-z|~]++"
 _TOKEN: Final = re.compile(
     rb' ?(?:(%s(?: %s)*+)|"((?:[^"\\]++|\\["\\])*+)"|\{([0-9]{1,19})\}\Z|([()\]]))' % (_ATOM, _ATOM)
 )
+"""One token. The groups are a run of atoms, a quoted string, the length of a literal, and a bracket."""
 _ESCAPE: Final = re.compile(rb"\\(.)")
 _START: Final = re.compile(
     rb"\* ((?i:OK|BAD|BYE))(?: |\Z)|\* ([\w.-]+) ([A-Za-z]+)|([\w.-]+) ((?i:OK|NO|BAD))(?: |\Z)|\+ ?"
 )
+"""The start of a line: a notice, a data line with its tag and name, a completion with its tag, or a continuation."""
 _ATOMS, _QUOTED, _LITERAL, _BRACKET = 1, 2, 3, 4
 
 

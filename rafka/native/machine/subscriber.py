@@ -19,6 +19,7 @@ class TopicSubscriber:
     def __init__(
         self, router: NativeRouter, topic: str, partition: int | None, start: ReadingStart, credit: int
     ) -> None:
+        # Validate the arguments now, so that a mistake raises ValueError in the application's call.
         topic_of(topic)
         if partition is not None:
             whole(partition, "partition")

@@ -130,6 +130,9 @@ class NativeWriter:
     # ---- partitions ----------------------------------------------------------------------------------
 
     def _place(self, name: str, order: AppendOrder, partition: int | None) -> None:
+        """Choose an order's partition and queue it there. While the partition count is unknown, orders wait in
+        sequence.
+        """
         topic = self._topics[name]
         if partition is None and topic.counting is None and topic.counted_until <= self._scheduler.now.mono:
             counting = partition_count(self._router, name)

@@ -11,6 +11,7 @@ PROMOTIONS = {
     "string": ("bytes",),
     "bytes": ("string",),
 }
+"""For each type of a writer, the other types as which a reader may read it."""
 
 
 def is_match(reader: AvroType, writer: AvroType) -> bool:
@@ -44,6 +45,7 @@ class AvroComparison:
         self._known: dict[tuple[AvroType, AvroType], list[str]] = {}
 
     def problems(self, reader: AvroType, writer: AvroType, path: str) -> list[str]:
+        """Return the reasons why `reader` cannot read all values of `writer`. `path` names the value in messages."""
         if (reader, writer) not in self._known:
             self._known[reader, writer] = []  # ends a recursion
             self._known[reader, writer] = list(dict.fromkeys(self._compare(reader, writer, path)))
@@ -68,6 +70,7 @@ class AvroComparison:
             yield from self._definitions(reader, writer, path)
 
     def _definitions(self, reader: AvroType, writer: AvroType, path: str) -> Iterator[str]:
+        """Compare two named types of one kind: the size of a fixed, the symbols of an enum, or a record's fields."""
         if reader.size != writer.size:
             yield f"{path}: the writer has {writer.size} bytes, and the reader {reader.size} (FIXED_SIZE_MISMATCH)"
         if (lacking := set(writer.symbols) - set(reader.symbols)) and reader.props.get("default") is None:

@@ -25,6 +25,7 @@ _DECIMAL_BYTES_MAX = 64 << 10
 _DURATION = Struct("<III")
 _OFFSET = re.compile(r":\d\d(\.\d+)?(Z|[+-][\d:]+)$")
 _BELOW_MICROS = re.compile(r"[.,]\d{6}0*[1-9]")
+"""Matches a time whose fraction of a second is finer than microseconds."""
 
 
 class LogicalType(NamedTuple):
@@ -40,6 +41,7 @@ class LogicalType(NamedTuple):
 
 def logical_type(one: AvroType) -> LogicalType | None:
     """Return the conversions of a type; None unless it has a known and valid logical type."""
+    # "timestamp-millis" gives the name "timestamp" and the unit "millis". "date" gives "" and "date".
     name, _, unit = str(one.props.get("logicalType")).rpartition("-")
     match one.kind, name, unit:
         case "bytes" | "fixed", "", "decimal":
@@ -82,6 +84,7 @@ def _decimal(scale: int, raw: bytes) -> Decimal:
 
 
 def _unscaled(avro_type: AvroType, precision: int, scale: int, value: object) -> object:
+    """Encode a decimal as Avro stores it: the number times 10**scale, in big-endian two's complement."""
     if isinstance(value, bool) or not isinstance(value, str | int | float | Decimal):
         return value
     if not (number := Decimal(str(value))).is_finite():
@@ -106,6 +109,7 @@ def _uuid_text(value: object) -> object:
 
 
 def _uuid_bytes(value: object) -> object:
+    # A string of 16 characters is the JSON form of the 16 bytes themselves.
     is_text = isinstance(value, str) and len(value) != 16
     return UUID(str(value)).bytes if is_text or isinstance(value, UUID) else value
 

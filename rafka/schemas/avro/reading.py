@@ -43,6 +43,7 @@ class AvroReaders:
         self._compiled: dict[tuple[AvroType, AvroType], AvroRead] = {}
 
     def of(self, writer: AvroType, reader: AvroType) -> AvroRead:
+        """Return the function that reads data of the type `writer` as a value of the type `reader`."""
         if (writer, reader) not in self._compiled:
             self._compiled[writer, reader] = self._resolved(writer, reader)
         return self._compiled[writer, reader]
@@ -78,6 +79,9 @@ class AvroReaders:
         return read(data, position)
 
     def _scalar(self, writer: AvroType, reader: AvroType) -> AvroRead:
+        """Return the function for a primitive or fixed type, with the conversions that its logical type and the
+        style need.
+        """
         is_json = self._style in ("json", "named")
         read = _SCALARS.get(writer.kind) or partial(_read_fixed, writer.size)
         plain: Callable[[Any], object] | None = None
@@ -111,6 +115,10 @@ class AvroReaders:
         return read
 
     def _resolved_record(self, writer: AvroType, reader: AvroType) -> AvroRead:
+        """Return the function for a record whose reader's type differs from the writer's.
+
+        A field that the reader lacks is read and dropped, and a field that the writer lacks gets its default.
+        """
         names = [field.name for field in reader.fields]
         steps: list[tuple[str | None, AvroRead]] = []
 
@@ -167,7 +175,11 @@ class AvroReaders:
         return partial(_read_union, reads)
 
     def _named(self, union: AvroType, index: int, is_choice: bool, value: Any) -> Any:
-        """Wrap a union's value as {branch: value}, unless the style allows a plain value and it is unambiguous."""
+        """Wrap a union's value as {branch: value}, unless the style allows a plain value and it is unambiguous.
+
+        A plain value is unambiguous if writing it again would choose the same branch, `index`. `is_choice` says
+        whether the union has several branches besides null.
+        """
         if not is_choice and len(value) != 1:  # only an object of one key can be mistaken for a wrapper
             return value
         if not (is_choice and self._style == "named"):

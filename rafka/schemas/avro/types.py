@@ -13,6 +13,7 @@ PRIMITIVES = ("null", "boolean", "int", "long", "float", "double", "bytes", "str
 RECORDS = ("record", "error")
 NAMED = (*RECORDS, "enum", "fixed")
 CONTENTS = {"array": "items", "map": "values"}
+"""For arrays and maps, the key of the schema's JSON that holds the type of their elements."""
 _TYPE_KEYS = ("type", "name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values")
 _FIELD_KEYS = ("name", "type", "doc", "default", "order", "aliases")
 _ORDERS = ("ascending", "descending", "ignore")
@@ -179,6 +180,7 @@ class AvroPrinter:
     """Whether all spellings of a schema give equal JSON. Such JSON is for comparing, not for parsing."""
 
     def json(self, one: AvroType, space: str = "") -> Any:
+        """Return the JSON of the type `one`. `space` is the namespace of the enclosing type."""
         if one.kind == "union":
             return [self.json(branch, space) for branch in one.branches]
         if one.kind not in NAMED:
@@ -245,6 +247,7 @@ def _number(text: str) -> object:
 
 
 def _attribute(definition: Any, key: str, kind: type) -> Any:
+    """Return a required attribute of a definition. Raises ValueError unless it is an instance of `kind`."""
     if (
         not isinstance(definition, dict)
         or definition.get(key) is None
@@ -264,6 +267,7 @@ def _full_name(name: str, space: str) -> str:
 
 
 def _relative(alias: str, space: str) -> str:
+    """Return an alias as it is written in the namespace `space`. A leading dot stands for no namespace."""
     if namespace_of(alias) == space:
         return short_name(alias)
     return alias if "." in alias else f".{alias}"

@@ -21,6 +21,7 @@ from rafka.schemas.floats import FLOAT32, NOT_FINITE, json_of_float
 AvroWrite = Callable[[Any, bytearray], None]
 FLOATS = {"float": FLOAT32, "double": Struct("<d")}
 INTEGER_ENDS = {"int": 1 << 31, "long": 1 << 63}
+"""The exclusive upper bound of each integer type. Its negation is the lower bound."""
 
 
 class AvroMismatch(ValueError):
@@ -65,6 +66,7 @@ class AvroWriters:
         return self._defaults.data(field.type, field.default, path)
 
     def of(self, one: AvroType) -> AvroWrite:
+        """Return the function that writes the values of the type `one`."""
         if one not in self._compiled:
             write = self._underlying(one)
             if not self._are_defaults and (logical := logical_type(one)):

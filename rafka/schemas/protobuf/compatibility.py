@@ -16,7 +16,7 @@ _ENCODINGS = {
     "sfixed64": "fixed64",
     "bytes": "string",
 }
-"""Types that can replace each other have the same entry."""
+"""Types that share a wire encoding can replace each other. This maps each to one representative of its group."""
 
 
 def file_problems(writer: Any, reader: Any) -> Iterator[str]:
@@ -27,6 +27,9 @@ def file_problems(writer: Any, reader: Any) -> Iterator[str]:
 
 
 def _declared(written: Any, read: Any, seen: set[tuple[str, str]]) -> Iterator[str]:
+    """Compare the messages that are declared in one scope, by name. `seen` holds the pairs that are already
+    compared.
+    """
     for name, message in written.items():
         if message.GetOptions().map_entry:
             continue
@@ -51,6 +54,7 @@ def _message(writer: Any, reader: Any, seen: set[tuple[str, str]]) -> Iterator[s
             yield f"{field.full_name}: the reader lacks this required field"
     for oneof in writer.oneofs:
         lost = [field for field in oneof.fields if field.number not in read]
+        # The compiler wraps each `optional` field of proto3 in a oneof that is named after it.
         is_optional_field = oneof.name == f"_{oneof.fields[0].name}"
         if not is_optional_field and (oneof.name in reader.oneofs_by_name or len(lost) < len(oneof.fields)):
             yield from (f"{field.full_name}: the reader lacks this case of {oneof.name}" for field in lost)

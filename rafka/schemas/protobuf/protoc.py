@@ -38,6 +38,7 @@ _CONFLUENT = {
     ),
     "confluent/type/variant.proto": "package confluent.type; message Variant { bytes metadata = 1; bytes value = 2; }",
 }
+"""The sources of Confluent's own imports, by their paths."""
 
 
 @cache

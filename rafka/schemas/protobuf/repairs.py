@@ -23,6 +23,7 @@ _BARE_DEFAULT = re.compile(
     r"""(\bbytes \w+ = \d+ \[(?:\n(?:(?! *\];).*\n)*? *)?default = )(?!["'])(.*?)(\];$|,$(?!\n *\];)|$)""",
     re.MULTILINE,
 )
+"""The default of a bytes field without quotes. The groups are the text before it, the default, and the text after."""
 _UNKNOWN_OPTION = re.compile(r'Option (?:field )?"([^"]+)" (?:unknown|is resolved to|is not a field)')
 _DEFINED_TWICE = re.compile(r'(\w+)" is already defined')
 _NO_ZERO = "first enum value must be zero"
@@ -97,6 +98,7 @@ class _Statement:
 
 
 def _statements(tokens: Iterator[re.Match[str]]) -> list[_Statement]:
+    """Parse tokens into statements, up to the brace that closes the current body."""
     statements, current, depth = [], list[re.Match[str]](), 0
     for token in tokens:
         if token[0] == "}" and not depth:
@@ -137,6 +139,9 @@ class _Mender:
         self._mend(_statements(token for token in _TOKEN.finditer(self._text) if token[1]), ())
 
     def _mend(self, statements: list[_Statement], path: tuple[str, ...]) -> None:
+        """Collect the edits for these statements and their bodies. `path` has the names of the enclosing
+        declarations.
+        """
         for statement in statements:
             words = statement.words
             if words == ["option", "map_entry", "=", "true", ";"]:
@@ -170,6 +175,7 @@ class _Mender:
             self._edits.append((*kept[0][0].span(), "["))
 
     def _is_unknown(self, option: list[re.Match[str]], path: tuple[str, ...]) -> bool:
+        """Whether the compiler has reported an option as unknown. Such an option is also added to `unknown`."""
         text = "".join(token[0] for token in option)
         if is_unknown := any(text.startswith((f"{name}=", f"{name}.")) for name in self._options):
             self.unknown.append(f"{'.'.join(path)}:{text}")
@@ -196,13 +202,20 @@ class _Mender:
 
 
 def _quoted_default(default: re.Match[str]) -> str:
-    """Java prints the default of bytes without quotes: escaped from a descriptor, and else a character for a byte."""
+    """Put quotes around the default of a bytes field, and escape its quotes and its bytes above 127.
+
+    Java prints such a default either already escaped, if it comes from a descriptor, or with one character for each
+    byte.
+    """
     content = re.sub(r'(\\.)|["\x80-\xff]', lambda match: match[1] or f"\\{ord(match[0]):03o}", default[2])
     return f'{default[1]}"{content}"{default[3]}'
 
 
 def _mark_entry(file: FileDescriptorProto, path: tuple[str, ...]) -> None:
-    """Make a message a map's entry if `map<>` could have declared it. Any other has the same data as a list."""
+    """Mark the message at `path` as a map entry, if a `map<>` field could have declared it.
+
+    Otherwise it stays an ordinary repeated message, which has the same wire format.
+    """
     parent, entry, messages = None, None, file.message_type
     for name in path:
         parent, entry = entry, next((message for message in messages if message.name == name), None)

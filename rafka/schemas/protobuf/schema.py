@@ -39,6 +39,8 @@ class ProtobufSchema:
 
     def __init__(self, source: SchemaSource) -> None:
         self._files = dict(built_in_files())
+        # Compile the dependencies in order. The schema itself comes last, so `_text` and `_compiled` end up as its
+        # own.
         for name, text in (*source.dependencies, (ROOT_NAME, source.text)):
             self._text, self._is_descriptor = text, bool(_BASE64.fullmatch(text))
             if self._is_descriptor:
@@ -85,7 +87,11 @@ class ProtobufSchema:
         return [self._printed(has_entries=self._is_descriptor), self._printed()]
 
     def identities(self, *, normalize: bool) -> list[str]:
-        """Source that spells out its maps differs from `map<>` if that moves the index of a message."""
+        """See `ParsedSchema.identities`.
+
+        A map may be written as `map<>` or as an explicit entry message. The two count as the same schema, unless
+        the choice changes the index of a message.
+        """
         plain = repr(
             (
                 ProtoPrinter(self._as_written(), self._pool, is_sorted=True).text(),
@@ -202,6 +208,7 @@ class ProtobufSchema:
         return pool
 
     def _with_imports(self, names: Iterable[str], seen: set[str]) -> Iterator[FileDescriptorProto]:
+        """Yield the named files, each after all that it imports."""
         for name in names:
             if name not in self._files:
                 raise ValueError(f'Import "{name}" is not among the references.')
@@ -214,6 +221,9 @@ class ProtobufSchema:
 def _indexed(
     path: tuple[int, ...], messages: list[Any], *, counts_implicit: bool
 ) -> Iterator[tuple[tuple[int, ...], Any]]:
+    """Yield each message, at any depth, with its indexes. `counts_implicit` includes the messages of maps and
+    groups.
+    """
     for index, message in enumerate(messages):
         yield (*path, index), message
         groups = [field.message_type for field in message.fields if field.type == FieldDescriptor.TYPE_GROUP]

@@ -72,6 +72,7 @@ class ProtoPrinter:
 
         if self._is_sorted:
             yield from messages_before(None)
+        # Group the fields by the block that prints them. A plain field is a block of its own, keyed by its number.
         blocks: dict[str | int, list[Any]] = {}
         for field in self._ordered(fields, lambda field: field.number):
             key = f"oneof {owner.oneof_decl[field.oneof_index].name}" if _is_in_oneof(field) else field.number
@@ -109,6 +110,9 @@ class ProtoPrinter:
         yield from self._members(message, name, message.nested_type, message.field)
 
     def _field(self, field: Any, declared: Any) -> Iterator[str]:
+        """Print a field. `declared` is the message that a map or group field declares, and None for any other
+        field.
+        """
         options = self._options(field)
         if field.json_name not in ("", re.sub(r"_+(.?)", lambda match: match[1].upper(), field.name)):
             options.append(f"json_name = {_quoted(field.json_name)}")
@@ -150,9 +154,11 @@ class ProtoPrinter:
             yield from _block(head, options) if options else [f"{head};"]
 
     def _statements(self, owner: Any) -> list[str]:
+        """Return the options of a declaration as `option` statements."""
         return [f"option {option};" for option in self._options(owner)]
 
     def _options(self, owner: Any) -> list[str]:
+        """Return the options of a declaration, each as `name = value`. Custom options are decoded with the pool."""
         if not (data := owner.options.SerializeToString()):
             return []
         try:

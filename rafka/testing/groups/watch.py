@@ -116,6 +116,8 @@ def _update(
     *,
     is_full: bool,
 ) -> None:
+    """Apply a fetch request to the partitions of its fetch session. A full request replaces them all."""
+
     def name_of(entry: Any) -> str:
         topic = image.topic_by_id(entry.topic_id)
         return getattr(entry, "topic", "") if topic is None else topic.name

@@ -4,6 +4,9 @@ A run takes over its forked process, and ends that process from wherever the tes
 
     1  The cluster starts and the topics are created, without faults.
     2  The test runs. Faults happen for `faults_s`, and are then healed.
+
+The simulator's `World` holds the nodes, the network and virtual time. Its `book` decides which faults happen, and
+its `popped` counts the events that it has handled. An "escape" is the use of a real socket, thread or subprocess.
 """
 
 import asyncio
@@ -244,6 +247,7 @@ class SeedRun:
             )
 
     def _finish(self, violation: str, details: str) -> NoReturn:
+        """End the run with its outcome. `violation` is the summary of the failure, or "" if the test has passed."""
         signal.setitimer(signal.ITIMER_REAL, 0)
         world = self.world
         for process, error in self.loop.untaken_errors():

@@ -1,4 +1,7 @@
-"""Runs a test's seeds, each in a fork of the worker, and shrinks and reports the first that fails."""
+"""Runs a test's seeds, each in a fork of the worker process, and shrinks and reports the first that fails.
+
+To "shrink" a failure is to repeat its seed with fewer and fewer faults, to find those that the failure needs.
+"""
 
 import gc
 import os
@@ -114,6 +117,10 @@ def _in_fork(work: Callable[[Callable[[object], NoReturn]], NoReturn], seed: int
 
 
 def _work(work: Callable[[Callable[[object], NoReturn]], NoReturn], pipe: int) -> NoReturn:
+    """Run `work` in the fork, with its output discarded. Write its pickled result or its traceback to `pipe`, and
+    exit.
+    """
+
     def leave(data: bytes, code: int) -> NoReturn:
         with suppress(OSError), os.fdopen(pipe, "wb") as file:
             file.write(data)

@@ -100,6 +100,7 @@ class SimulatedTransport(asyncio.Transport):
         data = bytes(data)
         try:
             for frame in self._requests.receive(memoryview(data)) if self._is_kafka else ():
+                # A request begins with its API key (2 bytes), version (2) and correlation id (4).
                 if int.from_bytes(frame[:2]) in _WRITE_KEYS:
                     self._writes.add(bytes(frame[4:8]))
         except RemoteProtocolError:

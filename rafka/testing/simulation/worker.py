@@ -43,6 +43,8 @@ def _module_of(job: FunctionJob) -> ModuleType:
         try:
             return import_module(job.module)
         except ModuleNotFoundError as error:
+            # Raise if the missing module is not the test's own or one of its packages, but something that it
+            # imports.
             if not f"{job.module}.".startswith(f"{error.name}."):
                 raise
     spec = spec_from_file_location(job.module.replace("__main__", "__simulated__"), job.file)

@@ -53,7 +53,10 @@ async def measure_rates(page: PageRequest) -> None:
 async def past_growth(
     page: PageRequest, usages: Mapping[str, TopicUsage], span_s: int, count: int
 ) -> list[Counter[str]]:
-    """Count the retained offsets of each topic in each step of a span up to now, by their timestamps."""
+    """Split the last `span_s` seconds into `count` steps, and count the retained offsets of each topic in each.
+
+    It walks back in time, and asks for the offset at the start of each step with ListOffsets.
+    """
     step_ends = {
         TopicPartition(name, index): partition_usage.end or 0
         for name, usage in usages.items()

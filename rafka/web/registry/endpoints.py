@@ -334,6 +334,8 @@ async def _register(call: RegistryCall) -> RegistryChange:
 def _at_once(
     decide: Callable[[RegistryCall], RegistryChange],
 ) -> Callable[[RegistryCall], Awaitable[RegistryChange]]:
+    """Wrap a synchronous decision as the coroutine function that DECISIONS needs."""
+
     async def decision(call: RegistryCall) -> RegistryChange:
         return decide(call)
 

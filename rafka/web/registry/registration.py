@@ -221,6 +221,7 @@ def _reserved_fields(content: SchemaContent) -> set[str]:
 def _target(
     image: RegistryImage, reference: SchemaReference, parent: str, *, deleted: bool
 ) -> SubjectVersion:
+    """Return the version that a reference points to. `parent` is the referring subject, which gives the context."""
     try:
         return image.version(qualified(reference.subject, parent), reference.version, deleted=deleted)
     except RegistryError as error:

@@ -89,6 +89,7 @@ async def commit_cursor(call: RestCall) -> None:
 async def _check_within_log(
     call: RestCall, offsets: Mapping[TopicPartition, int], partitions: Iterable[TopicPartition]
 ) -> None:
+    """Raise HttpError if the offset for one of `partitions` is beyond the end of its log."""
     if times := dict.fromkeys(partitions, LATEST):
         for partition, end in (await call.caller.admin.list_offsets(times)).items():
             if offsets[partition] > end.offset:

@@ -139,6 +139,7 @@ async def download(page: PageRequest) -> Response:
 def _results(
     page: PageRequest, query: RecordQuery, result: RecordPage, logs: Mapping[int, range]
 ) -> dict[str, object]:
+    """Return the template values that the browser and the live tail share."""
     return {
         "found": result,
         "is_search": query.is_search,
@@ -164,6 +165,7 @@ def _link(page: PageRequest, action: str, **more: object) -> str:
 async def _selected(
     query: RecordQuery, partition: int, rows: list[RecordRow]
 ) -> list[tuple[RecordRow, ShownRecord]]:
+    """Return the rows that match the query, each with its decoded form."""
     chosen = []
     for index, row in enumerate(rows):
         if index % RUN_RECORDS == 0:
@@ -176,6 +178,7 @@ async def _selected(
 async def _exported(
     page: PageRequest, query: RecordQuery, partition: int, rows: list[RecordRow]
 ) -> list[RecordRow]:
+    """Return the matching rows for a download. A row with masks is always exported as shown, never as stored."""
     is_decoded = bool(page.text("decoded"))
     if not (is_decoded or query.is_search or any(query.decoder(row).masks for row in rows)):
         return rows

@@ -67,7 +67,11 @@ class RecordPage:
 def _runs(
     batches: Iterable[FetchedBatch], offsets: range, step: int
 ) -> Iterator[tuple[list[RecordRow], Header]]:
-    """Yield the records of batches with the header of the last. Small batches are joined, up to any damage."""
+    """Yield runs of the batches' records within `offsets`, each with the header of its last batch.
+
+    Small batches are joined into one run. The records before a corrupt batch are yielded before the error is
+    raised. `step` is 1 for oldest first, and -1 for newest first.
+    """
     rows: list[RecordRow] = []
     last, size_bytes = None, 0
     for batch in batches:

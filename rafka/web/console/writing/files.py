@@ -55,7 +55,7 @@ async def file_records(
 ) -> AsyncIterator[list[InputRecord]]:
     """Yield the records of the form's file as they will be sent. Raises InputError."""
     value_schema, value_outline = await _chosen(page, "value", "by_schema")
-    keys, of_keys = await _chosen(page, "key", "keys_by_schema")
+    key_schema, key_outline = await _chosen(page, "key", "keys_by_schema")
     entries = _entries(page, notify, value_outline.columns)
     while batch := await asyncio.to_thread(lambda: list(islice(entries, RECORDS_PER_FLUSH))):
         for entry in batch:
@@ -63,8 +63,8 @@ async def file_records(
                 raise InputError(
                     entry.line, f"there is no partition {entry.partition}: tick “Ignore partitions”"
                 )
-        if keys is not None:
-            batch = await _by_schema(page, "key", keys, batch, partial(_key_json, page, of_keys))
+        if key_schema is not None:
+            batch = await _by_schema(page, "key", key_schema, batch, partial(_key_json, page, key_outline))
         yield (
             batch
             if value_schema is None
