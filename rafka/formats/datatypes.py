@@ -2,18 +2,18 @@
 
 Values are ordinary Python objects, and their `DataType` is passed separately.
 
- | kind | its values |
- |---|---|
- | boolean, int8 to int64 | bool, int |
- | float32, float64 | float, or the text "NaN", "Infinity" or "-Infinity" |
- | decimal | what `str` turns into its digits: text, Decimal, int, or a number of the exact JSON reader |
- | string, uuid | str |
- | bytes | bytes |
- | json | JsonText |
- | date, time, timestamp, duration | text in ISO 8601, as `temporal.py` writes it, or Python's class for it |
- | array | list |
- | map, struct | dict, with names of text |
- | union | UnionValue |
+| kind | its values |
+|---|---|
+| boolean, int8 to int64 | bool, int |
+| float32, float64 | float, or the text "NaN", "Infinity" or "-Infinity" |
+| decimal | what `str` turns into its digits: text, Decimal, int, or a number of the exact JSON reader |
+| string, uuid | str |
+| bytes | bytes |
+| json | JsonText |
+| date, time, timestamp, duration | text in ISO 8601, as `temporal.py` writes it, or Python's class for it |
+| array | list |
+| map, struct | dict, with names of text |
+| union | UnionValue |
 
 None is null. A struct that lacks a field says nothing about it, as in an update of some columns. A value that its
 kind cannot express, such as the date `infinity` or an array with its own bounds, is the source's own text.

@@ -138,7 +138,7 @@ _SCALARS: dict[type, Callable[[Any], str]] = {
     JsonText: lambda text: text.data.decode().replace("\n", " ").replace("\r", " "),
 }
 _STANDARD = frozenset(_SCALARS) - {ExactFloat, JsonText}
-# `JSONEncoder.encode` would make this anew for each value, which costs as much as encoding a row.
+# `JSONEncoder.encode` would create this C encoder for each value, which costs as much as encoding a row.
 _chunks = c_make_encoder(None, _no_json, encode_basestring, None, ":", ",", False, False, False)
 
 

@@ -73,7 +73,7 @@ class BucketSettings:
         config: Any = self._credentials() | {"region": self.region}
         options: Any = {"timeout": timeout, "read_timeout": timedelta(seconds=60)}
         if self.endpoint is not None:
-            # The second is the variable of the environment that would win over the first.
+            # `aws_endpoint_url_s3` is set too, because its environment variable would override `endpoint`.
             config["endpoint"] = config["aws_endpoint_url_s3"] = self.endpoint.rstrip("/")
             options["allow_http"] = self.endpoint.startswith("http:")
         try:

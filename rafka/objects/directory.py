@@ -50,7 +50,8 @@ class DirectoryStore:
                 (os.link if is_exclusive else os.replace)(draft, path)
             finally:
                 draft.unlink(missing_ok=True)
-            for folder in folders:  # all: another writer may have made one and not synced it yet
+            # Sync all folders up to the root: another writer may have created one and not synced it yet.
+            for folder in folders:
                 _sync(folder)
 
     def get(self, name: str, position: int, length: int) -> bytes:

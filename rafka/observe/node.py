@@ -112,7 +112,8 @@ def _topics(node: Node) -> CpuSteps[tuple[dict[Uuid, tuple[str, Traffic]], dict[
         traffics[topic_id] = partition.topic, log.traffic
         count, size_bytes, offsets = numbers.get(topic_id, (0, 0, 0))
         offsets += log.log_end_offset - log.log_start_offset
-        count += partition.following is None
+        if partition.following is None:  # this node is the leader
+            count += 1
         numbers[topic_id] = count, size_bytes + log.size_bytes, offsets
         offline += log.is_offline
         yield 3 * PARTITION_NS + SEGMENT_NS * log.segment_count
@@ -147,9 +148,9 @@ def put_replication(page: Page, node: Node) -> CpuSteps[None]:
         for partition in topic.partitions:
             without_leader += partition.leader == NO_LEADER
             if partition.leader == node.image.node_id:
-                under_replicated += len(partition.isr) < len(partition.replicas) - len(
-                    partition.adding_replicas
-                )
+                settled_replicas = len(partition.replicas) - len(partition.adding_replicas)
+                if len(partition.isr) < settled_replicas:
+                    under_replicated += 1
         yield PARTITION_NS * len(topic.partitions)
     page.one(of.UNDER_REPLICATED, under_replicated)
     page.one(of.WITHOUT_LEADER, without_leader)

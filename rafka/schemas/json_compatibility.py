@@ -74,13 +74,12 @@ class JsonComparison:
                 problems += _best(self._one_of(cases, options, path, types) for cases in (*unions, [writer]))
             # The writer as a whole gave no proof, but it is enough if every case of one of its unions has one.
             if problems and unions:
-                problems = (
-                    _best(
-                        (problem for case in cases for problem in self.problems(case, needed, path, types))
-                        for cases in unions
-                    )
-                    and problems
+                case_problems = _best(
+                    (problem for case in cases for problem in self.problems(case, needed, path, types))
+                    for cases in unions
                 )
+                if not case_problems:
+                    problems = []
             yield from problems
 
     def _one_of(

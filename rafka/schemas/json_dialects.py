@@ -61,7 +61,7 @@ def mend(schema: Any) -> None:
         schema["required"] = list(dict.fromkeys(names))
         if not names:
             del schema["required"]
-    if str(schema.get("$id")).startswith("#/"):  # generators write the schema's own place
+    if str(schema.get("$id")).startswith("#/"):  # some generators put the subschema's own JSON pointer here
         del schema["$id"]
     if isinstance(schema.get("pattern"), str):
         schema["pattern"] = _Pattern(schema["pattern"])

@@ -42,7 +42,7 @@ class SchemaLookup:
             try:
                 self._sources[key] = self._ask(lambda client: client.source(schema_id, subject))
             except RegistryError as error:
-                # Such an id cannot exist, and an older registry has no GUIDs.
+                # A registry cannot have an id of more than 31 bits, and an older one answers 404 for any GUID.
                 is_foreign = schema_id >> 31 if isinstance(schema_id, int) else error.status == 404
                 if error.code == RegistryCode.SCHEMA_NOT_FOUND or is_foreign:
                     if len(self._unknown_until) >= UNKNOWN_MAX:

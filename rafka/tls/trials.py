@@ -21,7 +21,7 @@ def failure_between(client: ssl.SSLContext, server: ssl.SSLContext, host: str = 
     checks_host, client.check_hostname = client.check_hostname, client.check_hostname and bool(host)
     try:
         ends = client.wrap_bio(down, up, server_hostname=host or None), server.wrap_bio(up, down, True)
-        for end in ends * 3:  # no version takes more round trips
+        for end in ends * 3:  # client and server take turns; no TLS version needs more than three each
             with contextlib.suppress(ssl.SSLWantReadError):
                 end.do_handshake()
     except ssl.SSLError as error:
@@ -51,7 +51,8 @@ class CertificateTrial:
     def by_itself(self) -> ssl.SSLError | None:
         """Return why even a client that trusts the very certificate rejects it, such as for its purpose."""
         failure = failure_between(self._pinned, self._server)
-        return None if verify_code_of(failure) == EXPIRED else failure  # also of issuers that no peer needs
+        # Ignore an expiry, which may be that of an issuer in the chain that no peer needs.
+        return None if verify_code_of(failure) == EXPIRED else failure
 
     def by_trust_store(self) -> ssl.SSLError | None:
         """Return why a client with the same trust store rejects it, or with the system's if there is none."""

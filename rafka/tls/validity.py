@@ -41,9 +41,8 @@ def validity_of(stores: Stores, properties: Mapping[str, str]) -> Validity | Non
 def path_of(chain: Sequence[Certificate], others: Iterable[Certificate]) -> list[Certificate]:
     """Return the first certificate of a chain, and its issuers as far as the chain or the others have them."""
     candidates = sorted([*chain, *others], key=lambda certificate: certificate.end)
-    by_name = {
-        certificate.name: certificate for certificate in candidates
-    }  # a renewed authority replaces its predecessor
+    # The certificate that expires last wins, so a renewed authority replaces its predecessor.
+    by_name = {certificate.name: certificate for certificate in candidates}
     path = [chain[0]]
     while path[-1].issuer != path[-1].name and path[-1].issuer in by_name:
         path.append(by_name.pop(path[-1].issuer))

@@ -20,8 +20,11 @@ OUTPUTS_MAX: Final = 100
 OPTION_BYTES: Final = 256
 """The room for one output: a byte for the length, and then the options by which a module names it."""
 
-# Numbers of 32 bits. Python sets those of the first line, and the adapter those of the second.
+# The addresses of the 32-bit numbers that Python sets: the number of records in the stride, the size of the largest,
+# the seed for random numbers, the number of output topics, and the number and total size of environment variables.
 COUNT, LARGEST, SEED, OUTPUTS, VARIABLES, VARIABLE_BYTES = range(0, 24, 4)
+# Those that the adapter sets: the records read, the records and bytes written, the bytes printed, whether printed
+# output was lost, and the code of a fault.
 TAKEN, WRITES, WRITTEN_BYTES, LOG_BYTES, LOG_LOST, FAULT = range(24, 48, 4)
 
 VARIABLE_DATA: Final = 64

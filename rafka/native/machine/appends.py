@@ -253,13 +253,15 @@ class PartitionAppends:
         self._is_spent = True
         self._has_gap |= code_in(error) != "SEQUENCE"
         if code_in(error) == "SEQUENCE" and (self._has_gap or not batch.may_be_stored):
-            self._renumber(batch)  # a gap lies before it, or the broker has forgotten an idle producer
+            # Either an earlier refusal has left a gap before this batch, or the broker has forgotten an idle producer.
+            self._renumber(batch)
             self._retry_at = (
                 None if self._is_known else self._scheduler.after(self._context.settings.backoff_ms)
             )
         elif batch.may_be_stored:
             unknown = RepeatConflict(error) if isinstance(error, Conflict) else MaybeStored(error)
-            self._fail(batch.orders, unknown)  # the batches behind it may be stored, too: ask
+            # The later batches stay in the window: they may be stored too, which only their responses can tell.
+            self._fail(batch.orders, unknown)
         elif len(batch.orders) > 1:
             for order in batch.orders:
                 order.is_alone = True  # to find the one that is refused
@@ -289,9 +291,8 @@ class PartitionAppends:
             return
         for order in batch.orders:
             record, last = order.records[-1], first + len(order.records) - 1
-            record_time = (
-                record.time if time == final_record.time else time
-            )  # the topic may use the broker's clock
+            # If the broker reports another time than was sent, the topic stamps all records with the broker's clock.
+            record_time = record.time if time == final_record.time else time
             record_hash = stated_hash if record is final_record else record.hash_at(last, record_time)
             self._on_end(order, Appended(*self._place, first, last, record_time, record_hash), call.data)
             first = last + 1

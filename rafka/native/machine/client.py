@@ -43,7 +43,7 @@ class NativeMachine:
 
     def __init__(self, settings: ClientSettings, native: NativeClientSettings, entropy: Entropy) -> None:
         # A single attempt gets only a part of the operation's timeout, so that there is time for another.
-        operation_ms = settings.operation_timeout_ms  # leave the time for another attempt
+        operation_ms = settings.operation_timeout_ms
         self.settings: ClientSettings = attrs.evolve(  # type: ignore[misc]  # a value is an attrs class
             settings,
             request_timeout_ms=min(settings.request_timeout_ms, operation_ms // 2),

@@ -187,6 +187,7 @@ class NativeLink:
             elif not response.is_data:
                 self._complete(call, response)
                 if call is self._compressing and call.error is None:
+                    # A negative window size selects raw deflate, without zlib's header.
                     self._deflater, self._inflater = zlib.compressobj(1, wbits=-15), zlib.decompressobj(-15)
                     return self._parser.take_rest()
             elif call.is_cancelled:

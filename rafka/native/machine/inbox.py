@@ -217,7 +217,7 @@ class RecordInbox:
 
     def _on_data(self, feed: IdleFeed, response: BrokerResponse) -> None:
         if self.signal.error is not None:
-            return  # or busy partitions would keep the application from the error
+            return  # buffer no more records: the application gets the error only once the buffers are empty
         try:
             if response.name in COSTLY:
                 self._on_pushed(feed, response)

@@ -46,7 +46,8 @@ class GroupJoin:
         self._on_assigned = on_assigned
         self._on_lost = on_lost
         self._attempts = CommandAttempts(router, group, self)
-        member = router.context.entropy.bytes(16).hex()  # so that a new JOIN need not outwait the old one
+        # The member id stays the same, so that a new JOIN need not wait for the old one to time out.
+        member = router.context.entropy.bytes(16).hex()
         self._task = signal.watch(self._stay(b"%b MEMBER %b" % (text, member.encode())), self._attempts)
 
     def send(self, text: bytes) -> NativeCall:

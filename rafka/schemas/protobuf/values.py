@@ -94,9 +94,8 @@ def _json_of_item(field: Any, item: Any, pool: Any) -> Any:
             return json_of_float(item)
         case FieldDescriptor.CPPTYPE_DOUBLE:
             return json_of_double(item)
-        case FieldDescriptor.CPPTYPE_STRING if isinstance(
-            item, bytes
-        ):  # in proto2, also text that is not UTF-8
+        case FieldDescriptor.CPPTYPE_STRING if isinstance(item, bytes):
+            # This is a bytes field, or a string field of proto2 whose text is not UTF-8.
             is_text = field.type == FieldDescriptor.TYPE_STRING
             return item.decode(errors="replace") if is_text else b64encode(item).decode()
         case _:
@@ -111,10 +110,8 @@ def _checked(value: Any, descriptor: Any) -> Any:
         raise ValueError(f"{value[:60]} has more than 9 digits after the second")
     if descriptor.full_name.startswith(_WELL_KNOWN) or not isinstance(value, dict):
         return value
-    fields, checked = (
-        {name: field for field in descriptor.fields for name in (field.name, field.json_name)},
-        dict(value),
-    )
+    fields = {name: field for field in descriptor.fields for name in (field.name, field.json_name)}
+    checked = dict(value)
     for name in value.keys() & fields.keys():
         field, content = fields[name], value[name]
         if (values := map_value(field)) is not None and isinstance(content, dict):
