@@ -47,9 +47,8 @@ def installed_plugins(*kinds: str) -> tuple[list[InstalledPlugin], list[str]]:
     for package in distributions():
         try:
             points = [point for point in package.entry_points if point.group in kind_by_group]
-            if (
-                points and package.name not in seen_packages
-            ):  # of two versions on the path, the first is imported
+            # If the path has two versions of a package, Python imports the first.
+            if points and package.name not in seen_packages:
                 seen_packages.add(package.name)
                 plugins += [
                     InstalledPlugin(

@@ -54,8 +54,8 @@ class ConsoleAdmin(ScriptAdmin):
     async def perform(
         self, script: Callable[Concatenate[Topology, P], Steps[T]], /, *args: P.args, **named: P.kwargs
     ) -> T:
-        limit_ms = self.machine.settings.request_timeout_ms // 8
         """Run a script with the known metadata and these arguments, and retry it briefly after retriable errors."""
+        limit_ms = self.machine.settings.request_timeout_ms // 8
         return await self.run(
             persist(lambda: script(self.topology, *args, **named), limit_ms=limit_ms), "the request"
         )
