@@ -49,6 +49,7 @@ fields = _header.unpack_from
 _place = Struct(">qii")
 _base_offset = Struct(">q")
 _epoch = Struct(">i")
+_offset_delta = Struct(">i")
 _start = Struct(">qi")
 _crc = Struct(">I")
 _attributes = Struct(">H")
@@ -222,6 +223,12 @@ def stamp(view: memoryview | bytearray, wall_ms: int, timestamp_type: int = LOG_
     _base_offset.pack_into(view, 35, wall_ms)  # max_timestamp, which is an int64 too
     _crc.pack_into(view, 17, summed(memoryview(view)[CRC_STARTS:], 0))
     return Header(view)
+
+
+def set_last_offset_delta(batch: bytearray, last_offset_delta: int) -> None:
+    """Change in place where a batch's offsets end, and update the CRC."""
+    _offset_delta.pack_into(batch, 23, last_offset_delta)
+    _crc.pack_into(batch, 17, summed(memoryview(batch)[CRC_STARTS:], 0))
 
 
 def batch_of_pairs(

@@ -36,7 +36,10 @@ class TransactionMarker:
 
 
 PRODUCER_RESET = TransactionMarker(ProducerIdAndEpoch(-1, -1), True, -1)
-"""The marker of no producer. A log forgets all producers there, and consumers skip it like any other commit."""
+"""The marker of no producer. A log forgets all producers there.
+
+Consumers skip it like any other commit. It is hidden from those that may not (`log/erasure/consumer_view.py`).
+"""
 
 
 def build_marker(marker: TransactionMarker, timestamp: int) -> bytearray:

@@ -38,6 +38,7 @@ from rafka.core.log.compaction.removals import LogErasure, Removals
 from rafka.core.log.log import Log
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import FileDeletions, PendingWrite, RecoveryPoints, StartCheckpoint
+from rafka.core.log.tiered.chunk import RemoteChunk
 from rafka.core.log.traffic import Traffic
 from rafka.core.machine import Alarm, Entropy, Machine, OffsetWaiters, Timeouts, bind
 from rafka.core.node import channels
@@ -52,6 +53,7 @@ from rafka.core.node.replicas.fetcher import ReplicaFetcher
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
 from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.node.requests.leader_hints import LeaderHints
+from rafka.core.node.requests.loaded_replies import SliceLoad
 from rafka.core.node.requests.partition_queries import DelayedDeleteRecords
 from rafka.core.node.requests.produce import DelayedProduce, PartitionAppend
 from rafka.core.node.requests.produce_fast_path import Cohort
@@ -105,7 +107,12 @@ ADDED: AddedFields = {
     BrokerRegistrationRequest: lambda: {"earlier_incarnations": []},
     BrokerRegistrationResponse: lambda: {"is_directory_outdated": False},
     ClientSession: lambda: {"_login": None, "_renew_at": None},
-    DelayedFetch: lambda: {"lookups": {}, "is_native": False, "doubted_ns": None},  # no script is running
+    DelayedFetch: lambda: {
+        "lookups": {},  # no script is running
+        "is_native": False,
+        "doubted_ns": None,
+        "hides_fillers": False,
+    },
     DelayedProduce: lambda: {"acks": -1},
     FetchPartition: lambda: {"verify": False},
     IsrProposal: lambda: {"confirms": True},  # the releases confirmed no ISR anew
@@ -135,8 +142,10 @@ ADDED: AddedFields = {
     PendingWrite: lambda: {"is_journalled": False},
     LeaderState: lambda: {"candidates": (), "stored": None},
     Partition: lambda: {"once_committed": 0, "lost": None, "stored": None},
+    RemoteChunk: lambda: {"may_have_fillers": True},
     RemoteReplica: lambda: {"verified": None},
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled
+    SliceLoad: lambda: {"view": None},
     SaslLogin: lambda: {"_guard": None},
     Segment: lambda: {"dense": None, "is_probed": False, "spans": None},
     Traffic: lambda: {"store_reads": 0},

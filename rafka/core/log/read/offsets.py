@@ -15,6 +15,11 @@ from rafka.core.log.state import LogState
 from rafka.core.script import Script
 from rafka.core.types import FileSlice
 
+READS_FILLERS_FROM = 12
+"""The first version of Fetch whose known clients all get past markers and empty batches."""
+HANDOVER_OFFSETS = 1_000
+"""How far into a leader epoch a failover's reset of the producers is expected. Only markers come before it."""
+
 
 def find(log: LogState, offset: int) -> BatchLocation | None:
     """Locate the batch that holds `offset` without a read; None: use `lookup`."""
@@ -88,6 +93,25 @@ def needs_load(log: LogState, offset: int) -> bool:
     """
     is_changed = bool(log.config.encryption_key_ids) or hides_erased(log, offset)
     return offset < log.log_start_offset or log.is_damaged or is_changed
+
+
+def may_have_fillers(log: LogState, offset: int, fetch_version: int) -> bool:
+    """Return whether the local batches from `offset` on may include fillers that a consumer must not get.
+
+    `erasure/consumer_view.py` defines fillers. Their offsets are not stored, so this is an estimate on the safe side.
+    """
+    if log.config.erasures is not None and offset < covered_offset(log):
+        return True
+    if fetch_version >= READS_FILLERS_FROM:
+        return False
+    if log.config.is_mirrored:
+        return True
+    # A restore drops a topic's mirror settings, so only the log can tell that it has been through a failover: it
+    # has had a transactional batch, but knows no transaction. A log with transactions shows markers in any case.
+    transactions = log.transactions
+    if transactions is None or transactions.open or transactions.coordinator_epochs:
+        return False
+    return offset < log.epochs.start_of(log.epochs.latest, log.log_end_offset) + HANDOVER_OFFSETS
 
 
 def hides_erased(log: LogState, offset: int) -> bool:

@@ -26,7 +26,7 @@ HEADER_NS = 2_000
 class RemoteChunk:
     """One chunk in memory: checked and decrypted batches from the object store."""
 
-    __slots__ = ("aborted", "data", "end_offsets", "positions")
+    __slots__ = ("aborted", "data", "end_offsets", "may_have_fillers", "positions")
 
     def __init__(self, aborted: AbortIndex) -> None:
         self.aborted = aborted
@@ -36,6 +36,8 @@ class RemoteChunk:
         """The offset after each batch."""
         self.positions = array("q", [0])
         """The start of each batch, and the end of the last."""
+        self.may_have_fillers = False
+        """Whether a batch may lack some of its records, or resets the producers (`erasure/consumer_view.py`)."""
 
     @property
     def end_offset(self) -> int:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest
 from rafka.core.api.fetch_response import PartitionData
+from rafka.core.client_identity import ClientIdentity
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.segment import BatchLocation
@@ -41,6 +42,7 @@ class DelayedFetch:
         "context",
         "correlation",
         "doubted_ns",
+        "hides_fillers",
         "is_native",
         "lookups",
         "missing",
@@ -59,6 +61,8 @@ class DelayedFetch:
         self.version = event.api_version
         self.uses_ids = event.api_version >= IDS_FROM
         self.is_native = False
+        self.hides_fillers = False
+        """Whether the client must not get empty batches and producer resets (`log/erasure/consumer_view.py`)."""
         self.request = request
         state = request.replica_state
         self.replica_id = state.replica_id if self.version >= REPLICA_STATE_FROM else request.replica_id
@@ -74,6 +78,17 @@ class DelayedFetch:
         """The partitions that were missing or denied on arrival; None before the first attempt."""
         self.ticket = Ticket(0)
         """Non-zero while the fetch is parked."""
+
+    def identify(self, client: ClientIdentity) -> None:
+        """Note in which form the client needs its batches.
+
+        Followers need them as they are stored. So do mirrors and the commands that compare logs, which fetch as
+        consumers. In every release those use topic ids, and name no other software than Rafka in ApiVersions.
+        Other clients that are new enough for topic ids do name their software (KIP-511).
+        """
+        self.is_native = client.listener.is_native
+        is_rafka = self.is_native or (self.uses_ids and client.software[0] in ("unknown", "rafka"))
+        self.hides_fillers = self.replica_id < 0 and not is_rafka
 
     def poll(self, cuts: int, now: Now | None) -> None:
         """Wake the idle entries that have changed unreported. now: given if a follower's fetch is to be counted."""
@@ -141,6 +156,16 @@ class FetchAttempt:
         """Have a partition's slices read into memory before the response leaves."""
         self.loads = self.loads or []
         self.loads.append(SliceLoad(partition, data))
+
+    def load_without_fillers(
+        self, partition: Partition, data: PartitionData, offset: int, version: int
+    ) -> None:
+        """Like `load`, and leave out the fillers. `offset` and `version` are those of the fetch."""
+        from rafka.core.log.erasure.consumer_view import ConsumerView
+
+        end = data.high_watermark if data.aborted_transactions is None else data.last_stable_offset
+        self.loads = self.loads or []
+        self.loads.append(SliceLoad(partition, data, ConsumerView(partition.log, offset, end, version)))
 
     def is_outdated(self, fetch: DelayedFetch) -> bool:
         """Return whether a partition has changed since it was read or skipped."""

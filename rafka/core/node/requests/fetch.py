@@ -2,7 +2,7 @@
 
 Records are never read here: a response is a list of slices of segment files. The positions of the newest batches are in
 memory. For older ones a script reads batch headers from the nearest index entry, and the fetch continues when all its
-scripts are done. Consumers of encrypted logs, and native sessions, get bytes through `loaded_replies.py`.
+scripts are done. Native sessions, and consumers of encrypted or erased logs, get bytes through `loaded_replies.py`.
 `remote_reads.py` serves the records that are only in the object store.
 
 Limits apply in the request's order of partitions: `partition_max_bytes` each, and `max_bytes` (at most fetch.max.bytes)
@@ -131,7 +131,7 @@ class FetchHandler:
             self.out.effects.append(Reply(event.conn, event.correlation, FetchResponse(error_code=opened)))
             return
         fetch = DelayedFetch(event, request, opened, now.mono + max(request.max_wait_ms, 0) * 1_000_000)
-        fetch.is_native = client.listener.is_native
+        fetch.identify(client)
         self._try_complete(fetch, now)
 
     def moved(self, partition: Partition) -> None:
@@ -315,7 +315,13 @@ class FetchHandler:
                 from rafka.core.node.requests.remote_reads import read_remote
 
                 data = read_remote(fetch, partition, wanted, min(room, LOADED_BYTES_MAX), taken)
-            elif fetch.is_native or partition.log.needs_load(wanted.fetch_offset):
+            elif (
+                fetch.is_native
+                or partition.log.needs_load(wanted.fetch_offset)
+                or (
+                    fetch.hides_fillers and partition.log.may_have_fillers(wanted.fetch_offset, fetch.version)
+                )
+            ):
                 data = self._read_into_memory(fetch, entry, partition, min(room, LOADED_BYTES_MAX), taken)
             else:
                 data = self._read(fetch, key, partition, wanted, room - taken.size_bytes, taken)
@@ -404,7 +410,11 @@ class FetchHandler:
     ) -> PartitionData:
         data = self._read(fetch, entry.key, partition, entry.wanted, limit - taken.size_bytes, taken)
         if size_bytes := records_size(data):
-            taken.load(partition, data)
+            offset = entry.wanted.fetch_offset
+            if fetch.hides_fillers and partition.log.may_have_fillers(offset, fetch.version):
+                taken.load_without_fillers(partition, data, offset, fetch.version)
+            else:
+                taken.load(partition, data)
             taken.is_urgent = taken.is_urgent or taken.size_bytes + size_bytes >= limit
         return data
 

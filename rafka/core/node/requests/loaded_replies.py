@@ -2,7 +2,7 @@
 
 Records normally go from the segment file to the socket without a copy. They must be loaded if the log says so
 (`needs_load`: it is encrypted, tiered or damaged), and for a session of Rafka's native text protocol, which turns
-batches into lines.
+batches into lines. They are also loaded to leave out batches that consumers cannot read (`may_have_fillers`).
 
 A native session that follows a log's end gets the last write from memory, in the turn of its commit. A follower
 gets the batches of a damaged log as they are stored.
@@ -15,13 +15,15 @@ from rafka.core.api.fetch_response import PartitionData
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Outbox, bind
+from rafka.core.record.stream import CpuBudget
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable
-from rafka.core.types import ConnId, FileSlice, Now
+from rafka.core.types import Buffer, ConnId, FileSlice, Now
 
 if TYPE_CHECKING:
     from rafka.core.api.share_fetch_response import PartitionData as SharePartitionData
+    from rafka.core.log.erasure.consumer_view import ConsumerView
 
 LOADED_BYTES_MAX: Final = 4 << 20
 """A response of this size takes no more loaded batches, which unlike slices are held in memory."""
@@ -36,12 +38,19 @@ class SliceLoad:
     slices are stale once that has changed.
     """
 
-    __slots__ = ("data", "generation", "partition")
+    __slots__ = ("data", "generation", "partition", "view")
 
-    def __init__(self, partition: Partition, data: "PartitionData | SharePartitionData") -> None:
+    def __init__(
+        self,
+        partition: Partition,
+        data: "PartitionData | SharePartitionData",
+        view: "ConsumerView | None" = None,
+    ) -> None:
         self.partition = partition
         self.data = data
         self.generation = partition.log.generation
+        self.view = view
+        """Set if fillers are to be left out. `data` may then have batches from the object store in place of slices."""
 
     def recall(self) -> bool:
         """Fill in the records without a read, if the log has kept them in memory as its last write. Return whether
@@ -51,6 +60,25 @@ class SliceLoad:
         if kept is not None:
             self.data.records = bytearray(kept)
         return kept is not None
+
+    def load(self, *, decrypts: bool) -> Script[None]:
+        """Read the records, and put them into the response."""
+        log, records = self.partition.log, self.data.records
+        has_erased_records = log.has_erased_records()
+        result: bool | ErrorCode = True
+        if isinstance(records, list):
+            plain, slices = bytearray(), cast("list[FileSlice]", records)
+            size_bytes = sum(piece.length for piece in slices)
+            result = yield from log.load(self.generation, slices, plain, decrypts=decrypts)
+        else:
+            plain, size_bytes = bytearray(cast("Buffer", records)), 0
+        if self.view is not None:
+            plain = yield from self.view.build(plain, self.generation, size_bytes)
+        elif has_erased_records and not isinstance(self.data, PartitionData):
+            from rafka.core.log.erasure.consumer_view import without_empty_batches
+
+            plain = yield from CpuBudget().run(without_empty_batches(plain), log.pause)
+        self.complete(plain, result)
 
     def complete(self, plain: bytearray, result: bool | ErrorCode) -> None:
         """Put the outcome of `Log.load` into the response."""
@@ -92,6 +120,4 @@ class LoadedReplies:
 
 def _read_all(reads: list[SliceLoad], *, decrypts: bool) -> Script[None]:
     for read in reads:
-        plain, slices = bytearray(), cast("list[FileSlice]", read.data.records)
-        result = yield from read.partition.log.load(read.generation, slices, plain, decrypts=decrypts)
-        read.complete(plain, result)
+        yield from read.load(decrypts=decrypts)

@@ -45,6 +45,8 @@ def read_remote(
         window.used_bytes -= len(chunk.data) if end == chunk.end_offset else 0
         data.records = bytearray(records) if fetch.is_native else records
         taken.is_urgent = True  # the following records need another fetch
+        if records and chunk.may_have_fillers and fetch.hides_fillers:
+            taken.load_without_fillers(partition, data, offset, fetch.version)
         if data.aborted_transactions is not None and records:
             data.aborted_transactions = [
                 AbortedTransaction(producer_id=producer_id, first_offset=first)

@@ -185,9 +185,10 @@ def _divided(log: Log, stored: bytes, aborted: AbortIndex, *, is_foreign: bool) 
     while position < len(view):
         header = Header(view, position)
         end, cost_ns = position + header.size_bytes, BATCH_NS
-        if not is_changed and (
-            is_foreign or header.codec == ENCRYPTED or (is_filtered and is_covered(log, header))
-        ):
+        may_be_erased = is_filtered and is_covered(log, header)
+        if may_be_erased or header.count <= header.last_offset_delta or header.resets_producers:
+            chunk.may_have_fillers = True
+        if not is_changed and (is_foreign or header.codec == ENCRYPTED or may_be_erased):
             is_changed = True
             plain += view[:position]
         if is_changed:
