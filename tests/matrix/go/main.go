@@ -76,6 +76,10 @@ func main() {
 		logIn()
 		return
 	}
+	if len(os.Args) > 2 && os.Args[1] == "kafka-go-read-to-end" {
+		readToEnd(os.Args[2:])
+		return
+	}
 	makers := map[string]func(string) client{"franz-go": newFranz, "sarama": newSarama, "kafka-go": newSegmentio}
 	if len(os.Args) != 4 || makers[os.Args[1]] == nil {
 		fmt.Fprintln(os.Stderr, "usage: matrix franz-go|sarama|kafka-go BOOTSTRAP NAME")
