@@ -19,6 +19,7 @@ from rafka.core.record.crc32c import crc32c
 from rafka.core.recording.frozen import freeze, thaw
 from rafka.net.native.feed import CREDIT_MAX
 from tests.core.node.world import WALL_MS
+from tests.core.node.erasure.test_erasure import erase, settle
 from tests.net.native.world import UNSENT_BYTES_MAX, NativeWorld, hash_in, records
 
 
@@ -87,6 +88,15 @@ def test_compacted_records_have_vanished(world):
         client.ok("APPEND c/0 " + " ".join(f'(KEY "{key}" VALUE "v")' for key in keys))
         world.wait(3000)
     assert fetch_all(client, "c/0") == [(0, 0, "COMPACTED"), 1, (2, 2, "COMPACTED"), 3, 4]
+
+
+def test_erased_records_are_reported_as_gaps_up_to_the_end_of_the_log(world):
+    client = world.dial()
+    for key in "bxxbxx":
+        client.ok(f'APPEND t/0 (KEY "{key}" VALUE "v")')
+    erase(world, b"x")
+    assert settle(world) == {}
+    assert fetch_all(client, "t/0") == [0, (1, 2, "COMPACTED"), 3, (4, 5, "COMPACTED")]
 
 
 def test_a_position_shows_whether_the_log_is_the_same(world):

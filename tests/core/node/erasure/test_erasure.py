@@ -72,7 +72,8 @@ def keys(world):
     found, offset = {}, world.node.partitions.find("t", 0).log.log_start_offset
     while data := read(world, offset).records:
         for batch, header in split(memoryview(bytes(data))):
-            found |= {one.offset: one.key for one in records_of(batch, Compression())}
+            if not header.is_control:
+                found |= {one.offset: one.key for one in records_of(batch, Compression())}
             offset = header.last_offset + 1
     return found
 
