@@ -36,7 +36,7 @@ def _keeps_journal(plant: Plant) -> None:
 
 @bug("ES02", _DESIGN, "readers get erased records until the replica is rewritten", "ER2")
 def _shows_erased(plant: Plant) -> None:
-    plant.replace_result(offsets, "hides_erased", lambda *_: False)
+    plant.replace_result(offsets, "has_erased_records", lambda *_: False)
 
 
 @bug("ES03", _DESIGN, "an erasure also takes the later records of its key", "ER3")
