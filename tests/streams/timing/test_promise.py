@@ -6,8 +6,8 @@ from rafka.client.offsets import TopicPartition
 from rafka.streams import every, stream, table, tumbling
 from rafka.streams.runtime.engine.channels import FeedChannels, InputChannel
 from rafka.streams.runtime.engine.feeds import NEVER
+from rafka.streams.runtime.engine.idleness import IdlenessTracker
 from rafka.streams.runtime.engine.lanes import _LAST, InputLane
-from rafka.streams.runtime.engine.merging import InputMerger
 from rafka.streams.simulation.catalogue import generated
 from rafka.streams.simulation.run import SimulationFailed, StreamsSchedule
 from rafka.streams.simulation.seeds import ScheduleSearch
@@ -59,14 +59,12 @@ def forgets_how_far_each_writer_was_read(monkeypatch):
 
 
 def takes_a_lag_for_quiet(monkeypatch):
-    def pass_time(merger, real=InputMerger._pass_time):
-        merger._complete = lambda _: merger._at
-        try:
-            return real(merger)
-        finally:
-            del merger._complete
+    def advance(tracker, now_at, real=IdlenessTracker.advance):
+        with monkeypatch.context() as patch:
+            patch.setattr("rafka.streams.runtime.engine.idleness.lanes_complete_at", lambda _: now_at)
+            return real(tracker, now_at)
 
-    monkeypatch.setattr(InputMerger, "_pass_time", pass_time)
+    monkeypatch.setattr(IdlenessTracker, "advance", advance)
 
 
 def never_spreads_the_time(monkeypatch):

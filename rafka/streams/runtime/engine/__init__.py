@@ -13,7 +13,7 @@ record through a task, with the module that handles each stage:
                      |
                  StreamTask                              ../task.py: runs the operators
                      |
-      output, changelog records, marks, offsets          merging.py: drives the lanes and makes the marks
+      output, changelog records, marks, offsets          merging.py: drives the lanes; watermarks.py makes the marks
                      |
               one transaction                            transactions.py: commits them together
                      |
