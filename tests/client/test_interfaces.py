@@ -2,6 +2,7 @@
 
 import threading
 from contextlib import nullcontext, suppress
+from importlib import import_module
 
 import confluent_kafka
 import pytest
@@ -637,5 +638,30 @@ def test_a_consumer_without_a_group_reads_new_partitions_and_topics_from_their_s
             await producer.send("one", "grown", partition=1)
             await producer.send_batch("later", ["créé"], keys=["k"])
             assert {one.value.decode() for one in await read(consumer, 2)} == {"grown", "créé"}
+
+    interface.run(steps)
+
+
+@pytest.mark.parametrize("name", ["asyncio", "trio"])
+@pytest.mark.parametrize(("seek", "offset"), [("seek_to_beginning", 0), ("seek_to_end", 2)])
+def test_a_seek_to_a_bound_starts_its_look_up_without_another_call(b, name, seek, offset):
+    interface = Interface(name)
+    sleep = import_module(name).sleep
+    partition = TopicPartition("one", 0)
+    b.produce("one", "a", "b")
+
+    async def steps():
+        async with interface.Consumer(b.bootstrap) as consumer:
+            consumer.assign([partition])
+            consumer.pause([partition])  # so that no fetch response causes a turn
+            consumer.seek(partition, 1)
+            await consumer.end_offsets([partition])
+            getattr(consumer, seek)()
+            state = consumer.machine._assigned[partition]
+            for _ in attempts():
+                await sleep(0)
+                if state.has_position:
+                    break
+            assert state.position == offset
 
     interface.run(steps)

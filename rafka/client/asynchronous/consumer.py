@@ -126,11 +126,11 @@ class Consumer(AsyncClient[ConsumerMachine]):
 
     def seek_to_beginning(self, *partitions: TopicPartition) -> None:
         """Seek to the first offset of these partitions, by default of all assigned ones."""
-        self.machine.seek_to(partitions or self.assignment(), EARLIEST)
+        self._do(lambda: self.machine.seek_to(partitions or self.assignment(), EARLIEST))
 
     def seek_to_end(self, *partitions: TopicPartition) -> None:
         """Seek to the end of these partitions, by default of all assigned ones."""
-        self.machine.seek_to(partitions or self.assignment(), LATEST)
+        self._do(lambda: self.machine.seek_to(partitions or self.assignment(), LATEST))
 
     async def position(self, place: TopicPartition) -> int:
         """Return the offset of the next record that `poll` returns."""
