@@ -185,8 +185,10 @@ def _check_choice(name: str, setting: object, choices: Sequence[object]) -> None
 
 
 def _check_name(name: str, setting: object) -> None:
-    if not isinstance(setting, str) or not 0 < len(setting.encode(errors="replace")) < 1 << 15:
+    if not isinstance(setting, str) or not setting:
         raise ConfigError(name, f"{setting!s:.80}", "a name is required", "text of 1 to 32767 bytes")
+    if len(setting.encode(errors="replace")) >= 1 << 15:
+        raise ConfigError(name, f"{setting:.80}", "the name is too long", "at most 32767 bytes")
 
 
 def check_share_consumer(settings: ShareConsumerSettings) -> None:

@@ -89,26 +89,13 @@ class BrokerConnection:
     ) -> None:
         self._direct.close()
 
-    def call(
-        self,
-        request: Message,
-        answer: type[R],
-        *,
-        waits_for_others: bool = False,
-        version_max: int | None = None,
-    ) -> R:
-        """Send a request and return its response. Raises RafkaError, and Unavailable if there is no response.
-
-        Set `waits_for_others` if the response depends on other clients. --retry-for then does not shorten its
-        timeout.
-        """
+    def call(self, request: Message, answer: type[R], *, version_max: int | None = None) -> R:
+        """Send a request and return its response. Raises RafkaError, and Unavailable if there is no response."""
         if (api := APIS[request.API_KEY]).is_own:  # type: ignore[attr-defined]  # every request has a key
             self._require(api.name)
         if (pause_s := self._direct.throttled_s) >= THROTTLE_NOTICE_S:
             click.echo(f"waiting {pause_s:.0f} s: this client is over its quota at {self.address}", err=True)
-        self._direct.socket.settimeout(
-            ANSWER_S * ANSWER_TIMES if waits_for_others else self._answer_timeout_s
-        )
+        self._direct.socket.settimeout(self._answer_timeout_s)
         with self._exchange():
             (response,) = self._direct.exchange(request, version_max=version_max)
         if refusal := tenant_refusal(response):

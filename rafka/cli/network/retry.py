@@ -44,6 +44,15 @@ class RetryTimer:
         """Sleep before a retry and return True, or return False at once if the limit is reached. `why` is the last
         error.
         """
+        if not self.allows_retry(why):
+            return False
+        left_s = self._began_s + self._limit_s - time.monotonic()
+        time.sleep(min(self._pause_s, max(left_s, 0)))
+        self._pause_s = BACKOFF_S.after(self._pause_s)
+        return True
+
+    def allows_retry(self, why: str) -> bool:
+        """Like `wait`, for a caller that does the waiting itself."""
         waited_s = time.monotonic() - self._began_s
         if waited_s >= self._limit_s:
             return False
@@ -52,8 +61,6 @@ class RetryTimer:
             clear = CLEAR_LINE if sys.stderr.isatty() else ""
             sys.stderr.write(f"{clear}asking again for up to {self._limit_s:.0f} s: {why}\n")
             sys.stderr.flush()
-        time.sleep(min(self._pause_s, self._limit_s - waited_s))
-        self._pause_s = BACKOFF_S.after(self._pause_s)
         return True
 
 

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.imports import load
 from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.options import Seconds, refuse_idle, suggested, with_broker
@@ -293,9 +294,7 @@ def read_log(
     if group is None:
         session.read_alone(ends or session.starts(partitions))
     else:
-        from rafka.cli.records.member import read_in_group
-
-        read_in_group(session, output, group)
+        load("rafka.cli.records.member").read_in_group(session, output, group)
 
 
 def check_share_options(share: str | None) -> None:

@@ -1,65 +1,57 @@
 """`rafka consume --group`: one member of a classic consumer group, which shares partitions by the range assignor.
 
-The member joins, and assigns the partitions of all members if it is the leader. While the command reads and prints,
-a thread sends heartbeats and commits, so a slow reader of the output costs no membership. When the group, its topics
-or their partitions change, the member commits and joins again. It commits where it starts, and what it has printed:
-every few seconds and at the end, also at Ctrl-C and SIGTERM. So delivery is at least once.
-Sources: KIP-62, KIP-394, Kafka's `AbstractCoordinator` and `ConsumerCoordinator`.
+The library's `GroupMemberMachine` joins the group and sends the heartbeats, in a thread of its own. The records are
+read and printed as without a group. Another thread commits, so a slow reader of the output delays neither. When the
+group, its topics or their partitions change, the command commits and joins again. It commits where it starts, and
+what it has printed: every few seconds and at the end, also at Ctrl-C and SIGTERM. So delivery is at least once.
 """
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from typing import TypeVar
 
 import click
 
-from rafka.cli.network import retry
-from rafka.cli.network.coordinator import NO_GENERATION, CommitPending, CoordinatorConnection
-from rafka.cli.network.errors import check
+from rafka.cli.network.errors import Unavailable, error_of
+from rafka.cli.network.library import CommandRetries, client_options
 from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import explain
 from rafka.cli.records.background import INTERRUPT_S, PeriodicThread
 from rafka.cli.records.bounds import offsets_at
 from rafka.cli.records.consumer import DELETED
 from rafka.cli.records.output import RecordPrinter
 from rafka.cli.records.session import PollLoop
 from rafka.cli.terminal.signals import exit_on_sigterm
-from rafka.client.group.protocol import (
-    PROTOCOL_TYPE,
-    RANGE,
-    assign_by_range,
-    assignment_of,
-    read_assignment,
-    read_subscription,
-    subscription_of,
-)
-from rafka.client.offsets import EARLIEST, Position
-from rafka.core.api.heartbeat_request import HeartbeatRequest
-from rafka.core.api.heartbeat_response import HeartbeatResponse
-from rafka.core.api.join_group_request import JoinGroupRequest, JoinGroupRequestProtocol
-from rafka.core.api.join_group_response import JoinGroupResponse
-from rafka.core.api.leave_group_request import LeaveGroupRequest, MemberIdentity
-from rafka.core.api.leave_group_response import LeaveGroupResponse
-from rafka.core.api.sync_group_request import SyncGroupRequest, SyncGroupRequestAssignment
-from rafka.core.api.sync_group_response import SyncGroupResponse
+from rafka.client.blocking.base import BlockingClient
+from rafka.client.drivers.system import SYSTEM
+from rafka.client.errors import BrokerError, ClientError, CommitFailed
+from rafka.client.group.machine import GroupMemberMachine
+from rafka.client.offsets import EARLIEST, Position, TopicPartition
+from rafka.client.outputs import Pending
+from rafka.client.settings import ClientSettings, ConsumerSettings
 from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.types import Now
+
+T = TypeVar("T")
 
 SESSION_MS = 10_000
 REBALANCE_MS = 30_000
 """The time that a rebalance waits for this member. A join is answered within it."""
 HEARTBEAT_S = 3.0
 COMMIT_S = 5.0
-LOST = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS)
-"""The errors after which a member joins again."""
+COMMIT_CHECK_S = 0.5
+"""The interval at which the committing thread checks whether a commit is due."""
 NOT_COMMITTED = "group {} did not take the last commit, so printed records will be read again: {}"
 EVICTED = "it has gone on without this member"
+NO_ANSWER = "its coordinator does not answer"
 
 
 @exit_on_sigterm()
 def read_in_group(session: PollLoop, output: RecordPrinter, group: str) -> None:
     """Read as a member until the session ends. Raises RafkaError, also if the last commit is lost."""
-    with session.subscription.connect(session.consumer.cluster.bootstrap_servers) as cluster:
-        member = ConsoleMember(CoordinatorConnection(cluster, group))
+    with GroupSession(session.consumer.cluster, group) as member:
         try:
             while read_generation(session, output, member):
                 if member.uncommitted():
@@ -76,7 +68,7 @@ def read_in_group(session: PollLoop, output: RecordPrinter, group: str) -> None:
         raise RafkaError(NOT_COMMITTED.format(group, EVICTED))
 
 
-def read_generation(session: PollLoop, output: RecordPrinter, member: "ConsoleMember") -> bool:
+def read_generation(session: PollLoop, output: RecordPrinter, member: "GroupSession") -> bool:
     """Join, read and commit; return whether to join again. Raises RafkaError."""
     consumer = session.consumer
     cluster = session.consumer.cluster
@@ -104,109 +96,102 @@ def read_generation(session: PollLoop, output: RecordPrinter, member: "ConsoleMe
     output.on_printed = printed
     output.is_paused = False
     is_more = True
-    with member.heartbeats():
+    with member.periodic_commits():
         while is_more and member.may_read:
             is_more = session.poll() or (output.is_paused and output.room > 0)
             member.positions = consumer.positions
             if is_more and session.refresh_when_due():
-                is_same = session.subscription.topics(cluster) == topics
-                if not is_same or len(consumer.readers) != len(assigned) or member.is_stale(cluster):
+                if session.subscription.topics(cluster) != topics or len(consumer.readers) != len(assigned):
                     break
+                member.refresh_metadata()
     member.commit()
+    member.check_heartbeats()
     return is_more
 
 
-class ConsoleMember:
-    """The command's membership in a classic consumer group.
+class GroupSession(BlockingClient[GroupMemberMachine]):
+    """The library's group member as the command uses it, together with the positions that it has yet to commit.
 
-    It has its own connections, which belong to the thread of `heartbeats` while that runs.
+    All methods raise RafkaError.
     """
 
-    def __init__(self, coordinator: CoordinatorConnection) -> None:
-        self.coordinator = coordinator
-        self.group = coordinator.group
-        self.member_id = ""
-        self.generation = NO_GENERATION
+    def __init__(self, cluster: ConnectionPool, group: str) -> None:
+        self.group = group
         self.positions: dict[PartitionKey, Position] = {}
         """For each assigned partition, the position after the records that were printed."""
         self._committed: dict[PartitionKey, int] = {}
-        self._counts: dict[str, int] = {}
-        """The partition counts by which this member, as the leader, made the assignment."""
-        self._must_join = True
-        self._thread: PeriodicThread | None = None
-        self._commit_s = 0.0
+        self._commit_thread: PeriodicThread | None = None
+        self._committed_at_s = 0.0
+        self._retries = CommandRetries(self._explain)
+        self._limit_s: float | None = None
+        """The time that one operation may take after an interrupt. None before that."""
+        settings = ClientSettings(**client_options(cluster))
+        consuming = ConsumerSettings(
+            group_id=group,
+            session_timeout_ms=SESSION_MS,
+            heartbeat_interval_ms=int(HEARTBEAT_S * 1000),
+            max_poll_interval_ms=REBALANCE_MS,
+        )
+        machine = GroupMemberMachine(settings, consuming, SYSTEM.entropy)
+        machine.cluster.may_retry = self._may_retry
+        self._membership = machine.membership
+        super().__init__(machine)
 
     @property
     def may_read(self) -> bool:
-        """Whether the generation holds, and the heartbeats go on."""
-        return not self._must_join and self._thread is not None and self._thread.is_running
+        """Whether the generation holds, and the periodic commits go on."""
+        thread = self._commit_thread
+        return not self._membership.must_rejoin and thread is not None and thread.is_running
 
     def join(self, topics: Sequence[str]) -> list[PartitionKey]:
-        """Join, or join again, and return the assigned partitions. Raises RafkaError."""
-        while True:
-            joined = self._join(topics)
-            if joined.error_code == ErrorCode.MEMBER_ID_REQUIRED:
-                self.member_id = joined.member_id
-            elif not self._is_lost(joined.error_code):
-                self.member_id, self.generation = joined.member_id, joined.generation_id
-                synced = self._sync(joined)
-                if not self._is_lost(synced.error_code):
-                    self._must_join = False
-                    assignment = read_assignment(synced.assignment)
-                    return [(name, partition) for name in assignment for partition in assignment[name]]
+        """Join, or join again, and return the assigned partitions."""
+        self.check_heartbeats()
+        try:
+            return list(self._perform(lambda now: self.machine.join(topics, now)))
+        except ClientError as error:
+            raise self._explain(error) from error
 
-    def resume(self, places: Sequence[PartitionKey]) -> dict[PartitionKey, Position] | None:
-        """Return the positions at which to resume those partitions that have one, or None if a rebalance begins
-        first.
+    def resume(self, partitions: Sequence[PartitionKey]) -> dict[PartitionKey, Position] | None:
+        """Return the positions at which to resume partitions, or None if a rebalance begins first.
 
-        These are the group's committed positions. Where this member's commit was lost and nobody has committed
-        since, its own position is used.
+        These are the group's committed positions, so a partition may have none. Where this member's commit was lost
+        and nobody has committed since, its own position is used.
         """
-        self.coordinator.cluster.persist(self.coordinator.cluster.learn)  # commits name topics by their ids
-        stable = self._stable_positions(places)
-        if stable is None:
-            return None
-        before = self._committed
+        wanted = [TopicPartition(*partition) for partition in partitions]
+        try:
+            stable = self._perform(lambda now: self.machine.committed(wanted, now))
+        except ClientError as error:
+            self.check_heartbeats()
+            if _has_code(error, *DELETED) or self._is_overtaken(error):
+                return None
+            raise self._explain(error) from error
+        committed_before = self._committed
         unsaved = self.uncommitted()
         self.positions = {}
         self._committed = {partition: position.offset for partition, position in stable.items()}
-        return stable | {
-            partition: unsaved[partition]
-            for partition in places
-            if partition in unsaved and before.get(partition) == self._committed.get(partition)
-        }
+        positions: dict[PartitionKey, Position] = dict(stable.items())
+        for partition in partitions:
+            if partition in unsaved and committed_before.get(partition) == self._committed.get(partition):
+                positions[partition] = unsaved[partition]
+        return positions
 
-    def _stable_positions(self, places: Sequence[PartitionKey]) -> dict[PartitionKey, Position] | None:
-        retries = retry.RetryTimer(retry.OUTAGE_S)
-        while not self._must_join:
-            try:
-                return self.coordinator.stable_positions(places)
-            except CommitPending as error:
-                if not retries.wait(str(error)):
-                    raise
-            self._heartbeat()
-        return None
+    def refresh_metadata(self) -> None:
+        """Let the group's leader notice new partitions. It then joins again to assign them."""
+        self._do(self.machine.cluster.refresh)
 
-    def is_stale(self, cluster: ConnectionPool) -> bool:
-        """Whether this member leads and a topic of the group has changed its number of partitions."""
-        return bool(self._counts) and cluster.partitions(list(self._counts)) != self._counts
+    def check_heartbeats(self) -> None:
+        """Raise the permanent error of a heartbeat, if there was one."""
+        if (error := self._do(lambda: self._membership.error)) is not None:
+            raise self._explain(error) from error
 
-    def heartbeats(self) -> PeriodicThread:
-        """Return the thread that sends heartbeats and commits. It goes on while a rebalance waits for the member."""
-        self._thread = PeriodicThread(self._tick, HEARTBEAT_S)
-        return self._thread
+    def periodic_commits(self) -> PeriodicThread:
+        """Return the thread that commits. It also commits for a rebalance that waits for the member."""
+        self._commit_thread = PeriodicThread(self._commit_if_due, COMMIT_CHECK_S)
+        return self._commit_thread
 
-    def _tick(self) -> None:
-        self._heartbeat()
-        if self._must_join or time.monotonic() - self._commit_s >= COMMIT_S:
+    def _commit_if_due(self) -> None:
+        if self._membership.must_rejoin or time.monotonic() - self._committed_at_s >= COMMIT_S:
             self.commit()
-
-    def _heartbeat(self) -> None:
-        if self.member_id:
-            request = HeartbeatRequest(
-                group_id=self.group, generation_id=self.generation, member_id=self.member_id
-            )
-            self._is_lost(self.coordinator.ask(request, HeartbeatResponse, _code).error_code)
 
     def uncommitted(self) -> dict[PartitionKey, Position]:
         """Return the positions that the group does not have."""
@@ -219,18 +204,24 @@ class ConsoleMember:
 
     def commit(self) -> None:
         """Commit the positions that have moved. If the group has gone on, they stay `uncommitted`."""
-        self._commit_s = time.monotonic()
-        if self.member_id and (moved := self.uncommitted()):
-            code = self.coordinator.commit(moved, self.member_id, self.generation)
-            if code in DELETED or not self._is_lost(code):
-                self._committed |= {partition: position.offset for partition, position in moved.items()}
+        self._committed_at_s = time.monotonic()
+        moved = {TopicPartition(*partition): position for partition, position in self.uncommitted().items()}
+        if not moved:
+            return
+        try:
+            self._perform(lambda now: self.machine.commit(moved, now))
+        except CommitFailed:
+            return
+        except ClientError as error:
+            if not _has_code(error, *DELETED):  # the offsets of the other topics were committed
+                raise self._explain(error) from error
+        self._committed |= {partition: position.offset for partition, position in moved.items()}
 
     def abort(self) -> None:
         """Commit and leave after an exception, without waiting long. Warn if the commit is lost."""
-        why = "its coordinator does not answer"
-        if self._thread is None or not self._thread.is_running:
-            self.coordinator.cluster.close_all()  # an interrupted request may still be answered
-            self.coordinator.limit_s = INTERRUPT_S
+        why = NO_ANSWER
+        if self._commit_thread is None or not self._commit_thread.is_running:
+            self._limit_s = INTERRUPT_S
             try:
                 self.commit()
                 why = EVICTED
@@ -243,57 +234,39 @@ class ConsoleMember:
 
     def leave(self) -> None:
         """Leave the group, so that it rebalances without waiting for the session timeout."""
-        if self.member_id:
-            identity = MemberIdentity(member_id=self.member_id, reason="rafka consume ends")
-            request = LeaveGroupRequest(group_id=self.group, members=[identity])
-            self.coordinator.ask(request, LeaveGroupResponse, _code)
+        try:
+            self._perform(self.machine.leave)
+        except ClientError as error:
+            # A refusal does not matter: it usually means that the group has already removed the member.
+            if isinstance(explained := self._explain(error), Unavailable):
+                raise explained from error
 
-    def _join(self, topics: Sequence[str]) -> JoinGroupResponse:
-        protocol = JoinGroupRequestProtocol(name=RANGE, metadata=subscription_of(list(topics)))
-        request = JoinGroupRequest(
-            group_id=self.group,
-            session_timeout_ms=SESSION_MS,
-            rebalance_timeout_ms=REBALANCE_MS,
-            member_id=self.member_id,
-            protocol_type=PROTOCOL_TYPE,
-            protocols=[protocol],
-        )
-        return self.coordinator.ask(request, JoinGroupResponse, _code, waits_for_others=True)
+    def _perform(self, operation: Callable[[Now], Pending[T]]) -> T:
+        """Run an operation of the machine, and wait for its result. Raises ClientError, Unavailable."""
+        self._retries.restart(self._limit_s)
+        pending = self._do(lambda: operation(self._now()))
+        if not self._driver.wait(pending, self._limit_s):
+            raise Unavailable(NO_ANSWER)
+        return pending.result()
 
-    def _sync(self, joined: JoinGroupResponse) -> SyncGroupResponse:
-        self._counts = {}
-        is_leader = joined.leader == joined.member_id and not joined.skip_assignment
-        request = SyncGroupRequest(
-            group_id=self.group,
-            generation_id=joined.generation_id,
-            member_id=joined.member_id,
-            protocol_type=PROTOCOL_TYPE,
-            protocol_name=RANGE,
-            assignments=self._assign(joined) if is_leader else [],
-        )
-        return self.coordinator.ask(request, SyncGroupResponse, _code, waits_for_others=True)
+    def _is_overtaken(self, error: ClientError) -> bool:
+        """Whether a rebalance has begun while the member waits for an open transaction's offsets."""
+        return self._membership.must_rejoin and _has_code(error, ErrorCode.UNSTABLE_OFFSET_COMMIT)
 
-    def _assign(self, joined: JoinGroupResponse) -> list[SyncGroupRequestAssignment]:
-        if joined.protocol_name != RANGE:
-            raise RafkaError(f"the group uses the assignor {joined.protocol_name}, not {RANGE}")
-        subscriptions = {member.member_id: read_subscription(member.metadata) for member in joined.members}
-        names = sorted({topic for topics in subscriptions.values() for topic in topics})
-        self._counts = self.coordinator.cluster.partitions(names)
-        return [
-            SyncGroupRequestAssignment(member_id=member, assignment=assignment_of(assignment))
-            for member, assignment in assign_by_range(subscriptions, self._counts).items()
-        ]
+    def _may_retry(self, error: ClientError) -> bool:
+        return not self._is_overtaken(error) and self._retries.may_retry(error)
 
-    def _is_lost(self, code: int) -> bool:
-        """Whether the member must join again. Raises RafkaError for any other error."""
-        if code not in LOST:
-            check(code, self.group, None)
-            return False
-        if code == ErrorCode.UNKNOWN_MEMBER_ID:
-            self.member_id = ""
-        self._must_join = True
-        return True
+    def _explain(self, error: ClientError) -> RafkaError:
+        """Return an error of the library in the command line's words."""
+        if not isinstance(error, BrokerError):
+            return explain(error)
+        if error.code == ErrorCode.UNSTABLE_OFFSET_COMMIT:
+            return Unavailable(f"{error.resource} has an offset commit in progress")
+        return error_of(error.raw_code, self.group, error.message)
+
+    def _close(self, *, is_clean: bool) -> None:  # noqa: ARG002 – `leave` or `abort` has ended the membership
+        self._driver.stop()
 
 
-def _code(answer: HeartbeatResponse | JoinGroupResponse | LeaveGroupResponse | SyncGroupResponse) -> int:
-    return answer.error_code
+def _has_code(error: ClientError, *codes: ErrorCode) -> bool:
+    return isinstance(error, BrokerError) and error.code in codes

@@ -6,8 +6,8 @@ Bad input ends the command after all records before it were sent; in a transacti
 
 import os
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
-from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple
+from contextlib import contextmanager, nullcontext
+from typing import Any, BinaryIO, NamedTuple
 
 import click
 
@@ -15,7 +15,7 @@ from rafka.cli.command import Command
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.options import Seconds, refuse_idle, suggested, with_broker
 from rafka.cli.records.options import at_most_one, unescape
-from rafka.cli.records.producer import ALL, ConsoleProducer
+from rafka.cli.records.producer import InputProducer
 from rafka.cli.records.schemas import RecordEncoder, SchemaChoice, with_schemas
 from rafka.cli.records.source import InputFormat
 from rafka.cli.terminal.output import show_json
@@ -26,12 +26,9 @@ from rafka.core.record.compression import CODEC_NAMES
 from rafka.core.record.reader import Headers
 from rafka.formats.stream import InputError, InputRecord, chunks_of, fraction_read
 
-if TYPE_CHECKING:
-    from rafka.cli.txn.producer import ConsoleTransaction
-
-ACKS = {"1": 1, "all": ALL}
+ACKS = ("1", "all")
 COMPRESSIONS = ("none", *CODEC_NAMES[1:])
-"""By codec number, with the names of the producer setting `compression.type`."""
+"""The values of the producer setting `compression.type`."""
 EXAMPLES = (
     "rafka produce orders -k alice 'two apples' 'one pear'",
     r"rafka produce orders -K '\t' < keys-and-values.txt",
@@ -174,7 +171,7 @@ def read_encoding(_ctx: click.Context, _param: click.Parameter, name: str | None
 @click.option("--no-create", is_flag=True, help="Fail if the topic does not exist.")
 @click.option(
     "--acks",
-    type=click.Choice(list(ACKS)),
+    type=click.Choice(ACKS),
     default="all",
     show_default=True,
     help="Wait for the leader, or for all in-sync replicas.",
@@ -236,13 +233,21 @@ def produce(  # noqa: PLR0913 – one parameter for each option
             report.notify(f"created topic {topic}")
         if partition is not None:
             cluster.persist(lambda: cluster.leader(topic, partition))
-        with transaction_of(cluster, transactional_id, transaction_timeout, report.notify) as transaction:
-            codec = COMPRESSIONS.index(compression)
-            producer = ConsoleProducer(cluster, topic, ACKS[acks], codec, report.count, transaction)
+        producer = InputProducer(
+            cluster,
+            topic,
+            report.count,
+            acks=acks,
+            enable_idempotence=acks == "all",
+            compression_type=compression,
+            transactional_id=transactional_id,
+            transaction_timeout_ms=transaction_timeout * 1000,
+        )
+        with producer, nullcontext() if transactional_id is None else producer.one_transaction(report.notify):
             try:
                 send_input(values, files, form, overrides, producer, report)
             finally:
-                if producer.in_doubt and transaction is None:
+                if producer.in_doubt and transactional_id is None:
                     report.notify(f"{producer.in_doubt} record(s) were not acknowledged, but may be stored")
 
 
@@ -253,7 +258,7 @@ def check_idle_options(
     ctx = click.get_current_context()
     if transactional_id is None:
         refuse_idle(ctx, ("transaction_timeout",), "--transactional-id")
-    elif not transactional_id or ACKS[acks] != ALL:
+    elif not transactional_id or acks != "all":
         raise click.UsageError("--transactional-id needs a name, and --acks all")
     if not form.json_lines:
         refuse_idle(ctx, ("repartition",), "--json-lines")
@@ -263,35 +268,26 @@ def check_idle_options(
         )
 
 
-def transaction_of(
-    cluster: ConnectionPool, name: str | None, timeout_s: int, notify: Callable[[str], None]
-) -> "AbstractContextManager[ConsoleTransaction | None]":
-    """Return the transaction for --transactional-id, if that was given. Raises RafkaError."""
-    if name is None:
-        return nullcontext()
-    from rafka.cli.txn.producer import ConsoleTransaction
-
-    return ConsoleTransaction(cluster, name, timeout_s * 1000).running(notify)
-
-
 def send_input(
     values: tuple[str, ...],
     files: Iterable[BinaryIO],
     form: InputFormat,
     overrides: "Overrides",
-    producer: ConsoleProducer,
+    producer: InputProducer,
     report: "ProduceSummary",
 ) -> None:
     """Send the values, or else the files. Raises BadInput, RafkaError."""
     if values:
-        with located("value", producer.flush):
+        with located("value", producer.send_queued):
             overrides.send(form.of_arguments(values, report.notify), producer)
     for file in () if values else files:
         report.file = file
         name = str(getattr(file, "name", "<stdin>"))
-        with located("line" if name == "<stdin>" else f"{name}, line", producer.flush):
-            overrides.send(form.of_stream(chunks_of(file, producer.flush), name, report.notify), producer)
-    producer.flush()
+        with located("line" if name == "<stdin>" else f"{name}, line", producer.send_queued):
+            overrides.send(
+                form.of_stream(chunks_of(file, producer.send_queued), name, report.notify), producer
+            )
+    producer.send_queued()
 
 
 def exists(bootstrap: str, topic: str, *, is_required: bool) -> bool:
@@ -320,7 +316,7 @@ class Overrides(NamedTuple):
     repartition: bool
     encoder: RecordEncoder | None
 
-    def send(self, entries: Iterable[InputRecord | list[bytes]], producer: ConsoleProducer) -> None:
+    def send(self, entries: Iterable[InputRecord | list[bytes]], producer: InputProducer) -> None:
         """Hand records to the producer. Raises InputError, or RafkaError when the broker refuses."""
         is_plain = self.key is None and not self.headers and self.timestamp is None
         for entry in entries:
@@ -340,7 +336,7 @@ class Overrides(NamedTuple):
         timestamp = record.timestamp if self.timestamp is None else self.timestamp
         return Record(key, record.value, record.headers + self.headers, timestamp)
 
-    def _partition(self, entry: InputRecord, producer: ConsoleProducer) -> int | None:
+    def _partition(self, entry: InputRecord, producer: InputProducer) -> int | None:
         if entry.partition is None or self.partition is not None or self.repartition:
             return self.partition
         if entry.partition >= producer.partitions:

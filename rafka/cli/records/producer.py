@@ -1,96 +1,99 @@
-"""The producer of the command line: it collects records and sends them with one request per leader.
+"""How `rafka produce` uses the library's producer: it collects input into batches, and waits for each round of them.
 
-Each request is acknowledged before the next is sent, so every counted record is in the log. With acks=all it is there
-once: the broker knows a retried batch by its sequence number (KIP-98). A key chooses the partition as in the Java
-client. Records without a key go round robin by batch, from a random partition on, so short runs spread too.
+A round is acknowledged before the next is sent, and no record follows a failed one into its partition. The count
+of sent records therefore tells the user where to resume. A key chooses the partition as in the Java client. Records
+without a key go round robin by batch, from a random partition on, so short runs spread too.
 """
 
 import os
-import time
 from collections import defaultdict
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Unpack
 
+from rafka.cli.network import retry
 from rafka.cli.network.errors import CONTROLLER_HINT, Unavailable, check, error_of
+from rafka.cli.network.library import CommandRetries, client_options
 from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.network.retry import answer_ms
-from rafka.cli.network.scripts import explain, perform, run
-from rafka.client.batches.produce import NO_IDENTITY, STORED, TOO_LARGE, ProducerIdentity, new_identity
-from rafka.client.batches.writer import BatchWriter
-from rafka.client.errors import MAYBE_WRITTEN, BrokerError, ClientError
-from rafka.client.offsets import TopicPartition
+from rafka.cli.network.scripts import explain
+from rafka.cli.records.background import INTERRUPT_S
+from rafka.cli.terminal.signals import exit_on_sigterm
+from rafka.client.blocking.producer import Producer
+from rafka.client.errors import BrokerError, ClientError, Closed, CommitUnknown, TransactionAborted
 from rafka.client.partitioner import partition_of
-from rafka.client.script import Steps
+from rafka.client.producer.batches import BatchDelivery
+from rafka.client.settings import ProducerOptions
+from rafka.core.config.setting import INT32_MAX
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.record.builder import Record
-from rafka.core.record.compression import NONE
+from rafka.core.record.columns import RecordColumns
 
 if TYPE_CHECKING:
-    from rafka.cli.txn.producer import ConsoleTransaction
+    from rafka.client.producer.transaction import ProducerTransaction
 
 BATCH_BYTES = 900 << 10
 """A little below the default `max.message.bytes`, before compression. A batch that a topic refuses is split."""
 RECORD_OVERHEAD = 16
 """About the size of a record without its contents."""
-ALL = -1
 NO_IDS = f"the broker has none, and gets none from a controller: {CONTROLLER_HINT}"
 UNKNOWN = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 """The leader may not have heard of a new topic yet. Fresh metadata tells that from a deletion."""
 
-BatchContent = Sequence[Record] | Sequence[bytes]
 
+class InputProducer(Producer):
+    """The library's producer, set up to send a command's input to one topic. The added methods raise RafkaError.
 
-class ConsoleProducer:
-    """A blocking producer for one topic. All methods raise RafkaError.
-
-    `acknowledged` is called with the number of records of each stored batch.
+    `acknowledged` is called with the number of records that each round has stored.
     """
 
     def __init__(
         self,
         cluster: ConnectionPool,
         topic: str,
-        acks: int,
-        codec: int,
         acknowledged: Callable[[int], None],
-        transaction: "ConsoleTransaction | None" = None,
+        **options: Unpack[ProducerOptions],
     ) -> None:
         self.topic = topic
+        self.partitions = len(cluster.topics[topic].leaders)
         self.in_doubt = 0
         """The number of records that were not acknowledged, but may be stored."""
-        self.partitions = len(cluster.topics[topic].leaders)
         self._cluster = cluster
         self._topic_id = cluster.topics[topic].topic_id
-        self._acks = acks
         self._acknowledged = acknowledged
-        self._transaction = transaction
-        codecs = None
-        if codec != NONE:
-            from rafka.net.compression import Compression
-
-            codecs = Compression()
-        if transaction is not None:
-            self._writer = BatchWriter(transaction.requests, codec, codecs)
-        else:
-            identity = perform(cluster, lambda _: _identify()) if acks == ALL else NO_IDENTITY
-            self._writer = BatchWriter(identity, codec, codecs)
-        self._sticky = int.from_bytes(os.urandom(4)) % self.partitions
-        self._pending: dict[int, list[Record]] = defaultdict(list)
-        self._pending_bytes = 0
+        self._retries = CommandRetries(self._explain)
+        self._keyless_partition = int.from_bytes(os.urandom(4)) % self.partitions
+        self._queued: dict[int, list[Record]] = defaultdict(list)
+        self._queued_bytes = 0
+        settings = client_options(cluster) | options
+        # This class decides the size of a batch and the time for retries, and only the broker refuses a record.
+        settings |= dict.fromkeys(
+            ("batch_size", "max_request_size", "buffer_memory", "delivery_timeout_ms"), INT32_MAX
+        )
+        super().__init__(
+            settings.pop("bootstrap_servers"),
+            allow_auto_create_topics=False,
+            topic_timeout_ms=int(retry.at_most(retry.START_S) * 1000),
+            max_in_flight=1,
+            **settings,
+        )
+        self.machine.cluster.may_retry = self._retries.may_retry
+        self._do(lambda: self.machine.pin_topic(topic, self._topic_id))
 
     def add(self, record: Record, partition: int | None, line: int | None = None) -> None:
         """Queue a record. One that fills a batch is sent alone, so that a refusal can name its input line."""
         size = size_of(record)
-        if self._pending_bytes + size > BATCH_BYTES:
-            self.flush()
+        if self._queued_bytes + size > BATCH_BYTES:
+            self.send_queued()
         if partition is None:
-            is_free = record.key is None or self.partitions == 1
-            partition = self._sticky if is_free else partition_of(record.key or b"", self.partitions)
-        self._pending[partition].append(record)
-        self._pending_bytes += size
+            if record.key is None or self.partitions == 1:
+                partition = self._keyless_partition
+            else:
+                partition = partition_of(record.key, self.partitions)
+        self._queued[partition].append(record)
+        self._queued_bytes += size
         if size > BATCH_BYTES and line is not None:
             try:
-                self.flush()
+                self.send_queued()
             except RafkaError as error:
                 raise RafkaError(
                     f"{error}; the record at line {line} has {size - RECORD_OVERHEAD:,} bytes"
@@ -98,90 +101,111 @@ class ConsoleProducer:
 
     def send_values(self, values: list[bytes], partition: int | None) -> None:
         """Send records that have only a value, after those that are queued."""
-        self.flush()
+        self.send_queued()
         if len(values) > 1 and len(b"".join(values)) + len(values) * RECORD_OVERHEAD > BATCH_BYTES:
             self.send_values(values[: len(values) // 2], partition)
             self.send_values(values[len(values) // 2 :], partition)
         elif values:
-            self._send({self._sticky if partition is None else partition: values})
-            self._sticky = (self._sticky + 1) % self.partitions
+            target = self._keyless_partition if partition is None else partition
+            self._send_round({target: RecordColumns(None, values, None, self._now().wall)})
 
-    def flush(self) -> None:
+    def send_queued(self) -> None:
         """Send the queued records and wait for their acknowledgement."""
-        if self._pending:
-            batches: dict[int, BatchContent] = dict(self._pending)
-            self._pending.clear()
-            self._pending_bytes = 0
-            self._send(batches)
-            self._sticky = (self._sticky + 1) % self.partitions
+        if self._queued:
+            now_ms = self._now().wall
+            batches = {partition: _columns(records, now_ms) for partition, records in self._queued.items()}
+            self._queued.clear()
+            self._queued_bytes = 0
+            self._send_round(batches)
 
-    def _send(self, batches: dict[int, BatchContent]) -> None:
-        contents = {TopicPartition(self.topic, partition): records for partition, records in batches.items()}
-        if self._transaction is not None:
-            self._transaction.add(contents)
-        cluster = self._cluster
-        writer = self._writer
-        now = time.time_ns() // 1_000_000
-        unsent = {
-            topic_partition: writer.build(topic_partition, records, now)
-            for topic_partition, records in contents.items()
-        }
-        oversized: list[TopicPartition] = []
-        maybe_stored: set[TopicPartition] = set()
+    def _send_round(self, batches: Mapping[int, RecordColumns]) -> None:
+        """Send one batch to each of some partitions, and wait until each is acknowledged or has failed."""
+        self._keyless_partition = (self._keyless_partition + 1) % self.partitions
+        self._retries.restart()
+        deliveries: list[BatchDelivery] = []
+        try:
+            with self._driver.lock:  # so that the batches for one leader share a request
+                for partition, records in batches.items():
+                    deliveries.append(self.machine.send_batch(self.topic, records, partition, self._now()))
+                self._driver.schedule_turn()
+            for delivery in deliveries:
+                self._driver.wait(delivery.claim())
+        except ClientError as error:
+            raise self._final_error(error) from error
+        finally:
+            if not all(delivery.is_done for delivery in deliveries):  # interrupted: send nothing more
+                self._do(lambda: self.machine.fail_records(Closed("the command was interrupted")))
+            self.in_doubt = sum(delivery.in_doubt_count for delivery in deliveries)
+            self._acknowledged(sum(delivery.acknowledged_count for delivery in deliveries))
+        errors = [self._final_error(delivery.error) for delivery in deliveries if delivery.error is not None]
+        if errors:
+            # A permanent error says more than a transient one.
+            raise min(errors, key=lambda error: isinstance(error, Unavailable))
 
-        def attempt() -> None:
-            if cluster.topics[self.topic].topic_id != self._topic_id:  # deleted, and created again
-                check(ErrorCode.UNKNOWN_TOPIC_ID, self.topic, None)
-            self.in_doubt = sum(len(contents[topic_partition]) for topic_partition in unsent)
-            outcomes = run(
-                cluster, lambda topology: writer.send(topology, unsent, answer_ms(), acks=self._acks)
-            )
-            errors = []
-            for topic_partition, outcome in outcomes.items():
-                code = outcome.code if isinstance(outcome, BrokerError) else None
-                if isinstance(outcome, int) or code in STORED:
-                    self._acknowledged(len(contents[topic_partition]))
-                elif code in TOO_LARGE and len(contents[topic_partition]) > 1:
-                    oversized.append(topic_partition)
+    @contextmanager
+    def one_transaction(self, notify: Callable[[str], None]) -> Iterator[None]:
+        """Fence earlier producers, and commit when the block ends. If it fails, abort and tell the user."""
+        transaction = None
+        try:
+            with exit_on_sigterm(), self.transaction() as transaction:
+                try:
+                    yield
+                except BaseException:
+                    self._end_soon(transaction)
+                    raise
+                self._retries.restart()
+        except BaseException as error:
+            failure = self._final_error(error) if isinstance(error, ClientError) else error
+            if transaction is not None:
+                self._end_soon(transaction)
+                if transaction.state == "aborted":
+                    notify("the transaction is aborted: no record was committed")
+                elif isinstance(failure, RafkaError):
+                    raise RafkaError(f"the transaction may or may not be committed: {failure}") from error
                 else:
-                    errors.append(_explained(outcome))
-                    if code in MAYBE_WRITTEN or (
-                        code is None and cluster.topology.leader(*topic_partition) >= 0
-                    ):
-                        maybe_stored.add(topic_partition)
-                    continue
-                del unsent[topic_partition]
-            self.in_doubt = sum(
-                len(contents[topic_partition])
-                for topic_partition in unsent
-                if topic_partition in maybe_stored
-            )
-            if errors:
-                # Prefer an error that a retry cannot cure, so that the command fails without waiting.
-                raise min(errors, key=lambda error: isinstance(error, Unavailable))
+                    notify("the transaction may or may not be committed")
+            if failure is error:
+                raise
+            raise failure from error
 
-        cluster.persist(attempt)
-        for topic_partition in oversized:
-            records = contents[topic_partition]
-            self._send({topic_partition.partition: records[: len(records) // 2]})
-            self._send({topic_partition.partition: records[len(records) // 2 :]})
+    def _end_soon(self, transaction: "ProducerTransaction") -> None:
+        """Abort, wait briefly and close. A coordinator that is not reached aborts at the transaction's timeout."""
+        self._retries.restart(INTERRUPT_S)
+        outcome = self._do(lambda: self.machine.transactions.abort(transaction))
+        self._driver.wait(outcome, INTERRUPT_S)
+        self._driver.stop()
 
-
-def _identify() -> Steps[ProducerIdentity]:
-    try:
-        return (yield from new_identity())
-    except BrokerError as error:
-        if error.code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
-            error.message = NO_IDS
-        raise
-
-
-def _explained(error: ClientError) -> RafkaError:
-    if not isinstance(error, BrokerError):
+    def _explain(self, error: ClientError) -> RafkaError:
+        """Return an error of the library in the command line's words."""
+        if not isinstance(error, BrokerError):
+            return explain(error)
+        if error.code in UNKNOWN:
+            return Unavailable(f"the leader of {error.about} does not know it yet")
+        is_transactional = self.machine.producing.transactional_id is not None
+        if error.code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS and not is_transactional:
+            return error_of(error.raw_code, error.resource, NO_IDS)
         return explain(error)
-    if error.code in UNKNOWN:
-        return Unavailable(f"the leader of {error.about} does not know it yet")
-    return error_of(error.raw_code, error.about, error.message)
+
+    def _final_error(self, error: ClientError) -> RafkaError:
+        """Return the error with which the command ends. Raises RafkaError if the topic was deleted or replaced."""
+        if isinstance(error, TransactionAborted | CommitUnknown):
+            error = error.cause
+        if isinstance(error, BrokerError) and error.code in UNKNOWN:
+            self._cluster.learn()
+            if self._cluster.topics[self.topic].topic_id != self._topic_id:
+                check(ErrorCode.UNKNOWN_TOPIC_ID, self.topic, None)
+        return self._explain(error)
+
+
+def _columns(records: list[Record], now_ms: int) -> RecordColumns:
+    """Return records as columns. Those without a timestamp get `now_ms`."""
+    headers = [record.headers for record in records]
+    return RecordColumns(
+        [record.key for record in records],
+        [record.value for record in records],
+        headers if any(headers) else None,
+        [now_ms if record.timestamp is None else record.timestamp for record in records],
+    )
 
 
 def size_of(record: Record) -> int:

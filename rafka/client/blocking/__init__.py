@@ -9,9 +9,24 @@
 Each client has one thread, in `drivers/thread.py`, which owns its connections. A lock guards its machine.
 """
 
-from rafka.client.blocking.admin import Admin
-from rafka.client.blocking.base import CLOSE_S, BlockingClient
-from rafka.client.blocking.consumer import Consumer, ShareConsumer
-from rafka.client.blocking.producer import Producer
+from typing import TYPE_CHECKING
+
+from rafka.client.exports import lazy_exports
+
+if TYPE_CHECKING:
+    from rafka.client.blocking.admin import Admin
+    from rafka.client.blocking.base import CLOSE_S, BlockingClient
+    from rafka.client.blocking.consumer import Consumer, ShareConsumer
+    from rafka.client.blocking.producer import Producer
+else:
+    __getattr__ = lazy_exports(
+        __name__,
+        {
+            "admin": "Admin",
+            "base": "CLOSE_S BlockingClient",
+            "consumer": "Consumer ShareConsumer",
+            "producer": "Producer",
+        },
+    )
 
 __all__ = ["CLOSE_S", "Admin", "BlockingClient", "Consumer", "Producer", "ShareConsumer"]

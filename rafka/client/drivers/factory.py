@@ -1,10 +1,11 @@
-"""Constructors of the state machines from keyword settings."""
+"""Constructors of the state machines from keyword settings.
+
+The admin's and the consumers' machines are imported when they are made, so that `rafka produce` starts without them.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from rafka.client.admin import AdminMachine
-from rafka.client.consumer.machine import ConsumerMachine
 from rafka.client.drivers.system import SYSTEM, ClientEnvironment
 from rafka.client.producer.machine import ProducerMachine
 from rafka.client.settings import (
@@ -20,6 +21,8 @@ from rafka.client.settings import (
 from rafka.net.compression import Compression
 
 if TYPE_CHECKING:
+    from rafka.client.admin import AdminMachine
+    from rafka.client.consumer.machine import ConsumerMachine
     from rafka.client.share.machine import ShareConsumerMachine
 
 
@@ -34,8 +37,10 @@ def make_producer(
 
 def make_consumer(
     bootstrap: str | Sequence[str], options: Mapping[str, object], environment: ClientEnvironment = SYSTEM
-) -> ConsumerMachine:
+) -> "ConsumerMachine":
     """Make a consumer's machine. Raises ConfigError."""
+    from rafka.client.consumer.machine import ConsumerMachine
+
     names = ConsumerOptions.__annotations__
     settings, consuming = settings_from(ConsumerSettings, names, bootstrap, options)
     return ConsumerMachine(settings, consuming, environment.entropy, Compression())
@@ -54,8 +59,10 @@ def make_share_consumer(
 
 def make_admin(
     bootstrap: str | Sequence[str], options: Mapping[str, object], environment: ClientEnvironment = SYSTEM
-) -> AdminMachine:
+) -> "AdminMachine":
     """Make an admin's machine. Raises ConfigError."""
+    from rafka.client.admin import AdminMachine
+
     settings, _ = settings_from(dict, (), bootstrap, options)
     assert isinstance(settings, ClientSettings)
     return AdminMachine(settings, environment.entropy)

@@ -18,7 +18,7 @@ Nothing blocks, and only a request's owner is called back. Bytes and time come i
 """
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -93,6 +93,8 @@ class NetworkClient:
         """Failed logins and tracked topics without authorization, for the machine to take."""
         self.metadata_error: ClientError | None = None
         """The error of the last Metadata request."""
+        self.may_retry: Callable[[ClientError], bool] = lambda _error: True
+        """The application's veto on a retry of a script or a batch, which then fails with the given error."""
         self._unanswered_links: int | None = 0
         """The connections that have ended at their first request; None once any request was answered."""
 

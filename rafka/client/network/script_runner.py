@@ -137,7 +137,11 @@ class ScriptRunner:
                 script.last_error = step.error
             if step.failures == 1:
                 script.retrying_since = script.asked_at
-            if step.limit_ms is not None and now.mono >= script.retrying_since + step.limit_ms * MS:
+            if step.limit_ms is None:
+                gives_up = step.error is not None and not self._cluster.may_retry(step.error)
+            else:
+                gives_up = now.mono >= script.retrying_since + step.limit_ms * MS
+            if gives_up:
                 self._advance(script, step.error, now)
                 return
             ns = self._cluster.backoff_ns(step.failures) if step.ms is None else step.ms * MS

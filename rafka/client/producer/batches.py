@@ -15,7 +15,7 @@ from rafka.client.errors import ClientError
 from rafka.client.outputs import ClientOutbox, WriteResult
 from rafka.client.settings import ProducerSettings, codec_of
 from rafka.core.record.builder import Record, build_batch
-from rafka.core.record.columns import EncodedTails, RecordColumns
+from rafka.core.record.columns import EncodedTails, FieldColumn, RecordColumns
 from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import TIMES, Headers
 from rafka.core.shape import field, mutable
@@ -59,11 +59,23 @@ class BatchDelivery(WriteResult[None]):
     given.
     """
 
-    __slots__ = ("_count", "_first_error", "_parts", "_unsettled", "topic")
+    __slots__ = (
+        "_count",
+        "_first_error",
+        "_parts",
+        "_unsettled",
+        "acknowledged_count",
+        "in_doubt_count",
+        "topic",
+    )
 
     def __init__(self, topic: str, count: int) -> None:
         super().__init__()
         self.topic = topic
+        self.acknowledged_count = 0
+        """The number of records that are acknowledged so far."""
+        self.in_doubt_count = 0
+        """The number of records that have failed, but may have been written."""
         self._count = self._unsettled = count
         self._parts: list[BatchPart] = []
         self._first_error: ClientError | None = None
@@ -94,6 +106,8 @@ class BatchDelivery(WriteResult[None]):
     def part_settled(self, part: "BatchPart", out: ClientOutbox) -> None:
         """Count a part's result, and complete the whole with the last."""
         self._unsettled -= len(part.indices)
+        if part.error is None:
+            self.acknowledged_count += len(part.indices)
         self._first_error = self._first_error or part.error
         if not self._unsettled:
             for settled_part in self._parts:
@@ -135,6 +149,19 @@ def sizes_of(records: RecordColumns) -> list[int]:
     if records.headers:
         sizes = list(map(add, sizes, map(_headers_size, records.headers)))
     return sizes
+
+
+def total_size_of(records: RecordColumns) -> int:
+    """Return the sum of `sizes_of`, without a step in Python for each record that has no headers."""
+    total = RECORD_OVERHEAD * len(records) + _bytes_in(records.values) + _bytes_in(records.keys or ())
+    return total + sum(map(_headers_size, records.headers or ()))
+
+
+def _bytes_in(column: FieldColumn) -> int:
+    try:
+        return sum(map(len, cast("Sequence[bytes]", column)))
+    except TypeError:  # a null key or value
+        return sum(map(len, filter(None, column)))
 
 
 def _headers_size(headers: Headers) -> int:

@@ -31,6 +31,7 @@ from rafka.client.errors import (
     Fenced,
     NotAuthorized,
     TimedOut,
+    Unanswered,
     known,
 )
 from rafka.client.machine import ClientMachine
@@ -59,7 +60,7 @@ from rafka.core.machine import Entropy
 from rafka.core.record.columns import RecordColumns
 from rafka.core.record.compression import Codecs
 from rafka.core.time_units import MS
-from rafka.core.types import MonoNs, Now
+from rafka.core.types import MonoNs, Now, Uuid
 
 if TYPE_CHECKING:
     from rafka.client.producer.transaction_manager import TransactionManager
@@ -95,6 +96,8 @@ class ProducerMachine(ClientMachine):
         """The queues that have batches, in round-robin order."""
         self._unplaced: dict[str, UnplacedQueue] = {}
         """The records that are not in a batch yet, by topic. Most of them wait for metadata."""
+        self._pinned: dict[str, Uuid] = {}
+        """The ids of the topics that were given to `pin_topic`."""
         self._partitioner = StickyPartitioner(producing.batch_size, entropy)
         self._requests: dict[InFlightRequest, list[tuple[BatchQueue, ProducerBatch]]] = {}
         self._requests_of: dict[int, int] = {}
@@ -167,13 +170,29 @@ class ProducerMachine(ClientMachine):
         reservation: Reservation | None = None,
     ) -> BatchDelivery:
         """Accept all of the records that `columns_of` has checked, or none. Raises like `send`."""
-        sizes, delivery = batches.sizes_of(records), BatchDelivery(topic, len(records))
+        delivery = BatchDelivery(topic, len(records))
+        if partition is not None and len(records):
+            total = batches.total_size_of(records)
+            if total <= min(self.producing.batch_size, self.producing.max_request_size):
+                self._admit(topic, total, reservation)
+                self._accept(SizedColumns(records, []), delivery, total, partition, now, reservation)
+                return delivery
+        sizes = batches.sizes_of(records)
         self._admit(topic, max(sizes, default=0), reservation)
         if sizes:
             self._accept(SizedColumns(records, sizes), delivery, sum(sizes), partition, now, reservation)
         else:
             self.out.settle(delivery, None)
         return delivery
+
+    def pin_topic(self, topic: str, topic_id: Uuid) -> None:
+        """Let a topic's records fail, where they would otherwise go on without the ones before them.
+
+        They fail if the topic is deleted or replaced, and when an earlier batch of their partition fails while they
+        wait. The latter is reliable only with a `max_in_flight` of 1.
+        """
+        self._pinned[topic] = topic_id
+        self.cluster.track([topic])
 
     def _admit(self, topic: str, largest: int, reservation: Reservation | None) -> None:
         """Raise unless the producer can accept records now. `largest` is the size of the largest, in bytes."""
@@ -199,7 +218,7 @@ class ProducerMachine(ClientMachine):
     ) -> None:
         try:
             self._buffer.take(size, reservation)
-            self.taken += len(record.sizes) if isinstance(record, SizedColumns) else 1
+            self.taken += len(record.records) if isinstance(record, SizedColumns) else 1
             self._queue(record, delivery, size, partition, now)
         except (KeyboardInterrupt, SystemExit):  # `close` must still send the earlier records
             for queue in self._busy.values():
@@ -280,6 +299,12 @@ class ProducerMachine(ClientMachine):
         if partition is not None and partition not in topic.leaders:
             about = f"{topic.name}-{partition}"
             self._fail_unplaced(delivery, size, BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, about))
+        elif isinstance(record, SizedColumns) and not record.sizes:
+            assert isinstance(delivery, BatchDelivery)
+            assert partition is not None
+            _, batch = self._tail(topic.name, partition, size, 0, now)
+            batch.fill(record.records, delivery.new_part(partition, range(len(record.records))), size)
+            self._next_work = MonoNs(0)
         elif isinstance(record, SizedColumns):
             assert isinstance(delivery, BatchDelivery)
             for target, indices, part_bytes in self._partitioner.batches(topic, record, partition):
@@ -446,13 +471,33 @@ class ProducerMachine(ClientMachine):
         lingers &= head.size_bytes < self.producing.batch_size and len(queue.batches) == 1
         if lingers and head.created + self.producing.linger_ms * MS > now.mono:
             return -1
+        return self._leader(queue, now)
+
+    def _leader(self, queue: BatchQueue, now: Now) -> int:
+        """Return the leader that a queue may send to. Otherwise return -1, and let its batch back off or fail."""
+        if self._is_replaced(queue.topic):
+            self._give_up(
+                queue, queue.batches.popleft(), BrokerError(ErrorCode.UNKNOWN_TOPIC_ID, queue.topic)
+            )
+            return -1
         node = self.cluster.topology.leader(queue.topic, queue.partition)
         if node < 0:
+            error = Unanswered(f"{queue.topic}-{queue.partition} has no leader now")
+            if not self.cluster.may_retry(error):
+                self._give_up(queue, queue.batches.popleft(), error)
             self.cluster.refresh()
             queue.failures += 1
             queue.retry_at = MonoNs(now.mono + self.cluster.backoff_ns(queue.failures))
             return -1
         return node if all(batch.sent_to == node for batch in queue.in_flight) else -1
+
+    def _is_replaced(self, topic: str) -> bool:
+        """Return whether a pinned topic was deleted, and possibly created again."""
+        if topic not in self._pinned or (metadata := self.cluster.topology.topics.get(topic)) is None:
+            return False
+        return (
+            metadata.topic_id != self._pinned[topic] or metadata.error == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        )
 
     def _send(self, node: int, pairs: list[tuple[BatchQueue, ProducerBatch]], now: Now) -> None:
         encoded = {}
@@ -489,7 +534,7 @@ class ProducerMachine(ClientMachine):
             elif call.error is None and self._acks == 0:
                 self._acknowledged(queue, batch, -1, -1)
             elif call.error is None:
-                self._retry(queue, batch, "the broker did not say what became of it", now)
+                self._lost(queue, batch, Unanswered("the broker did not say what became of it"), now)
             else:
                 self._lost(queue, batch, call.error, now)
             if queue.is_idle:
@@ -518,7 +563,7 @@ class ProducerMachine(ClientMachine):
             self._end(Fenced(code, "this producer", result.error_message))
         elif code in produce.TOO_LARGE and batch.count > 1:
             self._open |= dict.fromkeys(queue.split(batch), self._open.pop(batch))
-        elif code in RETRIABLE:
+        elif code in RETRIABLE and self.cluster.may_retry(BrokerError(code, about, result.error_message)):
             self._retry(queue, batch, code.name, now)
         else:
             self._give_up(queue, batch, BrokerError(code, about, result.error_message), is_refused=True)
@@ -528,7 +573,11 @@ class ProducerMachine(ClientMachine):
         batch.is_in_doubt = True
         if queue.has_gap and batch.sequence >= 0:  # it follows a gap, so it cannot have been written
             queue.clear_sequence(batch)
-        if isinstance(error, Closed | AuthenticationFailed) or self.is_closed:
+        if (
+            isinstance(error, Closed | AuthenticationFailed)
+            or self.is_closed
+            or not self.cluster.may_retry(error)
+        ):
             self._give_up(queue, batch, error)
         else:
             self._retry(queue, batch, str(error), now)
@@ -567,10 +616,18 @@ class ProducerMachine(ClientMachine):
         """Fail a batch's deliveries. `is_refused` means that the broker reported that it has not written the batch."""
         if self._transactions is not None:
             error = self._transactions.fail(error)
+        if batch.columns is not None and (batch.is_in_doubt or batch.sent_to >= 0):
+            batch.columns[1].whole.in_doubt_count += batch.count
         for delivery in batch.deliveries:
             self.out.fail(delivery, error)
         queue.failed(batch, is_refused=is_refused)
         self._release(batch)
+        if queue.topic in self._pinned:
+            later_batches = list(queue.batches)
+            queue.batches.clear()
+            for later in later_batches:
+                if not later.is_settled:
+                    self._give_up(queue, later, error)
 
     def _release(self, batch: ProducerBatch) -> None:
         batch.settled(self.out)

@@ -26,6 +26,7 @@ class SizedColumns:
 
     records: RecordColumns
     sizes: list[int]
+    """Empty if the records go to one given partition and fit into one batch, so that they need no dividing."""
 
 
 Submitted = Record | SizedColumns

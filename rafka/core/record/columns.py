@@ -91,7 +91,7 @@ class RecordColumns:
             _append(
                 batch, cast("list[bytes]", self.values), [times] * count if isinstance(times, int) else times
             )
-        elif isinstance(times, int) and not (self.keys or self.headers or None in self.values):
+        elif isinstance(times, int) and not (self.keys or self.headers or _has_null(self.values)):
             batch.body += pack_values(cast("Sequence[bytes]", self.values))
             batch.count = count
         else:
@@ -189,6 +189,10 @@ class BatchEncoder:
 def tail_of(key: bytes | None, content: bytes | None, headers: Headers) -> bytes:
     """Return the part of a record that does not depend on its batch."""
     return _tails([key], [content], [headers])[0]
+
+
+def _has_null(column: FieldColumn) -> bool:
+    return not all(column) and None in column  # `all` is several times faster than the comparisons
 
 
 def _selected(column: Sequence[T], indices: Sequence[int]) -> Sequence[T]:

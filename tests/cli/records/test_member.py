@@ -7,11 +7,10 @@ import signal
 import pytest
 
 from rafka import testing
-from rafka.cli.network.coordinator import CoordinatorConnection
 from rafka.cli.records import member, share
 from rafka.cli.records.output import WRITE_RECORDS, RecordPrinter
 from rafka.client import ShareConsumer
-from rafka.core.api.heartbeat_request import HeartbeatRequest
+from rafka.client.group.member import ConsumerMembership
 from tests.cli.process import Background, until
 from tests.cli.records.test_session import between_polls
 
@@ -32,6 +31,7 @@ def bootstrap(broker):
 @pytest.fixture(autouse=True)
 def _short_intervals(monkeypatch):
     monkeypatch.setattr(member, "HEARTBEAT_S", 0.02)
+    monkeypatch.setattr(member, "COMMIT_CHECK_S", 0.02)
     monkeypatch.setattr(share, "RENEW_S", 0.02)
 
 
@@ -65,8 +65,8 @@ def wait_for_more(count, more):
 
 
 def heartbeats_of(monkeypatch):
-    calls = calls_of(monkeypatch, CoordinatorConnection, "ask")
-    return lambda: [answer.error_code for asked, answer in calls if isinstance(asked, HeartbeatRequest)]
+    calls = calls_of(monkeypatch, ConsumerMembership, "_handle_heartbeat")
+    return lambda: [0 if beat.error is None else beat.error.code for beat, _ in calls]
 
 
 @pytest.mark.parametrize("columns", [[], ["-f", r"%s\n"]])
@@ -92,7 +92,7 @@ def test_a_rebalance_interrupts_a_batch_and_repeats_nothing(broker, run, monkeyp
         until(lambda: broker.committed("g") == {("t", 0): WRITE_RECORDS}, "the member commits at once")
 
     run("produce", "t", *VALUES)
-    joins = calls_of(monkeypatch, member.ConsoleMember, "join")
+    joins = calls_of(monkeypatch, member.GroupSession, "join")
     monkeypatch.setattr(member, "COMMIT_S", float("inf"))
     while_blocked(monkeypatch, None, rebalance, lambda: joins.append("third write"))
     result = run("consume", "t", "-g", "g", "-e")

@@ -232,7 +232,11 @@ def test_a_topic_that_is_deleted_or_replaced_meanwhile_fails_the_command(orders,
 
     orders.refusal, orders.answers["ProduceRequest"] = ErrorCode.UNKNOWN_TOPIC_ID, gone
     answer = ask(orders, "produce", "x")
-    assert (answer.exit_code, len(orders.produced)) == (1, 1)
+    requests = [request for request in orders.asked if isinstance(request, ProduceRequest)]
+    assert (answer.exit_code, {bytes(request.topic_data[0].topic_id) for request in requests}) == (
+        1,
+        {TOPIC_ID},
+    )
     assert answer.stderr.startswith(f"Error: {sentence}")
 
 
@@ -242,7 +246,7 @@ def test_a_batch_without_an_answer_is_sent_again_with_its_numbers(orders, monkey
     orders.answers["ProduceRequest"] = lambda request: None if next(is_lost) else accept(orders, request)
     answer = ask(orders, "produce", "--partition", "1", "a", "b")
     assert (answer.exit_code, answer.stdout) == (0, "sent 2 record(s) to orders\n")
-    assert answer.stderr == f"asking again for up to 120 s: {orders.bootstrap} closed the connection\n"
+    assert answer.stderr == "asking again for up to 120 s: node 1: the broker closed the connection\n"
     sent = [r.topic_data[0].partition_data[0].records for r in orders.asked if isinstance(r, ProduceRequest)]
     assert sent[0] == sent[1]
     header = check(memoryview(sent[0]))

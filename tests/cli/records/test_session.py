@@ -9,9 +9,9 @@ from click.testing import CliRunner
 
 from rafka import testing
 from rafka.cli.main import rafka
-from rafka.cli.network.coordinator import CoordinatorConnection
 from rafka.cli.records import session
 from rafka.cli.records.output import RecordPrinter
+from rafka.client.group import coordinator
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest
 from rafka.core.errors import ErrorCode
 from tests.cli.process import until
@@ -103,18 +103,26 @@ def test_a_member_commits_no_further_than_its_end_inside_a_batch(run, topic):
 def test_a_member_waits_for_a_pending_commit(run, topic, monkeypatch):
     run("produce", topic, "a", "b")
     run("consume", topic, "-g", topic, "-e", "-n", 1)
-    ask, pending = CoordinatorConnection.ask, [True, True]
+    call, pending = coordinator.call, [True, True]
 
-    def ask_during_a_transaction(self, request, *rest, **options):
-        answer = ask(self, request, *rest, **options)
+    def call_during_a_transaction(request, *rest, **options):
+        answer = yield from call(request, *rest, **options)
         if isinstance(request, OffsetFetchRequest) and pending and pending.pop():
-            for one in answer.groups[0].topics[0].partitions:
-                one.committed_offset = -1
-                one.error_code = ErrorCode.UNSTABLE_OFFSET_COMMIT if request.require_stable else 0
+            for partition in answer.groups[0].topics[0].partitions:
+                partition.committed_offset = -1
+                partition.error_code = ErrorCode.UNSTABLE_OFFSET_COMMIT if request.require_stable else 0
         return answer
 
-    monkeypatch.setattr(CoordinatorConnection, "ask", ask_during_a_transaction)
+    monkeypatch.setattr(coordinator, "call", call_during_a_transaction)
     assert run("consume", topic, "-g", topic, "-e").stdout == "b\n"
+    assert not pending
+
+
+def test_no_record_follows_a_refused_one_into_its_partition(run, name):
+    run("topic", "create", name, "--partitions", 1, "--config", "max.message.bytes=1000")
+    result = run("produce", name, "a", "b", "c", "x" * 2000, "d", "e", "f", "g", code=1)
+    assert result.stderr.startswith(f"sent 3 record(s) to {name} before this:\n")
+    assert run("consume", name, "-e").stdout == "a\nb\nc\n"
 
 
 def test_no_record_is_skipped_after_an_unclean_election(monkeypatch):

@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 
 from rafka import testing
+from rafka.cli.records.producer import InputProducer
 from rafka.client import Closed, Fenced, Producer
 from rafka.client.producer.transaction_requests import TransactionRequests
 from rafka.client.reports import transactions
@@ -130,7 +131,7 @@ def test_a_transaction_that_has_lost_its_coordinator_is_found_and_aborted():
 
 def test_produce_speaks_transaction_version_1(broker, cli, name, monkeypatch):
     monkeypatch.setattr(
-        "rafka.cli.txn.producer.TransactionRequests", partial(TransactionRequests, version_max=1)
+        "rafka.cli.records.produce.InputProducer", partial(InputProducer, transaction_version_max=1)
     )
     cli(f"produce {name} d --transactional-id {name}-1")
     assert broker.wait_for(name, 4)[-1] == (None, b"d")
