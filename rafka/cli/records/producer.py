@@ -9,7 +9,7 @@ import os
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Unpack
+from typing import TYPE_CHECKING, Any, Unpack
 
 from rafka.cli.network import retry
 from rafka.cli.network.errors import CONTROLLER_HINT, Unavailable, check, error_of
@@ -21,6 +21,7 @@ from rafka.cli.terminal.signals import exit_on_sigterm
 from rafka.client.blocking.producer import Producer
 from rafka.client.errors import BrokerError, ClientError, Closed, CommitUnknown, TransactionAborted
 from rafka.client.partitioner import partition_of
+from rafka.client.producer.batches import RECORD_OVERHEAD as LIBRARY_OVERHEAD
 from rafka.client.producer.batches import BatchDelivery
 from rafka.client.settings import ProducerOptions
 from rafka.core.config.setting import INT32_MAX
@@ -64,7 +65,7 @@ class InputProducer(Producer):
         self._keyless_partition = int.from_bytes(os.urandom(4)) % self.partitions
         self._queued: dict[int, list[Record]] = defaultdict(list)
         self._queued_bytes = 0
-        settings = client_options(cluster) | options
+        settings: dict[str, Any] = {**client_options(cluster), **options}
         # This class decides the size of a batch and the time for retries, and only the broker refuses a record.
         settings |= dict.fromkeys(
             ("batch_size", "max_request_size", "buffer_memory", "delivery_timeout_ms"), INT32_MAX
@@ -102,12 +103,14 @@ class InputProducer(Producer):
     def send_values(self, values: list[bytes], partition: int | None) -> None:
         """Send records that have only a value, after those that are queued."""
         self.send_queued()
-        if len(values) > 1 and len(b"".join(values)) + len(values) * RECORD_OVERHEAD > BATCH_BYTES:
+        values_bytes = len(b"".join(values))
+        if len(values) > 1 and values_bytes + len(values) * RECORD_OVERHEAD > BATCH_BYTES:
             self.send_values(values[: len(values) // 2], partition)
             self.send_values(values[len(values) // 2 :], partition)
         elif values:
             target = self._keyless_partition if partition is None else partition
-            self._send_round({target: RecordColumns(None, values, None, self._now().wall)})
+            size_bytes = values_bytes + len(values) * LIBRARY_OVERHEAD
+            self._send_round({target: RecordColumns(None, values, None, self._now().wall)}, size_bytes)
 
     def send_queued(self) -> None:
         """Send the queued records and wait for their acknowledgement."""
@@ -118,15 +121,21 @@ class InputProducer(Producer):
             self._queued_bytes = 0
             self._send_round(batches)
 
-    def _send_round(self, batches: Mapping[int, RecordColumns]) -> None:
-        """Send one batch to each of some partitions, and wait until each is acknowledged or has failed."""
+    def _send_round(self, batches: Mapping[int, RecordColumns], size_bytes: int | None = None) -> None:
+        """Send one batch to each of some partitions, and wait until each is acknowledged or has failed.
+
+        `size_bytes` is the size of a single batch, if it is known: measuring costs time for every line.
+        """
         self._keyless_partition = (self._keyless_partition + 1) % self.partitions
         self._retries.restart()
         deliveries: list[BatchDelivery] = []
         try:
             with self._driver.lock:  # so that the batches for one leader share a request
                 for partition, records in batches.items():
-                    deliveries.append(self.machine.send_batch(self.topic, records, partition, self._now()))
+                    delivery = self.machine.send_batch(
+                        self.topic, records, partition, self._now(), size_bytes=size_bytes
+                    )
+                    deliveries.append(delivery)
                 self._driver.schedule_turn()
             for delivery in deliveries:
                 self._driver.wait(delivery.claim())

@@ -9,7 +9,7 @@ from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
 from rafka.client.consumer.callbacks import Callbacks, Notice
 from rafka.client.consumer.machine import CommitArgument, ConsumerMachine
 from rafka.client.drivers.system import seconds_left
-from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
+from rafka.client.offsets import OffsetAndTimestamp, Position, TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.settings import EARLIEST, LATEST
 from rafka.client.share.records import AcknowledgeKind, ShareRecord
@@ -143,6 +143,12 @@ class Consumer(AsyncClient[ConsumerMachine]):
     async def committed(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return the group's committed offsets. Partitions without one are left out."""
         return await self._result(self.machine.committed(partitions, self._now()))
+
+    async def committed_positions(
+        self, partitions: Iterable[TopicPartition]
+    ) -> dict[TopicPartition, Position]:
+        """Like `committed`, with the leader epoch that was committed with each offset."""
+        return await self._result(self.machine.committed_positions(partitions, self._now()))
 
     async def offsets_for_times(
         self, times: Mapping[TopicPartition, int]

@@ -168,11 +168,16 @@ class ProducerMachine(ClientMachine):
         partition: int | None,
         now: Now,
         reservation: Reservation | None = None,
+        *,
+        size_bytes: int | None = None,
     ) -> BatchDelivery:
-        """Accept all of the records that `columns_of` has checked, or none. Raises like `send`."""
+        """Accept all of the records that `columns_of` has checked, or none. Raises like `send`.
+
+        `size_bytes` is their `total_size_of`, if the caller already knows it.
+        """
         delivery = BatchDelivery(topic, len(records))
         if partition is not None and len(records):
-            total = batches.total_size_of(records)
+            total = size_bytes or batches.total_size_of(records)
             if total <= min(self.producing.batch_size, self.producing.max_request_size):
                 self._admit(topic, total, reservation)
                 self._accept(SizedColumns(records, []), delivery, total, partition, now, reservation)
