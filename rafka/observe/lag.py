@@ -68,8 +68,10 @@ def put_mirrors(page: Page, node: Node, now: Now) -> None:
     rows = {}
     for name, link in service.links.items() if service else ():
         copiers = link.copiers.values()
-        records = sum(max(copier.source_end - copier.partition.high_watermark, 0) for copier in copiers)
-        age_ns = max((now.mono - copier.caught_up_ns for copier in copiers), default=0)
+        records = sum(
+            max(copier.source.end_offset - copier.partition.high_watermark, 0) for copier in copiers
+        )
+        age_ns = max((now.mono - copier.lag.caught_up_ns for copier in copiers), default=0)
         rows[name] = records, max(age_ns, 0) / 1e9, link.count_problems(), link.fetched_bytes
     for column, metric in enumerate(
         (of.MIRROR_LAG, of.MIRROR_LAG_SECONDS, of.MIRROR_PROBLEMS, of.MIRROR_BYTES)

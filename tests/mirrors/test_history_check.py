@@ -160,7 +160,7 @@ def test_a_check_ends_when_the_source_deletes_all_its_records():
     crash(east, west)()
     west.script(alter_mirror, "m", MirrorAction.RESUME)
     link = services_of(west.nodes()[0].context)["mirrors"].links["m"]
-    west.world.run(lambda: any(one._check for one in link.copiers.values()))
+    west.world.run(lambda: any(copier.history.check for copier in link.copiers.values()))
     east.admin("delete_records", {FIRST: 3})
     west.has("t", 3)
     assert "deleted the offsets 2 to 2" in west.status().notices[0]

@@ -82,6 +82,7 @@ from rafka.net.native.shared_batches import SharedBatches
 from rafka.net.native.topic_journal import TopicJournal
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.snapshots.converter import RENAMES, AddedFields, Converter
+from rafka.sim.snapshots.copiers import split_copiers
 from rafka.sim.snapshots.fetches import renew_fetches
 from rafka.sim.snapshots.senders import renew_senders
 from rafka.sim.snapshots.stand_ins import StandIn, read_stand_ins
@@ -304,6 +305,7 @@ def _migrate_third(server: StandIn, recorded: Settings | None) -> Machine:
     machine: Machine = converter.convert(server)
     for name in SERVICES:
         node.context.services.setdefault(name, None)
+    split_copiers(converter)
     renew_senders(converter, node)
     _give_policies(converter, node)
     converter.complete(NativeCommand, PlainProduce)

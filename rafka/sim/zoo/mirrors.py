@@ -15,6 +15,7 @@ from rafka.client.mirrors import failover, rewind
 from rafka.core.node.mirrors import group_rounds, handover
 from rafka.core.node.mirrors.copier import PartitionCopier
 from rafka.core.node.mirrors.group_rounds import GroupRounds
+from rafka.core.node.mirrors.history_guard import HistoryGuard
 from rafka.core.node.mirrors.link import MirrorLink
 from rafka.core.record.batch import Header, patch
 from rafka.core.record.marker import PRODUCER_RESET, ProducerIdAndEpoch, TransactionMarker
@@ -49,7 +50,7 @@ def _trims_at_an_election(plant: Plant) -> None:
         original(copier)
         if end := copier.partition.log.log_end_offset:
             plant.hit()
-            copier.source_start = end
+            copier.source.start_offset = end
 
     plant.patch(PartitionCopier, "__attrs_post_init__", began)
 
@@ -59,7 +60,7 @@ def _trims_only_when_busy(plant: Plant) -> None:
     def trim(original: Any, copier: PartitionCopier, now: Any) -> None:
         if copier._unread:
             original(copier, now)
-        elif copier.source_start > copier.partition.log.log_start_offset:
+        elif copier.source.start_offset > copier.partition.log.log_start_offset:
             plant.hit()
 
     plant.patch(PartitionCopier, "_trim", trim)
@@ -148,9 +149,9 @@ def _skips_silently(plant: Plant) -> None:
 def _follows_the_name(plant: Plant) -> None:
     def leader_of(original: Any, link: MirrorLink, copier: PartitionCopier) -> Any:
         topic = link.source.topics.get(copier.partition.topic)
-        if topic is not None and topic.topic_id != copier.source_id:
+        if topic is not None and topic.topic_id != copier.source.topic_id:
             plant.hit()
-            copier.source_id, copier.leader_epoch = topic.topic_id, -1
+            copier.source.topic_id, copier.source.leader_epoch = topic.topic_id, -1
         return original(link, copier)
 
     plant.patch(MirrorLink, "_leader_of", leader_of)
@@ -208,7 +209,7 @@ def _never_diverges(plant: Plant) -> None:
     # A position is the fetch offset, the last fetched epoch and the leader epoch. -1 turns off the divergence
     # check.
     plant.replace_result(PartitionCopier, "position", lambda position, _: (position[0], -1, position[2]))
-    plant.patch(PartitionCopier, "_checked", lambda _original, _copier, records, _now: records)
+    plant.patch(HistoryGuard, "new_records", lambda _original, _guard, _copier, records, _now: records)
     plant.patch(PartitionCopier, "diverged", lambda *_: plant.hit())
 
 

@@ -12,7 +12,7 @@ keeps one `MirrorLink` for each mirror. The link owns everything in the middle c
                Fetch            │
                                 ▼
                            PartitionCopier, one for each partition ─▶ local log ─▶ followers
-                           that is led here; runs a HistoryCheck
+                           that is led here; has a HistoryGuard
                                 │
                                 ▼
                            FactReporter ─────────────────────────────────────────▶ controller

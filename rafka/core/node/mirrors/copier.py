@@ -5,17 +5,17 @@ last copied record, and the source answers whether the logs have diverged (KIP-5
 because only an operator may decide to lose committed records. The next fetch is sent while the last response is
 being replicated in this cluster, but no further one.
 
-Equal epochs do not prove equal records, so a `HistoryCheck` compares batches after each interruption and each new
-leader epoch of the source. A check also follows a response that names an older epoch which reaches this log's end,
-because the source may have forgotten the later epochs.
-
 The log start offset follows the source's. If the source's start is beyond this log's end, the copier skips ahead by
 appending a marker that resets the producers (`marker.py`) at the last missing offset. The marker reaches the
 followers like any batch, and is then deleted with everything before it. An empty log has no epoch to ask about, so
 if the source has records before it, the copier reports them: they may belong to another history.
 
-Findings that must outlast this leader are reported to the controller as facts (`MirrorFact`). A fact is "recorded"
-once the metadata image shows it.
+The copier fetches, appends and trims. It leaves the rest to four parts:
+
+    SourcePartition   the source's leader and offsets
+    HistoryGuard      compares batches with the source's, where equal epochs are no proof of equal records
+    PartitionFacts    reports losses and divergence to the controller, which records them in the metadata
+    CopyLag           measures how far the copy is behind
 """
 
 from collections.abc import Callable
@@ -24,18 +24,18 @@ from typing import Final
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX
-from rafka.core.metadata.mirrors.model import MirrorFact, fact
 from rafka.core.node.context import NodeContext
-from rafka.core.node.mirrors.history_check import HistoryCheck, HistoryFinding
-from rafka.core.node.mirrors.reports import FactReporter
+from rafka.core.node.mirrors.copy_lag import CopyLag
+from rafka.core.node.mirrors.history_guard import HistoryGuard
+from rafka.core.node.mirrors.partition_facts import PartitionFacts
+from rafka.core.node.mirrors.source_partition import SourcePartition
 from rafka.core.record.batch import HEADER_BYTES, Batch, Header, check, patch, size_at
 from rafka.core.record.marker import PRODUCER_RESET, build_marker
 from rafka.core.replication.follower import NO_EPOCH
-from rafka.core.replication.partition import NO_NODE, Partition
+from rafka.core.replication.partition import Partition
 from rafka.core.script import run
 from rafka.core.shape import mutable
-from rafka.core.time_units import MS
-from rafka.core.types import Buffer, Now, Uuid
+from rafka.core.types import Buffer, Now
 
 BACKOFF_NS: Final = 200_000_000
 BATCH_BYTES: Final = 16 << 10
@@ -43,62 +43,54 @@ BATCH_BYTES: Final = 16 << 10
 _NOTHING: Final = b""
 
 
+@mutable
+class Divergence:
+    """The finding that the source no longer has this log's records from `offset` on."""
+
+    offset: int
+    is_reported: bool = False
+    """False while the finding rests only on ListOffsets, and a fetch has yet to confirm it."""
+
+
 @mutable(repr=False)
 class PartitionCopier:
-    """The state of copying one mirrored partition, for as long as this broker leads it.
+    """Copies one mirrored partition, for as long as this broker leads it.
 
     A `SourceFetcher` calls `position` for each fetch and `received` with the response. The `MirrorLink` calls
-    `step`, which appends. No single field holds the state; these fields express it:
+    `step`, which appends. The copier is in one or more of these states:
 
      state         expressed by                    ends when
      ------------  ------------------------------  -----------------------------------------------------
      fetching      `is_ready`                      a response leads to one of the states below
-     checking      `_check` is not None            the `HistoryCheck` has a result, or no longer applies
+     checking      `history.check` is not None     the `HistoryCheck` has a result, or no longer applies
      skipping      `_skip_to` > log end offset     markers have moved the log end to `_skip_to`
      appending     `_unread` is not empty          `step` has appended or dropped all fetched batches
      replicating   high watermark < `_awaited`     the response before the last one is committed here
      backing off   now < `retry_at`                that time has come; `problem` usually has the reason
-     diverged      `_parted` >= 0                  the fact is recorded, and the link drops this copier
+     diverged      `_divergence` is not None       the fact is recorded, and the link drops this copier
 
-    States can overlap. A copier that is checking or has diverged still fetches, but appends nothing. Moving the log
-    start offset (`_is_trimming`) runs beside all states.
+    A copier that is checking or has diverged still fetches, but appends nothing. Moving the log start offset
+    (`_is_trimming`) runs beside all states.
     """
 
     node: NodeContext
     partition: Partition
-    source_id: Uuid
-    """The id of the topic at the source."""
-    reporter: FactReporter
+    source: SourcePartition
+    history: HistoryGuard
+    facts: PartitionFacts
+    lag: CopyLag
     wake: Callable[["PartitionCopier"], None]
     """Asks the link to call `step`."""
-    caught_up_ns: int
-    """The last time at which everything that the source had was also committed here. The lag is measured from it."""
-    rewound_to: int = -1
-    """The offset to which a rewind has truncated the log after comparing the histories, or -1 without a rewind."""
     is_new: bool = True
     """Whether copying has yet to begin, so that starting at the source's log start offset is no loss."""
-    leader_id: int = NO_NODE
-    """The partition's leader at the source."""
-    leader_epoch: int = NO_EPOCH
-    """The partition's leader epoch at the source."""
-    source_start: int = 0
-    """The highest log start offset that the source has shown."""
-    source_end: int = -1
-    """The source's high watermark in its last response, or -1 before the first."""
     problem: str = ""
     """Why copying is held up, as DescribeMirrors shows it. Empty if it is not."""
     retry_at: int = 0
     """The monotonic time in nanoseconds before which the partition is not fetched."""
     appended_ns: int = 0
     """The monotonic time of the last append."""
-    _whole_ns: int | None = None
-    """The source wrote every tombstone that this log still needs after this time. None if no such time is known."""
-    _thinned_to: int = 0
-    """The end of the offsets that have been reported as `MirrorFact.THINNED`."""
-    _revived_to: int = 0
-    """The end of the offsets that the source was found to have before this log's start (`MirrorFact.REVIVED`)."""
     _is_trimming: bool = False
-    """Whether a deletion of the records before `source_start` is in progress."""
+    """Whether a deletion of the records before the source's start offset is in progress."""
     _trim_at: int = 0
     """The monotonic time in nanoseconds before which a refused deletion is not tried again."""
     _unread: memoryview | bytes = _NOTHING
@@ -112,21 +104,8 @@ class PartitionCopier:
     """The offset that must be committed before the next fetch."""
     _skip_to: int = 0
     """If this is beyond the log end, the offsets in between are skipped with markers before anything is appended."""
-    _check: HistoryCheck | None = None
-    _asked_epoch: int = NO_EPOCH
-    """The source's leader epoch in the last fetch."""
-    _checked_epoch: int | None = None
-    """The source's leader epoch in the last check; None after an interruption."""
-    _begun_epoch: int | None = None
-    """The source's leader epoch in the fetch that began `_check`; None after an interruption.
-
-    That fetch was the last one in which the source compared epochs.
-    """
-    _parted: int = -1
-    """The offset at which the logs diverge, or -1. It is kept because a later response may no longer show it."""
-    _is_parting_logged: bool = False
-    _goal: tuple[int, int] | None = None
-    """A high watermark of the source that is not committed here yet, and the time at which it was seen."""
+    _divergence: Divergence | None = None
+    """It is kept because a later response may no longer show it."""
 
     def __attrs_post_init__(self) -> None:
         log = self.partition.log
@@ -143,58 +122,53 @@ class PartitionCopier:
             and partition.high_watermark >= min(self._awaited, partition.log.log_end_offset)
             and now.mono >= self.retry_at
             and partition.following is None
-            and not self.is_checking
+            and not self.history.is_reading
         )
-
-    @property
-    def is_checking(self) -> bool:
-        """Whether a check of the history waits for this broker's disk."""
-        return self._check is not None and self._check.is_reading
 
     def position(self) -> tuple[int, int, int]:
         """Begin a fetch, and return its fetch offset, last fetched epoch and current leader epoch."""
         log = self.partition.log
         end = self._end = log.log_end_offset
-        self._asked_epoch = self.leader_epoch
-        if self._check is not None and self._check.end != end:
-            self._check = None
-        if self._check is not None:
-            return max(self._check.offset, self.source_start), NO_EPOCH, self.leader_epoch
-        epoch = log.epochs.at(end - 1) if end > max(log.log_start_offset, self.source_start) else NO_EPOCH
-        return max(end, self.source_start), epoch, self.leader_epoch
+        check_offset = self.history.begin_fetch(end, self.source.leader_epoch)
+        if check_offset is not None:
+            return max(check_offset, self.source.start_offset), NO_EPOCH, self.source.leader_epoch
+        epoch = (
+            log.epochs.at(end - 1) if end > max(log.log_start_offset, self.source.start_offset) else NO_EPOCH
+        )
+        return max(end, self.source.start_offset), epoch, self.source.leader_epoch
 
     def received(self, data: PartitionData, now: Now) -> None:
         """Handle this partition's part of a Fetch response, which has no error."""
         log = self.partition.log
         if self._end != log.log_end_offset:
             return
-        if self._parted >= 0:
-            self.diverged(self._parted, now)
+        if self._divergence is not None:
+            self.diverged(self._divergence.offset, now)
             return
-        fetch_offset = max(self._end, self.source_start)
-        self.source_start = max(self.source_start, data.log_start_offset)
-        self.source_end = data.high_watermark
+        fetch_offset = max(self._end, self.source.start_offset)
+        self.source.start_offset = max(self.source.start_offset, data.log_start_offset)
+        self.source.end_offset = data.high_watermark
         self.wake(self)
         if (diverging := data.diverging_epoch).end_offset >= 0:
             common_end = min(diverging.end_offset, max(log.epoch_end(diverging.epoch)[1], 0))
-            if self.source_start < self._end <= diverging.end_offset:
+            if self.source.start_offset < self._end <= diverging.end_offset:
                 # The epoch that the source names reaches this log's end, so it may only have forgotten later
                 # epochs.
-                self._begin_check(common_end)
-            elif self.source_start < self._end:
+                self.history.begin_check(self, common_end)
+            elif self.source.start_offset < self._end:
                 self.diverged(common_end, now)
             return
         records: Buffer = (
             data.records if isinstance(data.records, bytes | bytearray | memoryview) else _NOTHING
         )
-        if (new_records := self._checked(records, now)) is None:
+        if (new_records := self.history.new_records(self, records, now)) is None:
             return
         records = new_records
         if len(records) < HEADER_BYTES:
-            if fetch_offset > self._revived_to:
-                self._is_revival_recorded(data.log_start_offset, fetch_offset)
-        elif not self._is_revival_recorded(data.log_start_offset, fetch_offset):
-            self.retry_at = now.mono + BACKOFF_NS
+            if fetch_offset > self.facts.revived_to:
+                self.facts.is_revival_recorded(data.log_start_offset, fetch_offset, self.source)
+        elif not self.facts.is_revival_recorded(data.log_start_offset, fetch_offset, self.source):
+            self.pause(now)
             return
         self.problem = ""
         self.is_new = self.is_new and fetch_offset > self._end
@@ -205,24 +179,9 @@ class PartitionCopier:
             if (
                 self._skip_to <= self._end < fetch_offset and not self.is_new
             ):  # the source starts inside this batch
-                self._is_loss_recorded(self._end, fetch_offset)
+                self.facts.is_loss_recorded(self._end, fetch_offset)
         elif data.high_watermark == fetch_offset:
             self._skip_to = fetch_offset
-
-    def _is_revival_recorded(self, start: int, asked: int) -> bool:
-        """Report records that the source has before the fetch offset `asked` and that this log does not have.
-
-        `start` is the source's log start offset. Returns True if there are no such records, or the fact is
-        recorded.
-        """
-        partition = self.partition
-        if not 0 <= start < asked <= max(partition.log.log_start_offset, self.source_start):
-            return True
-        self._revived_to = asked
-        if fact(self.node.image, partition.topic, partition.index, MirrorFact.REVIVED)[1:] == (asked,):
-            return True
-        self.reporter.report(partition, MirrorFact.REVIVED, (start, asked))
-        return False
 
     def out_of_range(self, start: int, end: int, now: Now) -> None:
         """Handle the source's start and end offsets, which were looked up after an OFFSET_OUT_OF_RANGE.
@@ -231,136 +190,49 @@ class PartitionCopier:
         reported only after a later fetch, which uses the topic's id, has been answered.
         """
         local_end = self.partition.log.log_end_offset
-        if self._parted >= 0:
-            self.diverged(self._parted, now)
-        elif end < max(local_end, self.source_start):
-            self._parted = min(end, local_end)
+        if self._divergence is not None:
+            self.diverged(self._divergence.offset, now)
+        elif end < max(local_end, self.source.start_offset):
+            self._divergence = Divergence(min(end, local_end))
             self.retry_at = 0
-        elif start >= local_end and start > self.source_start:
-            self.source_start = start
+        elif start >= local_end and start > self.source.start_offset:
+            self.source.start_offset = start
             self.retry_at = 0
             self.problem = ""
             self.wake(self)
 
     def confirmed(self, now: Now) -> None:
         """Update the lag after a response. A session leaves out an unchanged partition, which confirms its end too."""
-        if self.problem or self.source_end < 0:
-            return
-        if self.partition.high_watermark >= self.source_end:
-            self._caught_up(now.mono)
-        elif self._goal is None:
-            self._goal = self.source_end, now.mono
+        if not self.problem and self.source.end_offset >= 0:
+            self.lag.source_answered(self.source.end_offset, self.partition.high_watermark, now)
 
-    def _caught_up(self, at_ns: int) -> None:
-        self.caught_up_ns = at_ns
-        self._whole_ns = at_ns
-        self._goal = None
+    def pause(self, now: Now) -> None:
+        """Leave the partition out of the fetches for a while."""
+        self.retry_at = now.mono + BACKOFF_NS
 
     def fail(self, problem: str, now: Now) -> None:
         """Drop what has been fetched, and try again in a while."""
         self.problem = problem
-        self.retry_at = now.mono + BACKOFF_NS
+        self.pause(now)
         self._unread = _NOTHING
-        self.interrupted()
+        self.history.interrupted()
 
     def diverged(self, offset: int, now: Now) -> None:
         """Report that the source no longer has the records from `offset` on. The recorded fact ends this copier."""
         log = self.partition.log
-        if not self._is_parting_logged:
+        if self._divergence is None or not self._divergence.is_reported:
             self.node.out.note(
                 "error", "mirror diverged", log=log.directory, offset=offset, end=log.log_end_offset
             )
-        self._parted = offset
-        self._is_parting_logged = True
+        self._divergence = Divergence(offset, is_reported=True)
         self.fail(f"the histories part at offset {offset}", now)
-        self.reporter.report(self.partition, MirrorFact.DIVERGED, (offset, log.log_end_offset))
+        self.facts.report_divergence(offset)
 
-    # ---- checking the history ------------------------------------------------------------------------
-
-    @property
-    def is_checked(self) -> bool:
-        """Whether the histories have been compared since the last interruption."""
-        return self._checked_epoch is not None and self._check is None
-
-    def interrupted(self) -> None:
-        """Note that the source may have restarted since its last answer."""
-        self._checked_epoch = self._begun_epoch = None
-
-    def _checked(self, records: Buffer, now: Now) -> Buffer | None:
-        """Begin or advance the history check.
-
-        Return the fetched records that continue this log, or None if unknown.
-        """
-        pending = self._check
-        has_batch = len(records) >= HEADER_BYTES
-        # Only a record that both logs still have can be compared.
-        is_comparable = self._end > max(self.partition.log.log_start_offset, self.source_start)
-        if pending is None:
-            if not is_comparable:
-                self._checked_epoch = self._asked_epoch
-            elif self._checked_epoch != self._asked_epoch and self.source_end >= self._end:
-                self._begin_check(self._end - 1)
-                return None
-            return records
-        if not is_comparable:
-            self._check = None
-            if pending.has_difference:
-                self.diverged(pending.start, now)
-            elif not has_batch:
-                self._checked_epoch = self._asked_epoch
-                return records  # the session would not repeat this answer
-        elif not pending.is_read:
-            pending.read()
-        elif has_batch:
-            return self._compared(pending, memoryview(records), now)
-        elif not pending.has_difference:
-            self.problem = ""
-            if self.source_end < self._end:
-                self._check = None  # the epochs tell whether the source lags or has lost records
-        return None
-
-    def _begin_check(self, offset: int) -> None:
-        log = self.partition.log
-        start = max(log.log_start_offset, self.source_start)
-        self._check = HistoryCheck(log, start, self._end, offset, self._own_batch_read)
-        self._begun_epoch = self._asked_epoch
-        self._check.read()
-
-    def _own_batch_read(self, now: Now) -> None:
-        if self._check is not None and not self._check.is_read:
+    def own_batch_read(self, now: Now) -> None:
+        """Go on after a history check has read a batch of this log."""
+        if self.history.check is not None and not self.history.check.is_read:
             self.fail("this broker cannot read its last batch yet, to compare it with the source's", now)
         self.wake(self)
-
-    def _compared(self, pending: HistoryCheck, records: memoryview, now: Now) -> Buffer | None:
-        """Give the first fetched batch to the check. Return the records to append if the check has passed."""
-        first = Header(records)
-        finding = pending.compare(first)
-        if finding is HistoryFinding.PARTED:
-            self.diverged(pending.offset, now)
-        elif finding is HistoryFinding.UNDECIDED:
-            self.problem = "its records are being compared with the source's"
-        elif finding is HistoryFinding.UNPROVEN and self._begun_epoch != self._asked_epoch:
-            self._check = self._checked_epoch = None  # only the epochs can tell, and they may have changed
-        elif finding is HistoryFinding.SAME or self._may_pass_unproven(pending, first, now):
-            self._check, self._checked_epoch = None, self._asked_epoch
-            return records[first.size_bytes :] if first.base_offset < self._end else records
-        return None
-
-    def _may_pass_unproven(self, pending: HistoryCheck, first: Header, now: Now) -> bool:
-        """Whether copying may go on although the check could not prove that the histories are equal.
-
-        It may at the cut of a compacted log that a rewind has compared already, or once the fact is recorded.
-        """
-        partition = self.partition
-        unproven = pending.offset, self._end
-        is_at_cut = first.base_offset < self._end or (first.is_control and first.base_offset == self._end)
-        if is_at_cut and self._end == self.rewound_to and partition.log.config.cleanup_compact:
-            return True
-        if fact(self.node.image, partition.topic, partition.index, MirrorFact.UNPROVEN) == unproven:
-            return True
-        self.reporter.report(partition, MirrorFact.UNPROVEN, unproven)
-        self.retry_at = now.mono + BACKOFF_NS
-        return False
 
     # ---- appending -----------------------------------------------------------------------------------
 
@@ -371,7 +243,7 @@ class PartitionCopier:
         return (
             bool(self._unread)
             or self._skip_to > log.log_end_offset
-            or self.source_start > log.log_start_offset
+            or self.source.start_offset > log.log_start_offset
         )
 
     def step(self, share: int, now: Now) -> int:
@@ -434,7 +306,7 @@ class PartitionCopier:
             and not self.partition.log.config.cleanup_compact
         ):
             # The source is a mirror that has skipped records, and has yet to move its start.
-            return self._is_loss_recorded(end, header.last_offset + 1)
+            return self.facts.is_loss_recorded(end, header.last_offset + 1)
         else:
             # A batch of a later epoch waits until the controller has raised this partition's leader epoch.
             return header.leader_epoch <= self.partition.leader_epoch
@@ -451,8 +323,7 @@ class PartitionCopier:
 
     def committed(self, _now: Now, /) -> None:
         """See `CommitWaiter`."""
-        if self._goal is not None and self.partition.high_watermark >= self._goal[0]:
-            self._caught_up(self._goal[1])
+        self.lag.committed(self.partition.high_watermark)
         self.wake(self)
 
     def lost(self, _code: ErrorCode, _now: Now, /) -> None:
@@ -464,7 +335,7 @@ class PartitionCopier:
     def _trim(self, now: Now) -> None:
         """Move the log start offset towards the source's, but not past the high watermark."""
         log = self.partition.log
-        start = min(self.source_start, self.partition.high_watermark)
+        start = min(self.source.start_offset, self.partition.high_watermark)
         if start > log.log_start_offset and not self._is_trimming and now.mono >= self._trim_at:
             self._is_trimming = True
             run(log.delete_before(start, now), self.node.out, self._trimmed)
@@ -477,7 +348,7 @@ class PartitionCopier:
     def _skip(self, now: Now) -> None:
         """Append a marker that moves the log end towards `_skip_to`. A loss of records must be recorded first."""
         log, end = self.partition.log, self._end
-        if not self.is_new and not self._is_loss_recorded(end, self.source_start):
+        if not self.is_new and not self.facts.is_loss_recorded(end, self.source.start_offset):
             return
         if log.log_start_offset < end and log.transactions is not None and log.transactions.open:
             return  # the marker would show their records as committed
@@ -489,36 +360,11 @@ class PartitionCopier:
         self._append([(marker, Header(marker))], now)
         self.is_new = self.is_new and self._end < self._skip_to
 
-    def _is_loss_recorded(self, start: int, end: int) -> bool:
-        """Report that the offsets from `start` to `end` were never copied.
-
-        Return whether the recorded fact has `start`.
-        """
-        partition = self.partition
-        recorded = fact(self.node.image, partition.topic, partition.index, MirrorFact.SKIPPED)
-        is_recorded = bool(recorded) and recorded[0] <= start < recorded[1]
-        if not is_recorded or recorded[1] < end:
-            self.reporter.report(partition, MirrorFact.SKIPPED, (recorded[0] if is_recorded else start, end))
-        return is_recorded
-
     def _notice_thinning(self, batches: list[Batch], now: Now) -> None:
-        """Report gaps in a compacted log that arrive so late that the source may have removed tombstones from them.
-
-        An empty log needs no tombstones for records that it has not got yet. A new leader does not know when the
-        log was last caught up, and uses the time of the last append instead.
-        """
-        log, end = self.partition.log, batches[-1][1].last_offset + 1
-        if not log.config.cleanup_compact:
-            return
-        if log.log_start_offset == log.log_end_offset:
-            self._whole_ns = now.mono
-        elif self._whole_ns is None:
-            self._whole_ns = now.mono - max(now.wall - log.last_append_ms(), 0) * MS
-        is_late = now.mono - self._whole_ns > log.config.delete_retention_ms * MS
-        has_gaps = sum(header.count for _, header in batches) < end - self._end
-        if is_late and has_gaps and end > self._thinned_to:
-            self._thinned_to = max(self.source_end, end)
-            self.node.out.note(
-                "warning", "mirror may have missed tombstones", log=log.directory, offset=self._end
-            )
-            self.reporter.report(self.partition, MirrorFact.THINNED, (self._end, self._thinned_to))
+        """Report gaps in a compacted log that arrive so late that the source may have removed tombstones from them."""
+        log = self.partition.log
+        if log.config.cleanup_compact and self.lag.may_miss_tombstones(log, now):
+            end = batches[-1][1].last_offset + 1
+            has_gaps = sum(header.count for _, header in batches) < end - self._end
+            if has_gaps:
+                self.facts.report_thinning(self._end, end, self.source)

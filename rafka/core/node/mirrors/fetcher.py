@@ -75,13 +75,14 @@ class SourceFetcher:
         if not asked:
             return
         if any(
-            key in self._told and (copier.problem or not copier.is_checked) for key, copier in asked.items()
+            key in self._told and (copier.problem or not copier.history.is_checked)
+            for key, copier in asked.items()
         ):
             # An incremental fetch omits unchanged partitions, but these need an answer, so send a full fetch.
             self._session_epoch, self._told = 0, {}
         recent_ns = now.mono - WAIT_MS * MS
         is_hurried = any(
-            copier.appended_ns > recent_ns or copier.is_checking
+            copier.appended_ns > recent_ns or copier.history.is_reading
             for key, copier in self.copiers.items()
             if key not in asked
         )
@@ -139,7 +140,7 @@ class SourceFetcher:
     def _lose_session(self) -> None:
         self._begin_session(0)
         for copier in self.copiers.values():
-            copier.interrupted()
+            copier.history.interrupted()
 
     def _begin_session(self, session_id: int) -> None:
         self._session_id = session_id
@@ -177,7 +178,7 @@ class SourceFetcher:
     def _refused(self, copier: PartitionCopier, data: PartitionData, now: Now) -> None:
         hint = IF_RESTORED if data.error_code == ErrorCode.UNKNOWN_LEADER_EPOCH else ""
         copier.fail(f"the source answers {code_of(data.error_code).name}{hint}", now)
-        topic = self.source.by_id.get(copier.source_id)
+        topic = self.source.by_id.get(copier.source.topic_id)
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and topic is not None:
             _RangeLookup(self, copier, copier.partition.log.log_end_offset).ask(topic.name or "")
         else:
@@ -216,7 +217,7 @@ class _RangeLookup:
         for timestamp in (EARLIEST, LATEST):
             lookup = ListOffsetsPartition(
                 partition_index=copier.partition.index,
-                current_leader_epoch=copier.leader_epoch,
+                current_leader_epoch=copier.source.leader_epoch,
                 timestamp=timestamp,
             )
             request = ListOffsetsRequest(
@@ -237,7 +238,7 @@ class _RangeLookup:
         if self._requests:
             return
         self.fetcher.looked_up.remove(copier)
-        is_wanted = self.fetcher.copiers.get((copier.source_id, copier.partition.index)) is copier
+        is_wanted = self.fetcher.copiers.get((copier.source.topic_id, copier.partition.index)) is copier
         is_current = bool(copier.problem) and copier.partition.log.log_end_offset == self.own_end
         if is_wanted and is_current and EARLIEST in self._offsets and LATEST in self._offsets:
             copier.out_of_range(self._offsets[EARLIEST], self._offsets[LATEST], now)

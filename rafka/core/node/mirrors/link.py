@@ -13,13 +13,17 @@ from rafka.core.metadata.image import TopicImage
 from rafka.core.metadata.mirrors.model import NOTICES, Mirror, MirrorFact, fact, source_id, topics_of
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.copier import BACKOFF_NS, PartitionCopier
+from rafka.core.node.mirrors.copy_lag import CopyLag
 from rafka.core.node.mirrors.erasure_rounds import ErasureRounds
 from rafka.core.node.mirrors.fetcher import SourceFetcher
 from rafka.core.node.mirrors.group_rounds import GroupRounds, PlacedOffsets
 from rafka.core.node.mirrors.handover import Handover
+from rafka.core.node.mirrors.history_guard import HistoryGuard
+from rafka.core.node.mirrors.partition_facts import PartitionFacts
 from rafka.core.node.mirrors.reports import FactReporter
 from rafka.core.node.mirrors.rounds import Rounds
 from rafka.core.node.mirrors.source import IF_RESTORED, SourceCluster
+from rafka.core.node.mirrors.source_partition import SourcePartition
 from rafka.core.node.mirrors.topic_rounds import TopicRounds
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.time_units import SECOND
@@ -72,7 +76,7 @@ class MirrorLink:
             if self._begun is not None and not copier.is_new:
                 self._begun.add((partition.topic_id, partition.index))
             for fetcher in self._fetchers.values():
-                fetcher.copiers.pop((copier.source_id, partition.index), None)
+                fetcher.copiers.pop((copier.source.topic_id, partition.index), None)
 
     def _end_rounds(self) -> None:
         for rounds in self.rounds:
@@ -163,15 +167,15 @@ class MirrorLink:
                 handover = Handover(self.node, partition, self._reporter, partition.leader_epoch)
             self._handovers[partition] = handover
         elif not fact(image, name, index, MirrorFact.DIVERGED):
-            rewound_to = self._rewinds.get((topic.topic_id, index), -1)
+            rewound_to = self._rewinds.get((topic.topic_id, index))
             self.copiers[partition] = copier or PartitionCopier(
                 self.node,
                 partition,
-                source_id(image, name),
-                self._reporter,
+                SourcePartition(source_id(image, name)),
+                HistoryGuard(rewound_to),
+                PartitionFacts(self.node, partition, self._reporter),
+                CopyLag(now.mono),
                 self._wake,
-                now.mono,
-                rewound_to,
                 is_new=(topic.topic_id, index) not in self._begun,
             )
 
@@ -194,23 +198,24 @@ class MirrorLink:
     def _leader_of(self, copier: PartitionCopier) -> Address | str:
         """Return the address of the partition's leader at the source, or a message that says why there is none."""
         source, index = self.source, copier.partition.index
-        topic = source.by_id.get(copier.source_id)
+        topic = source.by_id.get(copier.source.topic_id)
         if not source.cluster_id:
             return source.problem
         if topic is None:
             return source.absence_of(
-                copier.partition.topic.removeprefix(source.mirror.prefix), copier.source_id
+                copier.partition.topic.removeprefix(source.mirror.prefix), copier.source.topic_id
             )
         if index >= len(topic.partitions):
             return f"the source has no such partition{IF_RESTORED}"
         remote = topic.partitions[index]
-        if remote.leader_epoch >= copier.leader_epoch:  # a broker may report a former leader (KIP-320)
-            copier.leader_id, copier.leader_epoch = remote.leader_id, remote.leader_epoch
-        if copier.leader_epoch < copier.partition.log.epochs.latest:
-            return f"the source's leader epoch {copier.leader_epoch} is older than the copied records{IF_RESTORED}"
-        if remote.leader_epoch < copier.leader_epoch and copier.leader_id == NO_NODE:
-            return f"the source's leader epoch is {remote.leader_epoch}, and was {copier.leader_epoch}{IF_RESTORED}"
-        return source.brokers.get(copier.leader_id, "it has no leader at the source")
+        known = copier.source
+        if remote.leader_epoch >= known.leader_epoch:  # a broker may report a former leader (KIP-320)
+            known.leader_id, known.leader_epoch = remote.leader_id, remote.leader_epoch
+        if known.leader_epoch < copier.partition.log.epochs.latest:
+            return f"the source's leader epoch {known.leader_epoch} is older than the copied records{IF_RESTORED}"
+        if remote.leader_epoch < known.leader_epoch and known.leader_id == NO_NODE:
+            return f"the source's leader epoch is {remote.leader_epoch}, and was {known.leader_epoch}{IF_RESTORED}"
+        return source.brokers.get(known.leader_id, "it has no leader at the source")
 
     def _distribute(self, by_leader: dict[Address, list[PartitionCopier]]) -> None:
         for address in by_leader:
@@ -218,10 +223,11 @@ class MirrorLink:
                 self._fetchers[address] = SourceFetcher(self.source, address, self._fetched)
         for address, fetcher in self._fetchers.items():
             wanted = {
-                (copier.source_id, copier.partition.index): copier for copier in by_leader.get(address, ())
+                (copier.source.topic_id, copier.partition.index): copier
+                for copier in by_leader.get(address, ())
             }
             for key in wanted.keys() - fetcher.copiers.keys():
-                wanted[key].interrupted()
+                wanted[key].history.interrupted()
             fetcher.copiers = {
                 key: copier for key, copier in fetcher.copiers.items() if key in wanted
             } | wanted

@@ -135,8 +135,10 @@ class MirrorService:
             described.end_offset = partition.high_watermark
             if link is not None and (copier := link.copiers.get(partition)) is not None:
                 described.problem = copier.problem
-                described.source_end_offset = copier.source_end if copier.is_checked or copier.problem else -1
-                described.lag_ms = max(now.mono - copier.caught_up_ns, 0) // MS
+                described.source_end_offset = (
+                    copier.source.end_offset if copier.history.is_checked or copier.problem else -1
+                )
+                described.lag_ms = max(now.mono - copier.lag.caught_up_ns, 0) // MS
         return described
 
 

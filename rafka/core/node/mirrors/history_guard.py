@@ -1,0 +1,145 @@
+"""Decides when a mirrored log must be compared with its source, and holds fetched records back until it has been.
+
+Equal epochs do not prove equal records, so a `HistoryCheck` compares batches after each interruption and each new
+leader epoch of the source. A check also follows a response that names an older epoch which reaches this log's end,
+because the source may have forgotten the later epochs.
+
+    unchecked ──a response──▶ checking ──equal batches──▶ checked ──an interruption or a new epoch──▶ unchecked
+                                  └──────different batches──▶ the copier has diverged
+"""
+
+from typing import Protocol
+
+from rafka.core.node.mirrors.history_check import HistoryCheck, HistoryFinding
+from rafka.core.node.mirrors.partition_facts import PartitionFacts
+from rafka.core.node.mirrors.source_partition import SourcePartition
+from rafka.core.record.batch import HEADER_BYTES, Header
+from rafka.core.replication.follower import NO_EPOCH
+from rafka.core.replication.partition import Partition
+from rafka.core.shape import mutable
+from rafka.core.types import Buffer, Now
+
+
+class GuardedCopier(Protocol):
+    """The part of `PartitionCopier` that its guard uses."""
+
+    partition: Partition
+    source: SourcePartition
+    facts: PartitionFacts
+    problem: str
+
+    def diverged(self, offset: int, now: Now) -> None: ...
+    def pause(self, now: Now) -> None: ...
+    def own_batch_read(self, now: Now) -> None: ...
+
+
+@mutable(repr=False)
+class HistoryGuard:
+    """Knows whether one partition's history has been checked, and runs the check if it has not."""
+
+    rewound_to: int | None = None
+    """The offset to which a rewind has truncated the log after comparing the histories. None without a rewind."""
+    check: HistoryCheck | None = None
+    """The check that is in progress."""
+    _asked_epoch: int = NO_EPOCH
+    """The source's leader epoch in the last fetch."""
+    _checked_epoch: int | None = None
+    """The source's leader epoch in the last check; None after an interruption."""
+    _begun_epoch: int | None = None
+    """The source's leader epoch in the fetch that began `check`; None after an interruption.
+
+    That fetch was the last one in which the source compared epochs.
+    """
+
+    @property
+    def is_checked(self) -> bool:
+        """Whether the histories have been compared since the last interruption."""
+        return self._checked_epoch is not None and self.check is None
+
+    @property
+    def is_reading(self) -> bool:
+        """Whether a check waits for this broker's disk."""
+        return self.check is not None and self.check.is_reading
+
+    def interrupted(self) -> None:
+        """Note that the source may have restarted since its last answer."""
+        self._checked_epoch = self._begun_epoch = None
+
+    def begin_fetch(self, log_end: int, source_epoch: int) -> int | None:
+        """Note a new fetch. Return the offset that a check needs from it, or None if no check is in progress."""
+        self._asked_epoch = source_epoch
+        if self.check is not None and self.check.end != log_end:
+            self.check = None
+        return None if self.check is None else self.check.offset
+
+    def begin_check(self, copier: GuardedCopier, offset: int) -> None:
+        """Begin to compare the logs, with the batch at `offset`."""
+        log = copier.partition.log
+        start = max(log.log_start_offset, copier.source.start_offset)
+        self.check = HistoryCheck(log, start, log.log_end_offset, offset, copier.own_batch_read)
+        self._begun_epoch = self._asked_epoch
+        self.check.read()
+
+    def new_records(self, copier: GuardedCopier, records: Buffer, now: Now) -> Buffer | None:
+        """Return the fetched records that continue the copier's log, or None while that is unknown.
+
+        This begins or advances a check where one is needed. The log must not have changed since the fetch began.
+        """
+        log, source = copier.partition.log, copier.source
+        check = self.check
+        has_batch = len(records) >= HEADER_BYTES
+        # Only a record that both logs still have can be compared.
+        is_comparable = log.log_end_offset > max(log.log_start_offset, source.start_offset)
+        if check is None:
+            if not is_comparable:
+                self._checked_epoch = self._asked_epoch
+            elif self._checked_epoch != self._asked_epoch and source.end_offset >= log.log_end_offset:
+                self.begin_check(copier, log.log_end_offset - 1)
+                return None
+            return records
+        if not is_comparable:
+            self.check = None
+            if check.has_difference:
+                copier.diverged(check.start, now)
+            elif not has_batch:
+                self._checked_epoch = self._asked_epoch
+                return records  # the session would not repeat this answer
+        elif not check.is_read:
+            check.read()
+        elif has_batch:
+            return self._compare(copier, check, memoryview(records), now)
+        elif not check.has_difference:
+            copier.problem = ""
+            if source.end_offset < log.log_end_offset:
+                self.check = None  # the epochs tell whether the source lags or has lost records
+        return None
+
+    def _compare(
+        self, copier: GuardedCopier, check: HistoryCheck, records: memoryview, now: Now
+    ) -> Buffer | None:
+        """Give the first fetched batch to the check. Return the records to append if the check has passed."""
+        first = Header(records)
+        finding = check.compare(first)
+        if finding is HistoryFinding.PARTED:
+            copier.diverged(check.offset, now)
+        elif finding is HistoryFinding.UNDECIDED:
+            copier.problem = "its records are being compared with the source's"
+        elif finding is HistoryFinding.UNPROVEN and self._begun_epoch != self._asked_epoch:
+            self.check = self._checked_epoch = None  # only the epochs can tell, and they may have changed
+        elif finding is HistoryFinding.SAME or self._may_pass_unproven(copier, check, first):
+            self.check = None
+            self._checked_epoch = self._asked_epoch
+            return records[first.size_bytes :] if first.base_offset < check.end else records
+        else:
+            copier.pause(now)  # until the fact is recorded
+        return None
+
+    def _may_pass_unproven(self, copier: GuardedCopier, check: HistoryCheck, first: Header) -> bool:
+        """Whether copying may go on although the check could not prove that the histories are equal.
+
+        It may at the cut of a compacted log that a rewind has compared already, or once the fact is recorded.
+        """
+        is_at_cut = first.base_offset < check.end or (first.is_control and first.base_offset == check.end)
+        if is_at_cut and check.end == self.rewound_to and copier.partition.log.config.cleanup_compact:
+            return True
+        return copier.facts.is_unproven_recorded(check.offset, check.end)
