@@ -1,9 +1,9 @@
 """Builds the parts of a mirror's `PartitionCopier`, whose state release 0.2.0 kept in the copier's own fields."""
 
 from rafka.core.node.mirrors.copier import Divergence, PartitionCopier
+from rafka.core.node.mirrors.copy_facts import CopyFacts
 from rafka.core.node.mirrors.copy_lag import CopyLag
 from rafka.core.node.mirrors.history_guard import HistoryGuard
-from rafka.core.node.mirrors.partition_facts import PartitionFacts
 from rafka.core.node.mirrors.source_partition import SourcePartition
 from rafka.sim.snapshots.converter import Converter
 
@@ -21,7 +21,7 @@ def split_copiers(converter: Converter) -> None:
         copier.history = HistoryGuard(
             rewound_to, old["_check"], old["_asked_epoch"], old["_checked_epoch"], old["_begun_epoch"]
         )
-        copier.facts = PartitionFacts(
+        copier.facts = CopyFacts(
             copier.node, copier.partition, old["reporter"], old["_revived_to"], old["_thinned_to"]
         )
         copier.lag = CopyLag(old["caught_up_ns"], old["_goal"], old["_whole_ns"])

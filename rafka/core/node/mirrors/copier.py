@@ -14,7 +14,7 @@ The copier fetches, appends and trims. It leaves the rest to four parts:
 
     SourcePartition   the source's leader and offsets
     HistoryGuard      compares batches with the source's, where equal epochs are no proof of equal records
-    PartitionFacts    reports losses and divergence to the controller, which records them in the metadata
+    CopyFacts         reports losses and divergence to the controller, which records them in the metadata
     CopyLag           measures how far the copy is behind
 """
 
@@ -25,9 +25,9 @@ from rafka.core.api.fetch_response import PartitionData
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX
 from rafka.core.node.context import NodeContext
+from rafka.core.node.mirrors.copy_facts import CopyFacts
 from rafka.core.node.mirrors.copy_lag import CopyLag
 from rafka.core.node.mirrors.history_guard import HistoryGuard
-from rafka.core.node.mirrors.partition_facts import PartitionFacts
 from rafka.core.node.mirrors.source_partition import SourcePartition
 from rafka.core.record.batch import HEADER_BYTES, Batch, Header, check, patch, size_at
 from rafka.core.record.marker import PRODUCER_RESET, build_marker
@@ -77,7 +77,7 @@ class PartitionCopier:
     partition: Partition
     source: SourcePartition
     history: HistoryGuard
-    facts: PartitionFacts
+    facts: CopyFacts
     lag: CopyLag
     wake: Callable[["PartitionCopier"], None]
     """Asks the link to call `step`."""

@@ -10,8 +10,8 @@ because the source may have forgotten the later epochs.
 
 from typing import Protocol
 
+from rafka.core.node.mirrors.copy_facts import CopyFacts
 from rafka.core.node.mirrors.history_check import HistoryCheck, HistoryFinding
-from rafka.core.node.mirrors.partition_facts import PartitionFacts
 from rafka.core.node.mirrors.source_partition import SourcePartition
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.replication.follower import NO_EPOCH
@@ -25,7 +25,7 @@ class GuardedCopier(Protocol):
 
     partition: Partition
     source: SourcePartition
-    facts: PartitionFacts
+    facts: CopyFacts
     problem: str
 
     def diverged(self, offset: int, now: Now) -> None: ...

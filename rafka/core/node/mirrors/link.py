@@ -13,13 +13,13 @@ from rafka.core.metadata.image import TopicImage
 from rafka.core.metadata.mirrors.model import NOTICES, Mirror, MirrorFact, fact, source_id, topics_of
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.copier import BACKOFF_NS, PartitionCopier
+from rafka.core.node.mirrors.copy_facts import CopyFacts
 from rafka.core.node.mirrors.copy_lag import CopyLag
 from rafka.core.node.mirrors.erasure_rounds import ErasureRounds
 from rafka.core.node.mirrors.fetcher import SourceFetcher
 from rafka.core.node.mirrors.group_rounds import GroupRounds, PlacedOffsets
 from rafka.core.node.mirrors.handover import Handover
 from rafka.core.node.mirrors.history_guard import HistoryGuard
-from rafka.core.node.mirrors.partition_facts import PartitionFacts
 from rafka.core.node.mirrors.reports import FactReporter
 from rafka.core.node.mirrors.rounds import Rounds
 from rafka.core.node.mirrors.source import IF_RESTORED, SourceCluster
@@ -173,7 +173,7 @@ class MirrorLink:
                 partition,
                 SourcePartition(source_id(image, name)),
                 HistoryGuard(rewound_to),
-                PartitionFacts(self.node, partition, self._reporter),
+                CopyFacts(self.node, partition, self._reporter),
                 CopyLag(now.mono),
                 self._wake,
                 is_new=(topic.topic_id, index) not in self._begun,

@@ -14,7 +14,7 @@ from rafka.core.shape import mutable
 
 
 @mutable(repr=False)
-class PartitionFacts:
+class CopyFacts:
     """The facts of one mirrored partition. Each `is_…_recorded` method reports its fact if that is still needed."""
 
     node: NodeContext
