@@ -183,9 +183,9 @@ def hunt(bug: Bug, seeds: Iterable[int]) -> Catch:
     return Catch(bug.id, 0, tried, "", "", hits, "", real_s)
 
 
-def hunt_again(bug: Bug, known: KnownCatch) -> Catch:
-    """Find a bug again, at its recorded seed if that still works, and otherwise in a full hunt."""
-    return hunt(bug, seeds_from(known))
+def hunt_again(bug: Bug, known: KnownCatch | None, seeds_max: int = SEEDS) -> Catch:
+    """Hunt a bug at its recorded seed, if it has one, and then at the seeds from 1 to `seeds_max`."""
+    return hunt(bug, seeds_from(known, seeds_max))
 
 
 def seeds_from(known: KnownCatch | None, count: int = SEEDS) -> list[int]:
@@ -216,7 +216,7 @@ def hunt_all(
 
 def _hunt(task: tuple[str, int, KnownCatch | None]) -> Catch:
     name, seeds_max, known = task
-    return hunt(BUGS[name], seeds_from(known, seeds_max))
+    return hunt_again(BUGS[name], known, seeds_max)
 
 
 # ---- the record ----------------------------------------------------------------------------------------
