@@ -66,6 +66,7 @@ def expire(catalogue: Catalogue, oldest_ms: int) -> Script[None]:
     oldest = catalogue.at(oldest_ms)
     if oldest is None:
         return
+    # The markers are in the folder CHAINS, so they are deleted before the restore points and the records.
     for folder in (CHAINS, POINTS, DATA):
         after = ""
         while page := (yield from page_of(f"{ROOT}/{catalogue.source}/{folder}", after)):
@@ -74,6 +75,7 @@ def expire(catalogue: Catalogue, oldest_ms: int) -> Script[None]:
             if folder != CHAINS:  # a chain may have begun since the markers were listed
                 yield from delete(list(dict.fromkeys(chain.folder(CHAINS) for chain, _ in expired)))
             yield from delete([name for _, name in expired])
+            # Names sort by chain, so nothing after the first chain that is kept has expired.
             if len(page) < OBJECTS_MAX or (objects and objects[-1][0] >= oldest.chain):
                 break
             after = page[-1].name

@@ -1,4 +1,9 @@
-"""Filters a partition's batches in a restore point down to the records that a read_committed consumer would get."""
+"""Filters a partition's batches in a backup down to the records that a read_committed consumer would get.
+
+A restore point, which is the backed-up state of a cluster at one moment, holds batches as the log stored them.
+These include aborted and open transactions, and records that were deleted or erased. An erasure is an order to
+remove the records with certain keys from a topic.
+"""
 
 from collections.abc import Iterable, Iterator
 

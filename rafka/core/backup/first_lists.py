@@ -28,15 +28,18 @@ from rafka.core.stored.topic_record import TopicRecord
 from rafka.core.types import Uuid
 
 BATCH_RECORDS: Final = 1_000
+"""The most records in one batch of the topic."""
 REPLICAS: Final = 3
+"""The topic's replication factor, if the original cluster did not have the topic."""
 
 
 def topic_records(old: Image, point: PointId, brokers: Sequence[int]) -> list[Message]:
     """Return the metadata records that create the topic.
 
-    It gets a new id, and the settings and number of replicas that it had in the original cluster, if it existed
-    there.
+    `old` is the metadata of the original cluster. The topic gets a new id, and the settings and number of replicas
+    that it had there, if it existed. The last record names the backup whose objects the lists refer to.
     """
+    # The id depends only on the restore point, because all nodes of a restore must compute the same id.
     topic_id = Uuid(b"\x01" + blake2b(point.name.encode(), digest_size=15).digest())
     original_topic = old.topic(REMOTE_EXTENTS)
     replicas = sorted(brokers)[
@@ -64,6 +67,7 @@ def list_batches(cuts: Sequence[Cut], lists: ExtentsByLog, time_ms: int) -> Iter
 
 
 def _list_records(cuts: Sequence[Cut], lists: ExtentsByLog) -> Iterator[ShardRecord]:
+    """Yield the records of each partition's list: its extents, and then the head that holds the list's offsets."""
     for cut in cuts:
         extents = lists[cut.key]
         yield from (extent_record(cut.key, extents.at(index)) for index in range(len(extents)))

@@ -25,13 +25,19 @@ _ID: Final = Struct(">Q")
 
 @mutable(repr=False)
 class Inventory:
-    """The ids of the objects that a point and its ancestors refer to, in eight bytes each. Each point is read once."""
+    """The ids of the objects that a restore point and its ancestors refer to.
+
+    The inventory is kept between checks, so each point is read only once. Each id is packed into eight bytes.
+    """
 
     _points: bytearray = field(factory=bytearray)
     _bundles: bytearray = field(factory=bytearray)
     _segments: bytearray = field(factory=bytearray)
     _unread: list[tuple[PointId, int]] = field(factory=list)
-    """The unfinished walks from a point to its ancestors: the next point to read, and the number of the last one."""
+    """The ranges of points that are yet to be read. Each range is read from its newest point through the parents.
+
+    An entry has the next point to read, and the number of the oldest point of the range.
+    """
     _count: int = 0
     """The number of points that have been read, or are covered by `_unread`."""
 
@@ -44,11 +50,11 @@ class Inventory:
             self._unread.append((point, self._count))
             self._count = point.number + 1
         while self._unread:
-            ancestor, last_number = self._unread[-1]
+            ancestor, oldest_number = self._unread[-1]
             parent = yield from self._add(ancestor)
             # The walk continues with the parent, or ends if it has reached its last point.
             self._unread[-1:] = (
-                [(parent, last_number)] if parent is not None and ancestor.number > last_number else []
+                [(parent, oldest_number)] if parent is not None and ancestor.number > oldest_number else []
             )
         chain = point.chain
         yield from _find(chain.folder(POINTS), _point_id, self._points, point)
@@ -68,12 +74,16 @@ class Inventory:
 
 
 def _point_id(name: str) -> int | None:
+    """Return the id of the restore point with this object name: its number and its nonce, in 32 bits each."""
     point = point_of(name)
     return None if point is None else point.number << 32 | point.nonce
 
 
 def _find(folder: str, id_of: Callable[[str], int | None], named: bytearray, point: PointId) -> Script[None]:
-    """Raise DamagedBackup unless the folder has an object for each id in `named`."""
+    """Raise DamagedBackup unless the folder has an object for each id that is packed into `named`.
+
+    `id_of` turns an object's name into its id. `point` only provides an object that is known to exist.
+    """
     if not named:
         return
     listed: set[int | None] = set()

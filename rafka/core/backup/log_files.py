@@ -1,8 +1,8 @@
-"""Writes a partition of a restore point as plain log segments, which the broker indexes at its first start.
+"""Writes a partition from a backup as plain log segments, which the broker indexes at its first start.
 
-Every replica gets the same bytes. A transaction that is open at the end is aborted. That is consistent, because no
-commit was under way while the point's end offsets were taken, so none of the transaction's partitions has a commit
-marker.
+The records come from a restore point, the backed-up state of the whole cluster at one moment. Every replica gets
+the same bytes. A transaction that is open at the end is aborted. That is consistent, because no commit was under
+way while the point's end offsets were taken, so none of the transaction's partitions has a commit marker.
 """
 
 from typing import Final
@@ -35,16 +35,20 @@ class LogFiles:
     """The partition's start and end offsets in the restore point."""
     segment_bytes: int
     aborted: int = 0
-    """The transactions that `end` has aborted."""
+    """The number of transactions that `end` has aborted."""
     first_segment_ms: int = -1
     """The largest timestamp of the first segment, by which retention judges it."""
     _open: dict[int, int] = field(factory=dict)
     """The epoch of each producer with an open transaction."""
     _file: File = _NO_SEGMENT
+    """The segment that is being written; empty before the first batch."""
     _base_offset: int = 0
     _size_bytes: int = 0
+    """The size of that segment, including the batches that `append` has collected but not written yet."""
     _segments: int = 0
+    """The number of segments that were started."""
     _end_offset: int = -1
+    """The offset after the last batch; -1 before the first."""
     _leader_epoch: int = 0
 
     def begin(self) -> Script[None]:
@@ -62,6 +66,7 @@ class LogFiles:
             if header.last_offset < self.cut.start_offset:
                 continue
             is_full = self._size_bytes + len(view) > self.segment_bytes
+            # A segment's index stores offsets as 32-bit distances from the base offset.
             if not self._file or is_full or header.last_offset - self._base_offset > INT32_MAX:
                 yield from self._write(views)
                 yield from self._roll(header)
@@ -87,6 +92,7 @@ class LogFiles:
 
     def _note(self, header: Header) -> None:
         """Track which producers have an open transaction."""
+        # A reset marker makes the log forget all producers, and with them their open transactions.
         if header.resets_producers:
             self._open.clear()
         elif header.is_transactional and not header.is_control:

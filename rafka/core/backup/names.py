@@ -6,9 +6,13 @@
     backups/<source>/segments/<maker>/…                        a copy of a tiered object (`store/extents.py`)
     backups/<source>/pins/<home>                               empty; that restored cluster still needs segments
 
-A chain, named `<number>-<time>-<nonce>`, is a full copy and what was appended to the logs since. The names of
-chains sort by their numbers. A segment's maker is the chain that copied it. Of other chains, a chain needs only the
-segments that its marker lists (`segments.py`). Objects never change, and no name is used twice.
+A restore point is a consistent state of the cluster. A chain, named `<number>-<time>-<nonce>`, is a series of
+restore points: a full copy, and then what was appended to the logs since. The names of chains sort by their
+numbers. A nonce is a random number that keeps names unique. A home is the id that marks the objects of one cluster
+in a store.
+
+A segment's maker is the chain that copied it. Of other chains, a chain needs only the segments that its marker
+lists (`segments.py`). Objects never change, and no name is used twice.
 """
 
 import re
@@ -42,7 +46,10 @@ class ChainId(NamedTuple):
 
     @property
     def home(self) -> bytes:
-        """The `Extent.home` of the segments that this chain copies: the source, then the chain's number and nonce."""
+        """The 16 bytes that the chain's segments have in place of a cluster's home (`Extent.home`).
+
+        They are the source in 8 bytes, and then the chain's number and nonce in 4 bytes each.
+        """
         return bytes.fromhex(f"{self.source}{self.number:08x}{self.text[-8:]}")
 
     def folder(self, kind: str) -> str:
@@ -88,6 +95,7 @@ def new_chain(source: str, number: int, wall_ms: int, nonce: int) -> ChainId:
 def chain_of(name: str) -> ChainId | None:
     """Return the chain to which an object belongs; None if it belongs to none."""
     parts = name.split("/")
+    # The parts are ROOT, the source, the kind of folder and the chain.
     return ChainId(parts[1], parts[3]) if len(parts) > 3 and CHAIN.fullmatch(parts[3]) else None
 
 

@@ -1,14 +1,17 @@
-"""Encodes and reads the object of a restore point, which has four parts:
+"""Encodes and reads the object of a restore point, which is a consistent state of a cluster in a backup.
+
+A point stores only what is new since its parent, the previous point of its chain. Its object has four parts:
 
     head      version int8 (0), the parent's time int64 and nonce uint32, sizes and CRCs of the parts, its own CRC
     pieces    a row for each piece copied since the parent, in the order of each partition's offsets
     segments  a row for each segment copied or reused since the parent, in pages with a CRC each
     state     zlib of parts with an int32 size each: the cluster id, the rows of all cuts, the metadata records
 
-The parent is the previous point of the chain. Pieces and segments say where the records are; `rows.py` has the
+The records themselves are in other objects. A piece is a run of batches that was copied from a leader's log, and a
+segment is an object in the format of tiered storage. A cut has the offsets of one partition. `rows.py` has the
 format of the rows. A restore needs the state of its point, and the rows of that point and of all its ancestors.
 
-Two coordinators may continue the same parent. The chain then has two branches, and both are valid.
+Two backup coordinators may continue the same parent. The chain then has two branches, and both are valid.
 """
 
 import zlib
@@ -29,12 +32,16 @@ from rafka.core.types import Buffer
 
 VERSION: Final = 0
 FIRST_BYTES: Final = 256 << 10
+"""How many bytes of the object the first request reads."""
 _PAGE_BYTES: Final = 10_000 * SEGMENT_BYTES
+"""The size of a full page of segment rows, without the 4 bytes of its CRC."""
 _HEAD: Final = Struct(">bqIqIqqI")
 _HEAD_BYTES: Final = _HEAD.size + 4
 
 
 class _Fields(NamedTuple):
+    """The fields of `_HEAD`."""
+
     version: int
     parent_ms: int
     parent_nonce: int
@@ -76,12 +83,12 @@ class PointHead(NamedTuple):
         return range(start, start + self.fields.segments_bytes, _PAGE_BYTES + 4)
 
     def read_pieces(self) -> Script[list[CopiedPiece]]:
-        """Return its own pieces. Raises BackupError."""
+        """Return the pieces that were copied since the parent. Raises BackupError."""
         size_bytes, crc = self.fields.pieces_bytes, self.fields.pieces_crc
         return pieces_in((yield from self.read(_HEAD_BYTES, size_bytes, lambda data: crc32c(data) == crc)))
 
     def read_segments(self, position: int) -> Script[bytes]:
-        """Return the rows of a page. Raises BackupError."""
+        """Return the segment rows of the page at one of the `segment_pages`, without its CRC. Raises BackupError."""
         length = min(_PAGE_BYTES + 4, self.segment_pages.stop - position)
         return (yield from self.read(position, length, partial(_is_sealed, self.point)))[:-4]
 
@@ -97,14 +104,16 @@ def encode_point(
     point: PointId, parent: PointId | None, pieces: bytes, segments: Buffer, state: PointState
 ) -> list[bytes]:
     """Return the parts of the object."""
-    packed = zlib.compress(_joined([state.cluster_id.encode(), cut_rows(state.cuts), *state.metadata]), 1)
-    before = (0, 0) if parent is None else (parent.time_ms, parent.nonce)
+    compressed_state = zlib.compress(
+        _joined([state.cluster_id.encode(), cut_rows(state.cuts), *state.metadata]), 1
+    )
+    parent_fields = (0, 0) if parent is None else (parent.time_ms, parent.nonce)
     pages = [
         _sealed(point, bytes(segments[start : start + _PAGE_BYTES]))
         for start in range(0, len(segments), _PAGE_BYTES)
     ]
-    sizes = len(pieces), crc32c(pieces), sum(map(len, pages)), len(packed), crc32c(packed)
-    return [_sealed(point, _HEAD.pack(VERSION, *before, *sizes)), pieces, *pages, packed]
+    sizes = len(pieces), crc32c(pieces), sum(map(len, pages)), len(compressed_state), crc32c(compressed_state)
+    return [_sealed(point, _HEAD.pack(VERSION, *parent_fields, *sizes)), pieces, *pages, compressed_state]
 
 
 def read_head(point: PointId) -> Script[PointHead]:
@@ -146,10 +155,12 @@ def _is_sealed(point: PointId, data: bytes) -> bool:
 
 
 def _joined(parts: Iterable[bytes]) -> bytes:
+    """Concatenate byte strings, each preceded by its size in 4 bytes."""
     return b"".join(len(part).to_bytes(4) + part for part in parts)
 
 
 def _parts(data: bytes) -> list[bytes]:
+    """Split the result of `_joined`."""
     parts, position = [], 0
     while position < len(data):
         end = position + 4 + int.from_bytes(data[position : position + 4])

@@ -1,4 +1,8 @@
-"""Object store requests for the backup's scripts. A failure raises `BackupError` with a message for the operator."""
+"""Object store requests for the code that makes and reads backups.
+
+The functions are scripts (`core/script.py`): generators that yield a request and are sent its answer. A failure
+raises `BackupError` with a message for the operator.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -67,6 +71,7 @@ def delete(names: list[str]) -> Script[None]:
     if names:
         answer = yield DeleteObjects(names)
         ensure_stored(answer)
+        # The answer to a delete lists the objects that remain.
         if isinstance(answer, Listed) and answer.entries:
             raise BackupError(f"the object store does not delete {answer.entries[0].name}")
 

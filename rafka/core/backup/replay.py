@@ -50,41 +50,42 @@ class ReplayPlan:
 
 
 def plan_replay(point: PointId, cuts: Sequence[Cut]) -> Script[ReplayPlan]:
-    """Find the segments and pieces of some of a point's partitions. Raises BackupError."""
+    """Find the segments and pieces of the partitions in `cuts`, which belong to `point`. Raises BackupError."""
     extents = yield from read_extents(point, cuts)
+    # A cut's tail is the part after its segments, which must come from pieces.
     tails = (cut.tail for cut in cuts)
     # For each partition, the range of offsets for which no piece has been found yet. It shrinks from its end.
-    lacking = {
+    missing_ranges = {
         cut.key: (cut.start_offset, cut.end_offset) for cut in tails if cut.start_offset < cut.end_offset
     }
     points = []
-    firsts = {}
+    first_pieces = {}
     size_bytes = sum(segments.size_bytes for segments in extents.values())
     ancestor: PointId | None = point
-    while lacking and ancestor is not None:
+    while missing_ranges and ancestor is not None:
         pieces, parent = yield from read_pieces(ancestor)
         size_before = size_bytes
         for piece_index, piece in reversed(list(enumerate(pieces))):
-            if piece.key not in lacking:
+            if piece.key not in missing_ranges:
                 continue
-            start, end = lacking[piece.key]
+            start, end = missing_ranges[piece.key]
             if piece.end_offset != end:
                 raise DamagedBackup(
                     f"{ancestor.name} has a piece that ends at {piece.end_offset}, not at {end}"
                 )
             size_bytes += piece.size_bytes
-            lacking[piece.key] = start, piece.start_offset
+            missing_ranges[piece.key] = start, piece.start_offset
             if piece.start_offset <= start:
-                del lacking[piece.key]
-                firsts[piece.key] = ancestor.number, piece_index
+                del missing_ranges[piece.key]
+                first_pieces[piece.key] = ancestor.number, piece_index
         if size_bytes > size_before:
             points.append(ancestor)
         ancestor = parent
-    if lacking:
+    if missing_ranges:
         raise DamagedBackup(
-            f"the chain of {point.name} lacks the first records of {len(lacking)} partition(s)"
+            f"the chain of {point.name} lacks the first records of {len(missing_ranges)} partition(s)"
         )
-    return ReplayPlan(points[::-1], firsts, extents, size_bytes)
+    return ReplayPlan(points[::-1], first_pieces, extents, size_bytes)
 
 
 def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
@@ -97,7 +98,7 @@ def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
         for extent in map(extents.at, range(len(extents))):
             stored_ends[key] = extent.end_offset
             yield from _take_segment(key, extent, take)
-    ahead: deque[tuple[GetObject, list[CopiedPiece]]] = deque()
+    prefetched: deque[tuple[GetObject, list[CopiedPiece]]] = deque()
     for point in plan.points:
         pieces, _ = yield from read_pieces(point)
         needed = (
@@ -108,24 +109,26 @@ def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
         for bundle, bundle_pieces in groupby(needed, key=lambda needed_piece: needed_piece.bundle):
             group = list(bundle_pieces)
             start, end = group[0].position, group[-1].position + group[-1].size_bytes
-            ahead.append((GetObject(point.chain.bundle(bundle), start, end - start, READ_AHEAD), group))
+            prefetched.append((GetObject(point.chain.bundle(bundle), start, end - start, READ_AHEAD), group))
             # This only starts a prefetch. `_take_bundle` reads the bytes later.
-            yield ahead[-1][0]
-            while len(ahead) > AHEAD_MAX or sum(get.length for get, _ in ahead) > AHEAD_BYTES_MAX:
-                yield from _take_bundle(*ahead.popleft(), stored_ends, take)
-    while ahead:
-        yield from _take_bundle(*ahead.popleft(), stored_ends, take)
+            yield prefetched[-1][0]
+            while len(prefetched) > AHEAD_MAX or sum(get.length for get, _ in prefetched) > AHEAD_BYTES_MAX:
+                yield from _take_bundle(*prefetched.popleft(), stored_ends, take)
+    while prefetched:
+        yield from _take_bundle(*prefetched.popleft(), stored_ends, take)
 
 
 def _take_segment(key: LogKey, extent: Extent, take: TakeBatches) -> Script[None]:
+    """Read one segment chunk by chunk, and give `take` the batches of each."""
     index = yield from read_index(extent)
     ranges = map(index.range_of, range(len(index.chunks)))
-    hints = (GetObject(extent.object_id.name, start, size, READ_AHEAD) for start, size, _ in ranges)
-    ahead = min(AHEAD_MAX, AHEAD_BYTES_MAX * len(index.chunks) // max(extent.size_bytes, 1))
+    prefetches = (GetObject(extent.object_id.name, start, size, READ_AHEAD) for start, size, _ in ranges)
+    # Prefetch as many chunks as fit into AHEAD_BYTES_MAX at their average size.
+    prefetch_count = min(AHEAD_MAX, AHEAD_BYTES_MAX * len(index.chunks) // max(extent.size_bytes, 1))
     for number in range(len(index.chunks)):
         # Start the prefetch of the first chunks at once, and then of one more for each chunk that is read.
-        for hint in islice(hints, 1 if number else 1 + ahead):  # noqa: UP028 – each gets an answer
-            yield hint
+        for prefetch in islice(prefetches, 1 if number else 1 + prefetch_count):  # noqa: UP028 – each gets an answer
+            yield prefetch
         yield from take(key, (yield from read_chunk(extent, index, number, key[0])))
 
 

@@ -44,13 +44,17 @@ class Cut(NamedTuple):
     last_epoch: int
     """The leader epoch of the last record; -1 if unknown."""
     stored_end: int = 0
-    """The end offset of the last extent, or a boundary that the leader has set (`local_segments.py`); 0 if neither."""
+    """The offset at which the segments end and the pieces begin; 0 if there are no segments.
+
+    It is the end of the last extent of a tiered partition, or a boundary that the leader has set
+    (`local_segments.py`).
+    """
     stored_epoch: int = -1
     """The leader epoch of the record before `stored_end`."""
 
     @property
     def key(self) -> LogKey:
-        """Its partition."""
+        """The topic id and the partition."""
         return self.topic_id, self.partition
 
     @property
@@ -67,6 +71,7 @@ class CopyProgress(NamedTuple):
     start_offset: int
     end_offset: int
     last_epoch: int = -1
+    """The leader epoch of the last copied record; -1 if unknown."""
     least_end: int = 0
     """No restore point may end below this offset.
 
@@ -92,7 +97,7 @@ class CopiedPiece(NamedTuple):
 
     @property
     def key(self) -> LogKey:
-        """Its partition."""
+        """The topic id and the partition."""
         return self.topic_id, self.partition
 
 

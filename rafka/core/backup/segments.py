@@ -53,8 +53,12 @@ TURN_ENTRIES_BYTES: Final = 400_000
 _ENTRY: Final = Struct(">Q")
 _NAME: Final = re.compile(rf"{ROOT}/\w+/{SEGMENTS}/([0-9a-f]{{16}})/.*-([0-9a-f]{{8}})")
 _LISTED: Final = Struct(">60x4s32x4s")
-"""Of an extent's row: the number of its maker, and its nonce."""
+"""Picks two fields from an extent's row: the number of the chain that made the segment, and the segment's nonce.
+
+Together they are the 8-byte id under which a marker lists the segment.
+"""
 _LISTED_ROW: Final = Struct(f">{SEGMENT_BYTES - _LISTED.size}x{_LISTED.format[1:]}")
+"""Picks the same fields from a restore point's segment row, which has the partition before the extent."""
 
 
 def read_extents(point: PointId, cuts: Iterable[Cut]) -> Script[ExtentsByLog]:
@@ -63,26 +67,30 @@ def read_extents(point: PointId, cuts: Iterable[Cut]) -> Script[ExtentsByLog]:
     Each segment begins where the previous one ends. If a partition was copied again, the newest row with that end
     offset counts.
     """
-    lacking = {
+    # For each partition, the range of offsets for which no segment has been found yet. It shrinks from its end.
+    missing_ranges = {
         cut.key: (cut.start_offset, cut.stored_end) for cut in cuts if cut.start_offset < cut.stored_end
     }
-    pages: dict[LogKey, list[bytes]] = {key: [] for key in lacking}
+    pages: dict[LogKey, list[bytes]] = {key: [] for key in missing_ranges}
     ancestor: PointId | None = point
-    while lacking and ancestor is not None:
+    while missing_ranges and ancestor is not None:
         head = yield from read_head(ancestor)
         for position in reversed(head.segment_pages):
-            for key, rows in grouped(_needed((yield from head.read_segments(position)), lacking)).items():
+            for key, rows in grouped(
+                _needed((yield from head.read_segments(position)), missing_ranges)
+            ).items():
                 pages[key].append(b"".join(reversed(rows)))
         ancestor = head.parent
-    if lacking:
-        raise DamagedBackup(f"the chain of {point.name} lacks segments of {len(lacking)} partition(s)")
+    if missing_ranges:
+        raise DamagedBackup(f"the chain of {point.name} lacks segments of {len(missing_ranges)} partition(s)")
     lists = {key: Extents() for key in pages}
-    backwards = (
+    # The pages were collected from newest to oldest, so popping them gives the order of the offsets.
+    pages_in_offset_order = (
         (key, partition_pages.pop())
         for key, partition_pages in pages.items()
         for _ in range(len(partition_pages))
     )
-    yield from _paced(point.name, backwards, lambda key, rows: lists[key].extend(rows))
+    yield from _paced(point.name, pages_in_offset_order, lambda key, rows: lists[key].extend(rows))
     return lists
 
 
@@ -99,9 +107,10 @@ def _needed(rows: bytes, lacking: dict[LogKey, tuple[int, int]]) -> Iterator[tup
 
 
 def _paced(name: str, pages: Iterable[tuple[K, bytes]], take: Callable[[K, bytes], object]) -> Script[None]:
-    """Give `take` each page.
+    """Give `take` each page, without blocking the broker's event loop for long.
 
-    After every TURN_BYTES, wait for a tiny read of `name`, so the broker can serve others.
+    After every TURN_BYTES this reads one byte of the object `name` and ignores the result. The broker serves other
+    requests while the read is under way.
     """
     size_bytes = 0
     for key, page in pages:
@@ -142,14 +151,18 @@ def begin_chain(chain: ChainId, before: ChainId | None, spare: ExtentsByLog) -> 
     `before` is the previous chain, and `spare` has its segments. None may be reused if the marker of `before` is
     gone, because they may then be deleted at any time.
     """
-    listed = bytearray()
+    packed_ids = bytearray()
     yield from _paced(
         (before or chain).folder(CHAINS),
         _pages(spare),
-        lambda _, rows: listed.extend(b"".join(itertools.chain.from_iterable(_LISTED.iter_unpack(rows)))),
+        lambda _, rows: packed_ids.extend(b"".join(itertools.chain.from_iterable(_LISTED.iter_unpack(rows)))),
     )
     ensure_stored(
-        (yield PutObject(chain.folder(CHAINS), [listed, crc32c(listed).to_bytes(4)] if listed else []))
+        (
+            yield PutObject(
+                chain.folder(CHAINS), [packed_ids, crc32c(packed_ids).to_bytes(4)] if packed_ids else []
+            )
+        )
     )
     return spare if spare and before in (yield from _markers(chain.source)) else {}
 
@@ -174,18 +187,21 @@ def collect_segments(source: str) -> Script[None]:
     """Delete the segments that no chain may name, unless a restored cluster has a pin. Raises BackupError."""
     after = ""
     read_chains: set[ChainId] = set()
-    listed: set[int] = set()
+    listed_ids: set[int] = set()
     while page := (yield from page_of(f"{ROOT}/{source}/{SEGMENTS}", after)):
+        # The markers are listed after the segments, so that the chain of every segment in the page is seen.
         markers = yield from _markers(source)
+        # The second half of a chain's `home` is the name of the folder of the segments that the chain has made.
         live_makers = {listed_chain.home[8:].hex() for listed_chain in markers}
-        others = [
+        # In each match, group 0 is the object's name and group 1 is its maker.
+        of_deleted_chains = [
             parts for entry in page if (parts := _NAME.fullmatch(entry.name)) and parts[1] not in live_makers
         ]
-        for chain, marker in markers.items() if others else ():
+        for chain, marker in markers.items() if of_deleted_chains else ():
             if chain not in read_chains:
-                yield from _add_listed(marker, listed)
+                yield from _add_listed(marker, listed_ids)
                 read_chains.add(chain)
-        garbage = [parts[0] for parts in others if segment_id(parts[0]) not in listed]
+        garbage = [parts[0] for parts in of_deleted_chains if segment_id(parts[0]) not in listed_ids]
         if garbage and (yield from read_pins(source)):
             return
         yield from delete(garbage)
@@ -195,12 +211,14 @@ def collect_segments(source: str) -> Script[None]:
 
 
 def _pages(lists: ExtentsByLog) -> Iterator[tuple[LogKey, bytes]]:
+    """Yield each partition's encoded extents, in pages of at most OBJECTS_MAX."""
     for key, extents in lists.items():
         for start in range(0, len(extents), OBJECTS_MAX):
             yield key, extents.rows(start, start + OBJECTS_MAX)
 
 
 def _markers(source: str) -> Script[dict[ChainId, Entry]]:
+    """List the marker object of each chain."""
     entries: list[Entry] = []
     yield from each_entry(f"{ROOT}/{source}/{CHAINS}", entries.append)
     return {chain: entry for entry in entries if (chain := chain_of(entry.name)) is not None}

@@ -1,4 +1,7 @@
-"""The kinds of event in a record's history. The numbers are sent to clients."""
+"""The kinds of event in a record's history, which a leader keeps in memory for its recent records (`store.py`).
+
+The numbers are sent to clients.
+"""
 
 from enum import IntEnum
 from typing import Final

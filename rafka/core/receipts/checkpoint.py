@@ -1,15 +1,21 @@
 """Saves and loads a partition's hash tree through `receipts.checkpoint`.
 
-The tree is stored in files of tiles (`tree.py`), beside a file of record hashes (`kept_hashes.py`). The checkpoint
-says which part of these files is valid, and has the tree's right edge:
+The tree is a Merkle tree with one leaf per batch, from which the broker issues receipts: signed proofs that the
+partition has a record. It is stored in tiles, which are blocks of 16 entries (`tree.py`). Full tiles are in
+numbered files, beside a file of record hashes (`kept_hashes.py`). The checkpoint says which part of these files is
+valid, and holds the tree's right edge, the tiles that are not full yet:
 
     version int16, start int64, file_tiles int32, size int64, first int64, first_offset int64,
     the four numbers of `KeptHashes` as int64, the number of incidents int16,
     each incident (kind int8, from_offset int64, to_offset int64), the tiles of the edge, crc uint32
 
-It is replaced atomically once everything that it refers to is durable. After a crash, whatever lies beyond it is
-computed from the log again and overwritten. Retention and compaction never pass a checkpoint, so the log still has
-those batches.
+`start` is the tree's first offset, `file_tiles` the number of tiles in a file, and `size` the number of leaves.
+`first` is the number of leaves whose tiles retention has made needless, and `first_offset` the offset after them.
+An incident is something that has gone wrong with the tree (`incidents.py`).
+
+The checkpoint is replaced atomically once everything that it refers to is durable. After a crash, whatever lies
+beyond it is computed from the log again and overwritten. Retention and compaction never pass a checkpoint, so the
+log still has those batches.
 """
 
 from collections.abc import Sequence
@@ -53,17 +59,19 @@ def load(log: Log, start: int) -> Script[tuple[HashTree, KeptHashes, list[TreeIn
     data = yield from content(file, sizes[file])
     if len(data) < _HEAD.size + 4 or empty_tree(log, start).layout.crc(0, data[:-4]) != data[-4:]:
         raise CorruptRecord(0, f"{file} does not match its CRC")
-    version, stored_start, file_tiles, size, first, first_offset, *numbers, count = _HEAD.unpack_from(data)
+    version, stored_start, file_tiles, size, first, first_offset, *kept_fields, incident_count = (
+        _HEAD.unpack_from(data)
+    )
     if version != _VERSION:
         raise CorruptRecord(0, f"{file} has the unknown version {version}")
     if stored_start != start:
         return None
     layout = TreeLayout(log.directory, log.identity[0], start, file_tiles)
-    edge_at = _HEAD.size + count * _INCIDENT.size
-    stored = _INCIDENT.iter_unpack(data[_HEAD.size : edge_at])
-    incidents = [TreeIncident(IncidentKind(kind), *offsets) for kind, *offsets in stored]
-    tree = HashTree(layout, size, edge_in(data[edge_at:-4], size), first, first_offset)
-    kept = KeptHashes(*numbers)
+    edge_position = _HEAD.size + incident_count * _INCIDENT.size
+    incident_rows = _INCIDENT.iter_unpack(data[_HEAD.size : edge_position])
+    incidents = [TreeIncident(IncidentKind(kind), *offsets) for kind, *offsets in incident_rows]
+    tree = HashTree(layout, size, edge_in(data[edge_position:-4], size), first, first_offset)
+    kept = KeptHashes(*kept_fields)
     for needed, size_bytes in _files(tree, kept).items():
         if sizes.get(needed, 0) < size_bytes:
             raise CorruptRecord(0, f"{needed} is missing, or shorter than it was")
@@ -103,9 +111,9 @@ def save(log: Log, tree: HashTree, kept: KeptHashes, incidents: Sequence[TreeInc
 
 
 def needed_from(log: Log, tree: HashTree) -> Script[tuple[int, int]]:
-    """Return the tree's `first` and `first_offset` for the records that remain.
+    """Return the first leaf that the remaining records need, and its offset: the new `first` and `first_offset`.
 
-    They rise only if that frees a file.
+    They rise only if a whole file of tiles can then be deleted.
     """
     if log.earliest_offset <= max(tree.first_offset, tree.layout.start):
         return tree.first, tree.first_offset

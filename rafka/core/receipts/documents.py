@@ -1,6 +1,8 @@
 """The kinds of document that a broker issues for receipts, and the exact texts that it signs.
 
-docs/receipts.md has the formats.
+Each partition has a Merkle tree whose leaves are its batches. A head is the signed root of that tree at some size.
+A receipt proves that the partition has a record at an offset. A consistency proof shows that a later head extends
+an earlier one. docs/receipts.md has the formats.
 """
 
 from collections.abc import Mapping
@@ -46,6 +48,7 @@ def record_statement(receipt: Mapping[str, Any]) -> bytes:
 
 
 def _tree_of(head: Mapping[str, Any]) -> tuple[object, ...]:
+    """Return the fields of a head that identify its tree."""
     return head["cluster"], head["topic"], head["topic_id"], head["partition"], head["start"]
 
 

@@ -1,12 +1,14 @@
-"""Incidents: what has gone wrong with a replica's hash tree for receipts.
+"""Incidents: what has gone wrong with a replica's hash tree.
 
-They are saved with the tree, and `rafka health` asks each broker for them.
+The tree is a Merkle tree with one leaf per batch, from which the broker issues receipts: signed proofs that a
+partition has a record. Incidents are saved with the tree, and `rafka health` asks each broker for them.
 """
 
 from enum import IntEnum
 from typing import Final, NamedTuple
 
 _OF_A_KIND_MAX: Final = 8
+"""How many incidents of each kind are kept."""
 
 
 class IncidentKind(IntEnum):

@@ -31,6 +31,7 @@ from rafka.core.types import NO_ANSWER, File
 KEPT: Final = Struct(">q32s4s")
 HASHES: Final = ".hashes"
 STEP_BYTES: Final = 1 << 20
+"""How many bytes of entries are collected in memory before they are written or sent."""
 _PAGE_ENTRIES: Final = 512
 
 
@@ -59,7 +60,7 @@ class KeptHashReader:
     _page_at: int = 0
     """The index of the first entry of `_page`."""
     _floor: int = 0
-    """The last index that was found."""
+    """The result of the last search. Offsets are searched in ascending order, so no later result is lower."""
 
     def index_of(self, offset: int) -> Script[int]:
         """Return the index of the first entry with this offset or a later one."""
@@ -67,21 +68,23 @@ class KeptHashReader:
             return self.kept.count
         low, high = self._floor, self.kept.count
         # This is a binary search by pages. The last page is the best guess, and then the one after it.
-        page_at = min(self._page_at, low)
+        page_start = min(self._page_at, low)
         while low < high:
-            if page_at != self._page_at or not self._page:
-                self._page = yield from self._read(page_at, min(page_at + _PAGE_ENTRIES, high))
-                self._page_at = page_at
+            if page_start != self._page_at or not self._page:
+                self._page = yield from self._read(page_start, min(page_start + _PAGE_ENTRIES, high))
+                self._page_at = page_start
             count = len(self._page) // KEPT.size
             slot = bisect_left(range(count), offset, key=lambda index: self._entry(self._page, index)[0])
+            # `slot` is the number of the page's entries below the offset. If that is none or all of them, the
+            # answer may lie in an earlier or a later page.
             if 0 < slot < count:
-                low = high = page_at + slot
+                low = high = page_start + slot
             elif slot:
-                low = max(low, page_at + count)
+                low = max(low, page_start + count)
             else:
-                high = page_at
-            is_next = page_at <= self._floor
-            page_at = low if is_next else max(low, (low + high - _PAGE_ENTRIES) // 2)
+                high = page_start
+            is_next = page_start <= self._floor
+            page_start = low if is_next else max(low, (low + high - _PAGE_ENTRIES) // 2)
         self._floor = low
         return low
 
@@ -98,7 +101,11 @@ class KeptHashReader:
         return data if offsets == (header.base_offset, header.last_offset) else b""
 
     def hashes_in(self, entries: bytes) -> CpuSteps[list[bytes]]:
-        """Return the hashes in entries, after a check of each."""
+        """Return the hashes in entries, after a check of each CRC.
+
+        This yields its estimated CPU time after every RUN_ITEMS entries, so that the caller can pause for other
+        work.
+        """
         count, hashes = len(entries) // KEPT.size, []
         for start in range(0, count, RUN_ITEMS):
             slots = range(start, min(start + RUN_ITEMS, count))
@@ -138,6 +145,8 @@ def collect(
             if header.last_offset < start:
                 raise CorruptRecord(0, f"the batch at offset {header.base_offset} is out of order")
             if header.count and header.last_offset_delta and not header.is_control:
+                # Stored entries come first: the hashes of records that compaction has removed cannot be computed
+                # again.
                 entries = yield from reader.entries(header)
                 collected += entries or (
                     yield from budget.run(_computed(reader.layout, batch, codecs), log.pause)

@@ -19,10 +19,11 @@ def proof_request(
     with_record: bool = False,
     wait_ms: int = WAIT_MS,
 ) -> DescribeProducersRequest:
-    """Return the request for a document.
+    """Return the request for a document about a partition's Merkle tree (see `documents.py`).
 
-    `place` is the topic and partition. `size` is the size of the tree whose head is wanted, or -1 for the current
-    one.
+    `place` is the topic and partition, and `offset` is that of the record for which a receipt is wanted. `size` is
+    the number of leaves of the tree whose signed root is wanted, or -1 for the current tree. `from_size` is the
+    size of the earlier tree in a consistency proof.
     """
     return DescribeProducersRequest(
         topics=[] if place is None else [TopicRequest(name=place[0], partition_indexes=[place[1]])],

@@ -1,7 +1,8 @@
 """Encrypts a flight recording that holds secrets, with AES-256-GCM.
 
-Decision 53 in docs/decisions says why the secrets are not removed instead. Each block, and the header's `secrets`,
-is a random nonce followed by the ciphertext. A key file holds 64 hex digits.
+A flight recording is a file of all inputs of a broker, from which its run can be replayed (`format.py`). Decision
+53 in docs/decisions says why the secrets are not removed instead. Each block, and the header's `secrets`, is a
+random nonce followed by the ciphertext. A key file holds 64 hex digits.
 """
 
 import json
@@ -27,6 +28,7 @@ class RecordingCipher:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
         try:
+            # `detect_encoding` recognizes UTF-16 and byte order marks, which some editors and shells write.
             key = bytes.fromhex(content.decode(json.detect_encoding(content)))
         except ValueError:
             key = b""

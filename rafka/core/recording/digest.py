@@ -1,4 +1,7 @@
-"""A checksum of each effect, which a recording keeps so that a replay can be compared with it.
+"""A checksum of each effect, which a flight recording keeps so that a replay can be compared with it.
+
+An effect is an output of the broker's state machine, such as a Send to a socket or a Write to a file. A replay
+feeds the recorded inputs to the same code, and must produce the same effects.
 
 The checksum of a Send or Write covers its bytes; that of another effect covers its text. Of a buffer longer than
 `LONG`, only the length and both ends count: such a buffer is client data passed on unchanged, and the fields that a
@@ -27,6 +30,7 @@ from rafka.core.types import Buffer, FileSlice, Piece
 
 LONG = 1024
 EDGE = 256
+"""How many bytes at each end of a long buffer are checksummed."""
 MASK = 0xFFFF_FFFF
 PRIME = 0xFFFF_FFFB
 """The largest prime below 2^32: positions in a file beyond that do not fold onto each other."""
@@ -40,17 +44,17 @@ def digests(effects: Sequence[Effect], rare: list[Effect] | None = None) -> list
     checksums: list[int] = []
     add = checksums.append
     for effect in effects:
-        kind = effect.__class__
-        if kind is Send:
+        effect_class = effect.__class__
+        if effect_class is Send:
             crc = effect.conn & MASK  # type: ignore[union-attr]  # here and below: kind has the type
             for piece in effect.pieces:  # type: ignore[union-attr]
                 is_short = piece.__class__ is bytes and len(piece) <= LONG  # the usual answer: one call less
                 crc = summed(piece, crc) if is_short else _piece(crc, piece)  # type: ignore[arg-type]
             add(crc)
-        elif kind is Write:
+        elif effect_class is Write:
             seed = effect.position % PRIME ^ effect.token & MASK  # type: ignore[union-attr]
             add(summed(_joined(effect.file.encode(), effect.buffers), seed))  # type: ignore[union-attr]
-        elif kind is Sync:
+        elif effect_class is Sync:
             add(summed(effect.file.encode(), ~effect.token & MASK))  # type: ignore[union-attr]
         else:
             add(summed(effect_text(effect).encode(), 0))
@@ -76,6 +80,7 @@ def _joined(name: bytes, buffers: Sequence[Buffer]) -> bytes:
 
 
 def _piece(crc: int, piece: Piece) -> int:
+    """Continue the checksum `crc` over one part of an effect's data. Of a slice of a file, only its address counts."""
     if isinstance(piece, FileSlice):
         return summed(f"{piece!r}".encode(), crc)
     length = len(piece)

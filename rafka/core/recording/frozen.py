@@ -1,8 +1,12 @@
-"""Snapshots of a whole machine, which let a recording of bounded size start in the middle of a process's life.
+"""Pickles and restores a broker's whole state machine, for flight recordings.
 
-A machine is plain data except for its scripts, which are generators and cannot be serialised. While a script runs,
-`freeze` fails, and the recorder tries again a few turns later. The source of randomness is left out and supplied
-again by `thaw`. A snapshot of compiled objects names only their classes and fields, and is thawed by the pure build.
+A flight recording holds the inputs of a machine, so that its run can be replayed. A snapshot lets a recording of
+bounded size start in the middle of a process's life.
+
+A machine is plain data except for its scripts, the generators that do sequential work on files, which cannot be
+serialised. While a script runs, `freeze` fails, and the recorder tries again a few turns of the event loop later.
+The source of randomness is left out and supplied again by `thaw`. A snapshot of objects that mypyc has compiled
+names only their classes and fields, and is thawed by the pure Python build.
 
 A recording is untrusted input. `thaw` builds only classes of `rafka.core` and `rafka.net` and the containers listed
 here, and calls only the listed functions, so a recording cannot run code of its own.
@@ -38,6 +42,7 @@ FUNCTIONS = {
 }
 """The functions that a machine's state may refer to."""
 PACKING = ("pack", "pack_into", "unpack", "unpack_from")
+"""The methods of a Struct that a machine's state may refer to."""
 CHANCE = "chance"
 """The name that stands in a snapshot for the source of randomness."""
 
@@ -108,6 +113,8 @@ class _Source:
 
 
 class _Pickler(pickle.Pickler):
+    """A pickler that leaves out the source of randomness, and handles the types that `pickle` alone cannot."""
+
     def __init__(self, out: _Bytes, entropy: Entropy) -> None:
         super().__init__(out, 5)
         self._entropy = entropy
@@ -116,6 +123,7 @@ class _Pickler(pickle.Pickler):
         return CHANCE if obj is self._entropy else None
 
     def reducer_override(self, obj: Any) -> Any:
+        """Return the function and arguments that rebuild an object, or NotImplemented for pickle's own way."""
         obj_class = type(obj)
         if obj_class is memoryview:
             return (view_of, (bytes(obj) if obj.readonly else bytearray(obj),))
@@ -130,6 +138,7 @@ class _Pickler(pickle.Pickler):
         if obj_class.__name__ == "array":
             return (array_of, (obj.typecode, obj.tobytes()))
         if obj_class is GeneratorType:
+            # A generator that has ended has no frame.
             if obj.gi_frame is not None:
                 raise FreezeError("a script is under way")
             return (FinishedScript, ())
@@ -137,6 +146,7 @@ class _Pickler(pickle.Pickler):
             fields = obj.__getstate__()
             if obj_class is StartedScript and obj.finished:
                 fields["script"] = FinishedScript()
+            # Pickle's long form: create the object, and then call `set_fields(object, fields)`.
             return (instance_of, (obj_class,), fields, None, None, set_fields)
         if isinstance(obj, Generator):  # a compiled one, which does not tell whether it has ended
             raise FreezeError("a script is under way")
@@ -173,6 +183,7 @@ class SnapshotUnpickler(pickle.Unpickler):
 
 
 def _is_part(kind: type) -> bool:
+    """Return whether a class is from one of the packages that a snapshot may contain."""
     return kind.__module__.startswith(RINGS)
 
 
@@ -239,3 +250,4 @@ OURS: dict[str, Any] = {
     "array_of": array_of,
     "FinishedScript": FinishedScript,
 }
+"""The names of this module that a snapshot may refer to."""

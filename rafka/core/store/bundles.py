@@ -1,11 +1,18 @@
-"""Bundles: objects with the newest batches of all diskless partitions that one broker leads. A bundle is named
+"""Bundles: objects with the newest batches of all diskless partitions that one broker leads.
+
+A diskless partition commits its records by uploading them to the object store. Sharing one object between
+partitions keeps the number of uploads low. A bundle is named
 
     segments/<home>/bundles/<generation>-<nonce>
 
-where the home identifies the cluster. The object has nothing but the batches. A piece says which of them belong to
-one partition. It is a row of fixed size, the same in memory, in requests and in `__remote_extents`.
+The home identifies the cluster, and the nonce is a random number. The generation is a counter that rises
+periodically, by which bundles that were never committed are recognized as garbage (`coordinator/extents/tails.py`).
 
-A bundle is deleted once the records of all its pieces have been uploaded again as extents (`extents.py`).
+The object has nothing but the batches. A piece says which of them belong to one partition. It is a row of fixed
+size, the same in memory, in requests and in the internal topic `__remote_extents`.
+
+A bundle is deleted once the records of all its pieces have been uploaded again as extents, which are objects with
+the records of a single partition (`extents.py`).
 """
 
 import re
@@ -53,6 +60,7 @@ class BundlePiece(NamedTuple):
     start_offset: int
     end_offset: int
     position: int
+    """The byte position of the batches in the bundle."""
     size_bytes: int
     crc: int
 

@@ -19,10 +19,15 @@ from rafka.core.types import Buffer
 
 _ROW: Final = Struct(">qqqqqiII16s16siqI")
 _END: Final = Struct(">8xq")
+"""Picks the end offset from a row."""
 _SIZE: Final = Struct(">16xq44x16s4xq4x")
 """The size, the topic id and the version in a row."""
 BORROWED: Final = -1
-"""The version of a backup's object. Its home is the backup's source and then its chain, in 8 bytes each."""
+"""The `version` of an object that belongs to a backup.
+
+The `home` of such an object is the id of the backed-up cluster and then that of the backup's chain, in 8 bytes
+each.
+"""
 EXTENT_BYTES: Final = _ROW.size
 _NAME: Final = re.compile(r"segments/([0-9a-f]{32})/([0-9a-f]{32})/(\d+)/(\d{20})-(\d+)-([0-9a-f]{8})")
 
@@ -35,8 +40,12 @@ class ObjectId(NamedTuple):
     partition: int
     end_offset: int
     version: int
-    """The version of the partition's list of extents when the upload began, or BORROWED."""
+    """The version that the partition's list of extents had when the upload began, or BORROWED.
+
+    The list accepts the object only while it still has this version (`coordinator/extents/shard.py`).
+    """
     nonce: int
+    """A random number that keeps the name unique."""
 
     @property
     def name(self) -> str:
@@ -50,7 +59,8 @@ class ObjectId(NamedTuple):
 class Extent(NamedTuple):
     """A partition's batches from `start_offset` to before `end_offset`. `layout.py` describes their object.
 
-    The last five fields name the object. They are those of the uploader, which in a fork is another topic.
+    The last five fields name the object, as in `ObjectId`. They are those of the topic that uploaded it. That is
+    another topic if the extent belongs to a fork, a topic that has inherited the records of its parent.
     """
 
     start_offset: int

@@ -14,11 +14,15 @@ class StoreFailure(IntEnum):
     NOT_FOUND = errno.ENOENT
     """The bucket answers, and has no such object."""
     EXISTS = errno.EEXIST
-    """An exclusive put met an object or another put. Only a get tells which, and whose."""
+    """A put that must not overwrite met an existing object or a concurrent put. Only a get shows what is stored
+    now.
+    """
     THROTTLED = errno.EAGAIN
     """Try again, more slowly."""
     UNAVAILABLE = errno.ETIMEDOUT
-    """No answer, a cut one, or an error of the server. Try again; a put or delete may yet take effect."""
+    """The answer is missing or incomplete, or reports a server error. Try again; a put or delete may yet take
+    effect.
+    """
     DENIED = errno.EACCES
     """Wrong keys, rights, region or bucket. A person must act."""
     FULL = errno.ENOSPC

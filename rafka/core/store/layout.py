@@ -1,7 +1,8 @@
-"""The object of an extent: its batches as the log stored them, then their index.
+"""The format of an object of tiered storage: a partition's batches as the log stored them, then their index.
 
-The index divides the batches into chunks, each of which is read by one request and checked by itself. The extent has
-the index's size and CRC, so no byte of another object can pass for this one's.
+The index divides the batches into chunks, each of which is read by one request and checked by itself. The extent,
+which is the cluster's record of the object (`extents.py`), has the index's size and CRC. So no byte of another
+object can pass for this one's.
 
     version     int8    0
     flags       int8    1: a batch header may state a wrong largest timestamp

@@ -12,6 +12,7 @@ from rafka.core.tenant.names import prefix_for, prefix_of, tenant_id
 TENANT: Final = 126
 """The resource type of tenants. Kafka's own types are powers of two."""
 LAST_ID: Final = "last.id"
+"""The key under which the last tenant id that was given out is stored."""
 _QUOTAS: Final = (
     "producer_byte_rate",
     "consumer_byte_rate",
@@ -46,6 +47,7 @@ class TenantsImage:
 
     version: int = 0
     last_id: int = 0
+    """The highest tenant id so far; 0 if the cluster has never had a tenant. Ids are never reused."""
     by_name: dict[str, Tenant] = field(factory=dict)
     by_prefix: dict[str, Tenant] = field(factory=dict)
     by_user: dict[str, Tenant] = field(factory=dict)
@@ -60,15 +62,16 @@ class TenantsImage:
         return self.by_prefix.get(prefix)
 
     def is_orphan(self, stored: str) -> bool:
-        """Whether a name belongs to a deleted tenant, as opposed to one that this node has yet to learn of."""
+        """Whether a stored name belongs to a deleted tenant, as opposed to one that this node has yet to learn of."""
         prefix = prefix_of(stored)
         return bool(prefix) and prefix not in self.by_prefix and 0 < tenant_id(prefix) <= self.last_id
 
 
 def parse_tenants(configs: Mapping[str, Mapping[str, str]], version: int = 0) -> TenantsImage:
     """Parse the settings of all tenants, which the controller has validated."""
-    former = dict(configs.get("", {}))
-    tenants = TenantsImage(version, int(former.pop(LAST_ID, 0)), former_users=former)
+    # The resource with the empty name is no tenant. It holds LAST_ID, and the tenant of each former user.
+    former_users = dict(configs.get("", {}))
+    tenants = TenantsImage(version, int(former_users.pop(LAST_ID, 0)), former_users=former_users)
     for name, config in configs.items():
         if "id" in config:
             tenant = tenants.by_name[name] = parse_tenant(name, config)

@@ -1,5 +1,8 @@
 """The stored form of a tenant's names and topic ids; see docs/decisions/0056-prefix-the-names-of-tenants.md.
 
+A tenant is an isolated namespace in the cluster. Its clients see plain names, which the cluster stores with a
+prefix:
+
     topic, group, transactional id   _tenant.acme.7.orders       the tenant's name, its id, the name that it sees
     principal                        User:_tenant.acme.7.alice
     topic id                         a UUID of version 8 that begins with the tenant's id
@@ -14,7 +17,10 @@ from rafka.core.types import Uuid
 
 MARK: Final = "_tenant."
 RESERVED_USER: Final = "the user's name has a form that is reserved for tenants"
-"""Why no login or certificate may give a stored principal: it would pass for the user after the prefix."""
+"""The error for a login or certificate whose user name has a tenant's prefix.
+
+Such a user would pass for the tenant's user whose name follows the prefix.
+"""
 _UUID_VERSION: Final = 8
 
 
@@ -27,6 +33,7 @@ def prefix_of(stored: str) -> str:
     """Return the tenant's prefix with which a name begins, or ""."""
     if not stored.startswith(MARK):
         return ""
+    # The parts are the mark, the tenant's name, its id, and the name that the tenant sees.
     parts = stored.split(".", 3)
     if len(parts) < 4 or not (len(parts[2]) < 10 and parts[2].isascii() and parts[2].isdecimal()):
         return ""

@@ -1,14 +1,19 @@
 """The APIs that a tenant may use, with the fields that hold its names. An API without a row is closed to tenants.
 
-A row has the paths of those fields in the request and in the response. A string is a name, a UUID is a topic id, and
-`host` is a broker's address. With `?` an empty name stays empty: in a request the handler refuses it, and in a
-response it means an unknown one. Error messages need no path.
+A tenant is an isolated namespace in the cluster. `translation.py` adds the tenant's prefix to these fields of a
+request, and removes it from those of the response.
+
+A row has two strings, for the request and for the response, each with the dotted paths of the fields separated by
+spaces. A string field is a name, a UUID field is a topic id, and `host` is a broker's address. With `?` an empty
+name stays empty: in a request the handler refuses it, and in a response it means an unknown one. Error messages
+need no path.
 """
 
 from typing import Final
 
 
 def _under(parent: str, paths: str) -> str:
+    """Put `parent` before each of the paths: `_under("a", "b c")` is "a.b a.c"."""
     return " ".join(f"{parent}.{path}" for path in paths.split())
 
 

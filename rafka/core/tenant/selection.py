@@ -1,4 +1,7 @@
-"""Chooses the tenant of a connection from its listener, its TLS server name and its user."""
+"""Chooses the tenant of a connection from its listener, its TLS server name and its user.
+
+A tenant is an isolated namespace in the cluster. A connection without a tenant sees the whole cluster.
+"""
 
 from rafka.core.config.security.tenants import BY_SERVER_NAME, BY_USER
 from rafka.core.errors import RafkaError

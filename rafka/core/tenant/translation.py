@@ -24,7 +24,9 @@ from rafka.core.tenant.rules import NAME_FIELDS
 from rafka.core.types import ZERO_UUID, Uuid
 
 _BROKER_RESOURCE: Final = 4
+"""The resource type of a broker in the configuration APIs. Its name is a node id, which gets no prefix."""
 _MASK: Final = 0x10
+"""The lowest bit of a UUID's version, in byte 6. Setting it masks a topic id."""
 _FOREIGN: Final = object()
 """The result of translating a value that belongs to another tenant, or to none."""
 
@@ -34,6 +36,8 @@ class NameTooLongError(RafkaError):
 
 
 class _Content(Enum):
+    """What a field holds, which decides how it is translated. TEXT is a message that may mention names."""
+
     NAME = auto()
     OPTIONAL_NAME = auto()
     TOPIC_ID = auto()
@@ -80,6 +84,7 @@ class Translation:
         if content is _Content.OPTIONAL_NAME and not visible:
             return visible
         room = STRING_LENGTH_MAX - len(self.prefix)
+        # A character has at most 4 bytes in UTF-8, so a short name need not be encoded.
         if len(visible) * 4 > room and len(visible.encode()) > room:
             raise NameTooLongError(f"A name in this tenant may have {room} bytes at most.")
         return self.prefix + visible
@@ -88,10 +93,13 @@ class Translation:
         if content is _Content.TOPIC_ID:
             if self._owns(stored) or stored in self._unmasked:
                 return stored
+            # A masked id is given back as the client sent it.
             return _toggled(stored) if stored[6] & _MASK else _FOREIGN
         if content is _Content.TEXT:
             return stored.replace(self.prefix, "")
         if content is _Content.HOST:
+            # A client that chose its tenant by the TLS server name must reach other brokers under that tenant's
+            # name too.
             needs_label = self.server_name and stored not in ("", self.server_name)
             return f"{tenant_name(self.prefix)}.{stored}" if needs_label else stored
         if stored.startswith(self.prefix):
@@ -103,12 +111,17 @@ class Translation:
 
 
 def _toggled(topic_id: Uuid) -> bytes:
+    """Mask a topic id, or undo the masking."""
     return topic_id[:6] + bytes([topic_id[6] ^ _MASK]) + topic_id[7:]
 
 
 def _translate(
     part: Any, plan: _Content | tuple[_FieldPlan, ...], convert: Callable[[_Content, Any], object]
 ) -> Any:
+    """Return a part of a message with `convert` applied to the fields in `plan`.
+
+    The result is _FOREIGN if one of the part's own fields names something outside the tenant.
+    """
     if isinstance(plan, _Content):
         return convert(plan, part)
     changes = {}
@@ -132,6 +145,7 @@ def _translate(
 
 @cache
 def _plans(api_key: int, version: int) -> tuple[tuple[_FieldPlan, ...], tuple[_FieldPlan, ...]]:
+    """Return the fields to translate in the request and in the response of one version of an API."""
     api = APIS[api_key]
     request, response = NAME_FIELDS[api.name]
     return _plan(api.request, version, request.split()), _plan(api.response, version, response.split())
@@ -146,6 +160,7 @@ def _plan(struct: type[Message], version: int, paths: list[str]) -> tuple[_Field
 
 
 def _content_of(field: Field, version: int, paths: list[str]) -> _Content | tuple[_FieldPlan, ...]:
+    """Return how a field is translated: its content, the plans of its own fields, or () if it stays as it is."""
     name = field.name
     if field.struct is not None:
         inner = [path.partition(".")[2] for path in paths if path.startswith(f"{name}.")]

@@ -23,8 +23,10 @@ class CopyStep(NamedTuple):
 
 
 def next_step(head: ListHead, copied: Extents, source: ListHead, extents: Extents, rows_max: int) -> CopyStep:
-    """Return the next step that brings a fork's list (`head`, `copied`) closer to its parent's (`source`,
-    `extents`).
+    """Return the next step that brings a fork's list closer to its parent's.
+
+    An extent is a range of offsets that is stored in one object, and a list's head has its start and end offsets.
+    `head` and `copied` are the fork's list; `source` and `extents` are the parent's.
 
     If the parent has lost the last copied extents, as in an unclean election, the step removes them. Otherwise it
     adds up to `rows_max` of the parent's next extents. Extents below the parent's start offset are never added,

@@ -1,12 +1,17 @@
-"""The records of `__remote_extents`, a compacted topic. A key begins with its kind, an int8.
+"""The records of `__remote_extents`, the compacted topic that says which objects hold each tiered partition.
 
-kind  key                              value
-0     topic id, partition              the list's head
-1     topic id, partition, end offset  an extent's row (`store/extents.py`)
-2     nothing                          the highest version of any list, which outlasts deleted heads
-3     generation, nonce                the accepted pieces of a bundle (`store/bundles.py`)
-4     nothing                          the generation of bundles
-5     topic id, partition              a snapshot of a diskless partition's producers at the list's end
+An extent is a range of a partition's offsets that is stored in one object. Each partition has a list of extents,
+whose offsets and version are in its head. A bundle is an object with the newest batches of several diskless
+partitions, and a piece is one partition's part of it; `tails.py` explains their generation. A key begins with its
+kind, an int8:
+
+    kind  key                              value
+    0     topic id, partition              the list's head
+    1     topic id, partition, end offset  an extent's row (`store/extents.py`)
+    2     nothing                          the highest version of any list, which outlasts deleted heads
+    3     generation, nonce                the accepted pieces of a bundle (`store/bundles.py`)
+    4     nothing                          the generation of bundles
+    5     topic id, partition              a snapshot of a diskless partition's producers at the list's end
 """
 
 from struct import Struct

@@ -60,8 +60,11 @@ REMOVALS_MAX: Final = 1_000
 """The most extents that one decision removes, or copies to a fork."""
 RETRY_NS: Final = 500_000_000
 BUSY: Final = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+"""The error for a list that cannot be changed now. The leader retries."""
 STALE: Final = ErrorCode.INVALID_UPDATE_VERSION
+"""The error for a request that is based on an outdated state of the list."""
 NOT_INHERITED: Final = ErrorCode.OFFSET_NOT_AVAILABLE
+"""The error for opening the list of a fork that has not yet copied all of its parent's extents."""
 
 
 class ExtentOperation(IntEnum):
@@ -74,7 +77,7 @@ class ExtentOperation(IntEnum):
     CUT = 4
     INHERIT = 5
     UPLOAD = 6
-    """Not for the shard: see `node/tiering/tails.py`."""
+    """A request to a partition's leader, not to this coordinator: see `node/tiering/tails.py`."""
     TAIL = 7
     COMMIT = 8
     COLLECT = 20
@@ -99,7 +102,12 @@ _Change = tuple[ListHead, list[ShardRecord]]
 
 @mutable(repr=False)
 class ExtentShard:
-    """The `Shard` of `__remote_extents`."""
+    """The coordinator's state machine for the one partition of `__remote_extents`.
+
+    As in Kafka's group coordinator, `handle` returns the records to write, and `apply` changes the state. Here a
+    record is applied only once it is committed. A fork is a topic that starts with the records of its parent topic,
+    by sharing the parent's objects.
+    """
 
     image: Image
     home: Uuid
@@ -129,6 +137,8 @@ class ExtentShard:
     def is_garbage(self, found: ObjectId) -> bool:
         """Return whether an object is this cluster's, and no list names it or ever will."""
         extent_list = self.lists.get((found.topic_id, found.partition))
+        # A list that is created later gets a version above `highest_version`, so it can accept none of the earlier
+        # uploads.
         current_version = self.highest_version + 1 if extent_list is None else extent_list.head.version
         return found.home == self.home and found.version < current_version and not self.is_named(found)
 
@@ -339,6 +349,8 @@ class ExtentShard:
             return ErrorCode.FENCED_LEADER_EPOCH
         if request.leader_epoch < 0:
             return ErrorCode.INVALID_REQUEST
+        # A negative leader epoch marks a list that was never opened. A fork must first inherit its parent's
+        # extents.
         parent = self._parent_of(key) if head.leader_epoch < 0 else None
         if operation == ExtentOperation.OPEN:
             return None if parent is None else NOT_INHERITED
@@ -354,6 +366,7 @@ class ExtentShard:
     def _change(
         self, key: ListKey, extent_list: ExtentList, request: UpdateExtentsRequest
     ) -> _Change | ErrorCode:
+        """Return the head and the records that an admitted request gives a list, or the request's error."""
         head, offset = extent_list.head, request.offset
         match request.operation:
             case ExtentOperation.OPEN:
@@ -446,6 +459,7 @@ class ExtentShard:
             end_offset=head.end_offset,
             last_epoch=head.last_epoch,
         )
+        # For INHERIT this says that the fork has more pages to copy.
         response.has_more = head.leader_epoch < 0
         if request.operation in (ExtentOperation.OPEN, ExtentOperation.LIST):
             first = extent_list.extents.index_of(max(request.offset, head.start_offset))
@@ -521,6 +535,7 @@ class ExtentShard:
         """
         if written := self.tails.due_records(now):
             return ShardDecision(written)
+        # Before `_tidy_at`, no list is looked at.
         for _ in range(min(len(self._untidy), REMOVALS_MAX if now.mono >= self._tidy_at else 0)):
             key, _ = self._untidy.popitem()
             extent_list = self.lists.get(key)

@@ -1,5 +1,8 @@
 """The part of the extent coordinator that tracks the newest records of diskless partitions.
 
+The older records of such a partition are in *extents*, objects with the records of that partition alone. The
+coordinator keeps a list of them, which each new leader *opens* with its leader epoch (`shard.py`).
+
 A broker uploads new records of several diskless partitions in one object, a *bundle*. One partition's part of a
 bundle is a *piece*. A partition's *tail* is the sequence of committed pieces that follow its extents. A piece is
 *covered*, and leaves the tail, once the partition's extent list reaches its end offset.
@@ -8,10 +11,10 @@ A piece is accepted if it has the leader epoch of its list's last open, and begi
 value goes back, so a piece that was once refused or covered is never accepted later. A bundle whose last piece is
 covered can therefore be deleted at once, whatever requests are still under way.
 
-Each bundle carries a *generation*, a number that the shard raises periodically. A bundle that was never committed
-is garbage once its generation is two behind, because the shard refuses such a bundle from the moment that it
-decides to raise the generation so far. The clock only affects when a bundle is deleted, not whether deleting it is
-safe.
+Each bundle carries a *generation*, a number that the coordinator raises periodically. A bundle that was never
+committed is garbage once its generation is two behind, because the coordinator refuses such a bundle from the
+moment that it decides to raise the generation so far. The clock only affects when a bundle is deleted, not whether
+deleting it is safe.
 """
 
 from bisect import bisect_right

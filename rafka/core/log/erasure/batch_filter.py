@@ -4,6 +4,9 @@ An erasure is an order to remove all records of a key that were written before i
 leader epochs: only those can have erased records.
 
 A batch that loses all its records keeps its header. So no offset, producer, transaction or leader epoch changes.
+
+A plain batch is one that is not encrypted. The functions that return `CpuSteps` yield their estimated CPU time in
+nanoseconds, so that the caller can pause for other work.
 """
 
 from collections.abc import Collection
@@ -23,6 +26,7 @@ HASH_NS: Final = 600
 HEADER_NS: Final = 2_000
 """The estimated CPU time of handling one batch, apart from its records."""
 _KEY: Final = itemgetter(5)
+"""Picks the key from a record of a `RecordStream`."""
 
 
 def is_covered(log: LogState, header: Header) -> bool:

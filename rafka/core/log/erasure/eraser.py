@@ -61,7 +61,7 @@ class Eraser:
 
     log: Log
     goal: ErasureProgress
-    """The progress that is saved at the end of this pass."""
+    """The progress that is saved at the end of this pass. Its `offset` is the end of the covered batches."""
     truncations: int
     """How often the log had been truncated when the pass began. Another truncation ends the pass."""
     _scanned: int = 0
@@ -158,10 +158,12 @@ class Eraser:
         log.erasure.wanted_offset = log.end_of(last)
         if segment.file.endswith(SWAP):
             return f"a failed compaction has left {segment.file}: restart the broker"
+        # `is_kept` becomes true once a rolled segment is synced and its indexes are saved.
         if not segment.is_kept:
             writer.sync_segment(log, now)
             recovery_point.save_end(log, segment, now)
         journal = log.journal
+        # A replay of the journal would otherwise write the old bytes into the new segment.
         # The journal, the write-ahead log that the broker's logs share, must no longer hold appends to this
         # segment.
         if journal is not None and journal.held.get(log.directory, end) < end and not log.leave_journal():

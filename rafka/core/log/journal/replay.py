@@ -1,8 +1,12 @@
 """Writes the journal's entries to their segments again: after a crash, and after a segment's sync has failed.
 
-The package's docstring shows the steps. No byte of a segment changes while the journal has an entry for it, so a
-replay may be repeated, interrupted, and done in any order. A replay writes only to files that exist: a missing
-segment was deleted, or never had an acknowledged batch.
+The journal is a write-ahead log that all logs of a broker share, so that one sync makes the small writes of many
+partitions durable. Its files consist of frames, each with the entries of one sync. The package's docstring shows
+the steps.
+
+No byte of a segment changes while the journal has an entry for it, so a replay may be repeated, interrupted, and
+done in any order. A replay writes only to files that exist: a missing segment was deleted, or never had an
+acknowledged batch.
 """
 
 from collections.abc import Container, Iterable
@@ -38,6 +42,7 @@ def replay_journal(out: Outbox, at_once: int = 1) -> Script[dict[File, range]]:
         yield from read_writes(out, file_id, size_bytes, writes)
     counts = {"segments": len(writes), "writes": sum(map(len, writes.values()))}
     restored: dict[File, range] = {}
+    # This script is one of the `at_once` workers. All of them take their segments from `writes`.
     workers = [run(_restore_next(writes, restored), out) for _ in range(min(at_once, len(writes)) - 1)]
     error = yield from _restore_next(writes, restored)
     for worker in workers:

@@ -1,8 +1,11 @@
 """Tells whether a log has lost its oldest segments.
 
-The log start offset is checkpointed before a segment below it is deleted. So a log without that file begins at 0, or
-was written by Kafka, which keeps the offset elsewhere. The checksum chain tells the two apart. Without this check a
-replica would begin later, and as a leader make its followers delete the records that it lacks.
+Without this check a replica would begin later, and as a leader make its followers delete the records that it lacks.
+
+The log start offset is written to a checkpoint file before a segment below it is deleted. So a log without that
+file begins at 0, or was written by Kafka, which keeps the offset elsewhere. The `.chain` files, which only Rafka
+writes, tell the two apart. Their entries are called links, and hold a checksum that runs on from one segment to the
+next (`formats/chain.py`).
 """
 
 from collections.abc import Collection
@@ -20,6 +23,8 @@ def missing_before(base: int, link: ChainLink | None, start: int | None, names: 
     """
     if start is None and base > 0 and LOG_START not in names:
         chain_bases = (base_offset_of(name, CHAIN) for name in names)
+        # The log began at 0 if the first segment continues the checksum of an earlier one, or the chain file of an
+        # earlier one is left.
         is_continued = link is not None and not link.flags & BEGINS_ANEW
         if is_continued or any(chain_base is not None and chain_base < base for chain_base in chain_bases):
             start = 0

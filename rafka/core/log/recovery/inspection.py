@@ -1,8 +1,13 @@
 """A read-only inspection of a log's directory: its content and its damage.
 
+Besides Kafka's files, each segment has a `.chain` file (`formats/chain.py`). The chain is a running checksum over
+the headers of all batches. The file's entries, called links, state its value at a position in the segment, and the
+checksums of the indexes and the producer snapshot. A link also states that the segment was synced up to its
+position, unless it is marked as interim.
+
 Every batch of every segment is read and checked, as in a full recovery. Links are compared with the batches and
-indexes with the links. Snapshots and checkpoints are checked by their own checksums and format, and the indexes
-of aborted transactions against the snapshot of the last link.
+indexes with the links. Snapshots and checkpoints are checked by their own checksums and format, and the indexes of
+aborted transactions against the snapshot of the last link.
 
 A finding is damage if the broker would refuse to open or serve the data. It is a notice if recovery repairs it: a
 torn tail, or a file that can be rebuilt. Kafka's directories have no chain, so only their batch CRCs are checked.
@@ -126,7 +131,9 @@ class _Inspector:
     _links: dict[int, ChainLink] = field(factory=dict)
     """The links of the current segment, by position."""
     _was_rewritten: bool = False
+    """Whether compaction has changed the previous segment, so that the next one need not continue its chain."""
     _missing_keys: set[str] = field(factory=set)
+    """The fingerprints of the missing encryption keys that were reported already."""
     _last_link: ChainLink | None = None
 
     def __attrs_post_init__(self) -> None:
@@ -159,6 +166,7 @@ class _Inspector:
             self._seed = seed_of(topic_id, partition)
 
     def _start(self, base: int) -> Script[None]:
+        """Report records that are missing before the first segment, which begins at the offset `base`."""
         start = log_start_in((yield from self._content(LOG_START))) if LOG_START in self.sizes else None
         if missing := missing_before(base, self._last_link, start, self.sizes):
             self._found(DAMAGE, LOG_START, -1, missing)
@@ -181,15 +189,15 @@ class _Inspector:
             again=False,
         )
         current.whole_bytes = segment.size_bytes
-        synced = last_link.position if last_link is not None else 0
+        synced_bytes = last_link.position if last_link is not None else 0
         if corruption is not None:
-            self._broken(current, corruption, synced, is_last=is_last)
-        elif current.size_bytes < synced:
+            self._broken(current, corruption, synced_bytes, is_last=is_last)
+        elif current.size_bytes < synced_bytes:
             self._found(
                 DAMAGE,
                 name,
                 current.size_bytes,
-                f"{synced - current.size_bytes} bytes that were synced are missing",
+                f"{synced_bytes - current.size_bytes} bytes that were synced are missing",
             )
         if last_link is not None:
             self._last_link = last_link
@@ -222,6 +230,7 @@ class _Inspector:
             )
 
     def _take(self, current: SegmentReport, segment: Segment, header: Header, batch: memoryview) -> None:
+        """Count a valid batch, and compare the chain with the link that ends at the batch, if there is one."""
         position = segment.size_bytes
         segment.size_bytes += header.size_bytes
         current.batches += 1
@@ -255,9 +264,9 @@ class _Inspector:
         """Load the links of a segment and return the last one that is not interim."""
         self._links = {}
         name = file_name(base, CHAIN)
-        before = self._chain
+        previous_chain = self._chain
         if self._seed is None or name not in self.sizes:
-            self._chain = before if previous is not None or self._seed is None else self._seed
+            self._chain = previous_chain if previous is not None or self._seed is None else self._seed
             return None
         links = decode((yield from self._content(name)), self._seed, base)
         valid_links = [link for link in links if link is not None]
@@ -268,8 +277,10 @@ class _Inspector:
         if not valid_links:
             return None
         self._chain = valid_links[0].start
-        is_anew = any(link.flags & (BEGINS_ANEW | REWRITTEN) for link in valid_links) or self._was_rewritten
-        if previous is not None and before != valid_links[0].start and not is_anew:
+        may_break_chain = (
+            any(link.flags & (BEGINS_ANEW | REWRITTEN) for link in valid_links) or self._was_rewritten
+        )
+        if previous is not None and previous_chain != valid_links[0].start and not may_break_chain:
             self._found(DAMAGE, name, 0, f"does not continue {previous.file}")
         self._was_rewritten = bool(valid_links[-1].flags & REWRITTEN)
         self._links = {link.position: link for link in valid_links}

@@ -98,7 +98,7 @@ class _StoredSegment:
     base_offset: int
     size_bytes: int
     link: ChainLink | None
-    """The last link that is valid and not interim; None if there is none."""
+    """The last link that is valid and vouches for a sync, which an interim link does not; None if there is none."""
     links: int
     """The number of links up to that one; 0: all batches must be read."""
     has_files: bool
@@ -175,6 +175,7 @@ class _LogLoader:
         """The modification time of each file before this recovery."""
 
     def load(self, known: Container[Uuid | None] | None, *, is_spare: bool) -> Script[None]:
+        """Run the steps of the recovery in order. `recover` explains the arguments."""
         log = self.log
         entries = yield from entries_of(log.directory)
         if entries is None:
@@ -189,6 +190,8 @@ class _LogLoader:
         yield from file_deletion.remove(
             log, [entry.name for entry in entries if _is_needless(log, entry.name)]
         )
+        # Complete or undo the replacement of segments that compaction had begun. If that changes files, what was
+        # read so far is outdated.
         if (yield from finish(log.directory, entries)):
             entries = (yield from entries_of(log.directory)) or []
             self._proof, self._restored = None, {}
@@ -240,7 +243,7 @@ class _LogLoader:
             log.out.note("warning", "topic id not written", log=log.directory, reason=str(error))
 
     def _free_name(self, entries: Sequence[Entry], known: Container[Uuid | None] | None) -> Script[None]:
-        """Free the directory's name, which another topic had."""
+        """Free the directory's name, which another topic had: delete the directory, or rename it as `recover` says."""
         log = self.log
         owner = yield from owner_of(log.directory, entries)
         if known is None or owner in known:
@@ -252,7 +255,9 @@ class _LogLoader:
     def _is_ours(self, entries: Sequence[Entry], *, is_spare: bool) -> Script[bool]:
         """Return whether the directory belongs to this topic, by a valid link or else by `partition.metadata`.
 
-        Records that neither accounts for may be of a deleted topic, so they are taken only if they may be needed.
+        A link's CRC covers the topic id, so only this topic's links are valid. Records that neither accounts for
+        may be of a deleted topic. They are adopted only if no other replica is known to have them, that is, unless
+        `is_spare`.
         """
         log, has_links = self.log, False
         for entry in reversed(entries):
@@ -298,9 +303,9 @@ class _LogLoader:
         """Return the base offsets in order, and remove the files whose deletion a crash interrupted."""
         parsed_bases = (base_offset_of(name) for name in sizes)
         bases = sorted(base for base in parsed_bases if base is not None)
-        gone = {base for base, following in pairwise(bases) if following <= (start or 0)}
-        yield from file_deletion.remove(self.log, _names(gone))
-        bases = [base for base in bases if base not in gone]
+        deleted_bases = {base for base, following in pairwise(bases) if following <= (start or 0)}
+        yield from file_deletion.remove(self.log, _names(deleted_bases))
+        bases = [base for base in bases if base not in deleted_bases]
         stems = {file_name(base, "") for base in bases}
         others = [name for name in sizes if name.partition(".")[0] not in stems and name != IDENTITY]
         for suffix in (*DERIVED_SUFFIXES, TXN_INDEX) if others else ():
@@ -383,6 +388,7 @@ class _LogLoader:
             links = index_loader.links_of(stored.newest, stored.base_offset)
             if links is not None and len(stored.newest) == stored.links:
                 segment.restore_links(links)  # saves a read in the first search
+            # A rolled segment with a trusted link has all its files on disk, so nothing remains to be saved for it.
             segment.is_kept = following is not None
             log.tail.truncate(0)
             log.log_end_offset = stored.link.end_offset
@@ -425,6 +431,8 @@ class _LogLoader:
         log = self.log
         next_offset = max(segment.base_offset, log.log_end_offset)
         restored = self._restored.pop(segment.file, range(0))
+        # The scan writes the last segment's batches back before the sync (see `segment_scan.py`), unless the
+        # journal's replay has just written and synced all of them.
         is_durable = segment.size_bytes in restored and size_bytes - 1 in restored
         corruption = yield from scan(
             segment, size_bytes, next_offset, self._take, again=is_last and not is_durable
@@ -566,4 +574,5 @@ def _is_broken_chain(former: Segment, link: ChainLink) -> bool:
 
 
 def _names(bases: Iterable[int]) -> list[str]:
+    """Return the names of the files of the segments with these base offsets."""
     return [file_name(base, suffix) for base in bases for suffix in (SUFFIX, *DERIVED_SUFFIXES)]

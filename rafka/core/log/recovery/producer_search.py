@@ -32,7 +32,10 @@ def search_producers(log: LogState, wanted: Mapping[int, int]) -> Script[dict[in
                 return rebuilt
             states, first_epochs, has_reset = yield from _states_in(log, segment, position, end, missing)
             for producer, earlier in states.items():
+                # A producer's state is a tuple: its epoch, its last batches, and the time of its last append.
                 epoch, batches, _ = rebuilt[producer] = _joined(earlier, rebuilt.get(producer))
+                # Earlier batches do not matter once the search has reached an older epoch, or has found as many
+                # batches as are kept.
                 if first_epochs[producer] != epoch or len(batches) == BATCHES_KEPT:
                     del missing[producer]
             if has_reset:

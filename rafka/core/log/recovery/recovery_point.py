@@ -1,12 +1,15 @@
-"""Recovery points: the indexes, links, producer snapshots and leader epochs that let a recovery read little.
+"""Recovery points: the files that let a recovery after a crash read only the end of a log.
 
-Each of these files is a function of the batches, so none is required, and each is checked before use. Their order
-matters. A link (`formats/chain.py`) states that the batches before it are durable, so it is written after their Sync
-and after the files that recovery then trusts: the producer snapshot, the checkpoints and the entries of both indexes.
+A point consists of the indexes, the producer snapshot, the leader epochs and a link. A link is an entry of the
+segment's `.chain` file (`formats/chain.py`), with the checksums of the batches and of those files. Each of these
+files is a function of the batches, so none is required, and each is checked before use. Their order matters. A link
+states that the batches before it are durable, so it is written after their Sync and after the files that recovery
+then trusts: the producer snapshot, the checkpoints and the entries of both indexes.
 
-A point is taken when a Sync is issued, because memory then matches the data that the Sync covers. It is saved when
-the Sync completes. A point is due at every roll, and after SAVE_BYTES, SAVE_NS or a new leader epoch. The files of a
-rolled segment are synced too. If a save fails, the log continues and retries; until then a recovery reads more.
+A point is taken when a Sync is issued, because memory then matches the data that the Sync covers. It waits in
+`log.points.unsynced`, moves to `log.points.to_save` when the Sync completes, and is saved from there. A point is
+due at every roll, and after SAVE_BYTES, SAVE_NS or a new leader epoch. The files of a rolled segment are synced
+too. If a save fails, the log continues and retries; until then a recovery reads more.
 """
 
 from errno import ENOENT
@@ -61,6 +64,7 @@ def take(
     if is_end:
         segment.mark_time()
     segment.link(end_offset)
+    # The newest leader epoch before `end_offset`, and the offset at which it began.
     epoch = next((entry for entry in reversed(log.epochs.entries) if entry[1] < end_offset), (-1, -1))
     producers = None
     if is_newest:
@@ -104,7 +108,9 @@ def save_synced(log: LogState, synced_offset: int, now: Now) -> None:
 
 
 def save_end(log: LogState, segment: Segment, now: Now) -> None:
-    """Have a rolled segment's last point saved soon, also if a truncation or a failure has taken it."""
+    """Save a rolled segment's last point soon. If a truncation or a failure has discarded that point, take it
+    again.
+    """
     points, end, synced = log.points, log.end_of(segment), log.segment_synced_offset()
     is_taken = any(point.segment is segment and point.is_end for point in (*points.to_save, *points.unsynced))
     if end <= synced and not is_taken:
@@ -158,6 +164,7 @@ def is_busy(log: LogState) -> bool:
 def wait_for_save(log: LogState) -> Script[None]:
     """Wait until no save runs that cannot be cancelled."""
     while is_busy(log):
+        # The sync only passes time: a script can wait for nothing but a disk operation of its own.
         yield SyncDir(log.directory)
 
 
@@ -186,7 +193,7 @@ def _save_queue(log: LogState, *, durably: bool) -> Script[None]:
 
 
 def _pass_on_snapshot(log: LogState, skipped: RecoveryPoint) -> None:
-    """Give the first queued point's snapshot to the next point, whose link would name an outdated one."""
+    """Give the producer snapshot of a skipped point to the next point, whose link would name an outdated snapshot."""
     following = next(
         (point for point in (*log.points.to_save[1:], *log.points.unsynced) if point.is_newest), None
     )
@@ -200,6 +207,7 @@ def _encode_producers(point: RecoveryPoint) -> Script[bytes | None]:
     """Encode a point's snapshot, if it has one. That of thousands of producers takes several turns."""
 
     def pause() -> Script[None]:
+        # The result is not used. Waiting for it lets the broker serve others.
         yield Read(point.segment.file, 0, 1)
 
     if point.producers is None:
@@ -274,7 +282,13 @@ def _save_indexes(log: LogState, point: RecoveryPoint) -> Script[ChainLink]:
     """Append the point's new entries to both index files, and return the link that describes them."""
     segment, saved = point.segment, point.segment.saved
     snapshot_offset = log.points.snapshot[0]
-    is_known = snapshot_offset <= point.end_offset if point.is_newest else snapshot_offset == point.end_offset
+    # Whether the last snapshot has the producers at this point. At the end of the log an older snapshot will do,
+    # because a new one would have been written if the producers had changed.
+    snapshot_matches = (
+        snapshot_offset <= point.end_offset if point.is_newest else snapshot_offset == point.end_offset
+    )
+    # The counts are those of the whole file, but memory holds only the entries from `first_entry` or `first_time`
+    # on.
     first, last = (saved.index_entries if saved else 0), point.index_entries
     part = slice(first - segment.first_entry, last - segment.first_entry)
     entries = offset_entries(segment.offsets[part], segment.positions[part])
@@ -296,7 +310,7 @@ def _save_indexes(log: LogState, point: RecoveryPoint) -> Script[ChainLink]:
         max_timestamp=point.max_timestamp,
         max_timestamp_offset=point.max_timestamp_offset,
         latest_time=point.latest_time,
-        snapshot_offset=log.points.snapshot[0] if is_known else UNKNOWN,
+        snapshot_offset=log.points.snapshot[0] if snapshot_matches else UNKNOWN,
         epoch_start=point.epoch[1],
         epoch=point.epoch[0],
         snapshot_crc=log.points.snapshot[1],
@@ -308,7 +322,11 @@ def _save_indexes(log: LogState, point: RecoveryPoint) -> Script[ChainLink]:
 
 
 def _links(point: RecoveryPoint, last: ChainLink) -> list[ChainLink]:
-    """Build the links that are in memory but not in the file. All but the last are interim links."""
+    """Build the links that are in memory but not in the file.
+
+    All but the last are interim links, which hold only an offset, a position and a checksum, and state nothing
+    about syncs.
+    """
     segment = point.segment
     first = segment.links_saved - segment.first_link
     links = [

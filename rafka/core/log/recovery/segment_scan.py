@@ -39,24 +39,24 @@ def scan(
         length = min(length, end - position)
         loaded = yield Read(segment.file, position, length)
         view = memoryview(data_of(loaded))
-        corruption, used = None, 0
+        corruption, valid_bytes = None, 0
         try:
-            while (size := _size_within(view, used)) is not None:
-                batch = view[used : used + size]
+            while (size := _size_within(view, valid_bytes)) is not None:
+                batch = view[valid_bytes : valid_bytes + size]
                 header = check(batch)
                 _in_order(header, segment, next_offset)
                 next_offset = header.last_offset + 1
                 take(segment, header, batch)
-                used += size
-            if used == 0:
+                valid_bytes += size
+            if valid_bytes == 0:
                 length = _longer(view, end - position)
         except CorruptRecord as error:
             corruption = CorruptRecord(segment.size_bytes, error.reason)
-        if used and again:
-            ensure((yield Write(segment.file, position, [view[:used]])))
+        if valid_bytes and again:
+            ensure((yield Write(segment.file, position, [view[:valid_bytes]])))
         if corruption is not None:
             return corruption
-        length = length if used == 0 else READ_BYTES
+        length = length if valid_bytes == 0 else READ_BYTES
     return None
 
 
@@ -69,7 +69,7 @@ def make_durable(segment: Segment, directory: File, *, cut: bool) -> Script[None
 
 
 def make_name_durable(segment: Segment, directory: File) -> Script[None]:
-    """Sync the directories above a segment, unless it has a link: that was written after its name was durable."""
+    """Sync the directories above a segment, unless a recovery point was saved for it, which implies a durable name."""
     if segment.saved is None:
         ensure((yield SyncDir(directory)))
         ensure((yield SyncDir(ROOT)))

@@ -34,10 +34,12 @@ def upload_end(log: LogState, tiering: Tiering, start: int, stable: int, wall_ms
         pause_ms = min(
             IDLE_MS, config.segment_ms, IDLE_MS if config.retention_ms < 0 else config.retention_ms
         )
+        # A first upload needs no pause. If a part of this segment is uploaded already, see IDLE_MS.
         has_paused = start == segment.base_offset or wall_ms - segment.modified_ms > pause_ms
         is_due = has_paused and (is_old or 0 <= config.retention_ms < age_ms)
     else:
         later_bytes = sum(later.size_bytes for later in log.segments[log.segment_index(start) + 1 :])
+        # A negative lag or retention means that no limit is set.
         is_unlimited = tiering.lag_ms < 0 and tiering.lag_bytes < 0
         is_due = (
             is_unlimited or 0 <= tiering.lag_ms <= max(age_ms, 0) or 0 <= tiering.lag_bytes <= later_bytes
@@ -56,21 +58,23 @@ def expired_offset(log: LogState, extents: Extents, end: int, high_watermark: in
     `end` is the end offset of the list of extents. The rules are those of `log/retention.py`, with the extents as
     the oldest segments.
     """
-    reached = -1
+    expired_to = -1
     config = whole_log_config(log.config)
+    # The bytes by which the whole log exceeds retention.bytes. An extent is deleted only if the rest still has that
+    # size.
     excess_bytes = extents.size_bytes + bytes_from(log, extents, end) - config.retention_bytes
     for index in range(min(len(extents), EXPIRED_MAX)):
         extent = extents.at(index)
         excess_bytes -= extent.size_bytes
         is_excess = config.retention_bytes >= 0 and excess_bytes >= 0
         if not is_excess and not 0 <= config.retention_ms < wall_ms - extent.max_timestamp:
-            return reached
-        reached = extent.end_offset
+            return expired_to
+        expired_to = extent.end_offset
     if len(extents) > EXPIRED_MAX:
-        return reached
+        return expired_to
     local_segments = log.segments[max(log.segment_index(end), 0) :] if end < log.log_end_offset else []
     count = retention.expired(local_segments, high_watermark, log.log_end_offset, config, wall_ms)
-    return log.end_of(local_segments[count - 1]) if count else reached
+    return log.end_of(local_segments[count - 1]) if count else expired_to
 
 
 def open_bytes(log: LogState) -> int:
@@ -86,6 +90,8 @@ def bytes_from(log: LogState, extents: Extents, end: int) -> int:
     segments = log.segments[max(log.segment_index(end), 0) :]
     size_bytes = sum(segment.size_bytes for segment in segments)
     base = segments[0].base_offset
+    # Subtract the uploaded part of the first segment. An extent that began before it counts in proportion to its
+    # offsets.
     for index in range(extents.index_of(base), len(extents)):  # those that share the first segment
         extent = extents.at(index)
         shared_offsets = extent.end_offset - max(base, extent.start_offset)

@@ -63,9 +63,16 @@ def scan_batches(log: LogState, offset: int, end: int) -> Script[BatchScan | Err
             break
         reached = header.last_offset + 1
         if header.count and not header.is_control:
-            owner = header.producer_id if header.is_transactional else -1
+            transaction_producer_id = header.producer_id if header.is_transactional else -1
             scanned.append(
-                ScannedBatch(header.base_offset, reached - 1, file, position, header.size_bytes, owner)
+                ScannedBatch(
+                    header.base_offset,
+                    reached - 1,
+                    file,
+                    position,
+                    header.size_bytes,
+                    transaction_producer_id,
+                )
             )
     aborted: list[AbortedRange] = chunk.aborted.overlapping(offset, reached)
     return BatchScan(scanned, reached, generation, aborted)
@@ -74,9 +81,10 @@ def scan_batches(log: LogState, offset: int, end: int) -> Script[BatchScan | Err
 def load(
     log: LogState, generation: int, slices: Sequence[FileSlice], into: bytearray, *, decrypts: bool = True
 ) -> Script[bool | ErrorCode]:
-    """Like `batches.load`, but also for slices of the batches that `scan_batches` has found in chunks.
+    """Append the batches in `slices` to `into`, like `batches.load`, but also if the slices point into chunks.
 
-    If `decrypts` is true, erased records are left out too.
+    The result is False if the slices are outdated: `generation` is the value that `log.generation` had when they
+    were found. If `decrypts` is true, the records of erased keys are left out too.
     """
     is_filtered = decrypts and offsets.has_erased_records(log)
     result = yield from _load(log, generation, slices, into, decrypts=decrypts)
@@ -86,6 +94,7 @@ def load(
 
 
 def _visible(log: LogState, plain: Buffer) -> Script[bytearray]:
+    """Return decrypted batches without the records of erased keys."""
     from rafka.core.log.erasure.batch_filter import visible
 
     return (yield from CpuBudget().run(visible(log, plain), partial(batches.pause, log)))

@@ -1,4 +1,5 @@
-"""The ACLs that a mirror copies from its source cluster (see `model.py` for mirrors).
+"""The ACLs that a mirror copies. A mirror copies topics from a source cluster, and may put a prefix before their
+names.
 
 The id of a copied ACL is a hash of the mirror's name and the ACL's content. That is how copies are told apart from
 the ACLs that administrators created.
@@ -40,6 +41,7 @@ def followed_acls(theirs: Iterable[Acl], mirror: Mirror, image: Image) -> list[A
 
 
 def _renamed(acl: Acl, prefix: str) -> Acl:
+    """Return a source's ACL for the local names of its topics. An ACL for all topics becomes one for the prefix."""
     if acl.resource_type != ResourceType.TOPIC or not prefix:
         return acl
     if acl.pattern_type == PatternType.LITERAL and acl.name == WILDCARD:
@@ -48,6 +50,7 @@ def _renamed(acl: Acl, prefix: str) -> Acl:
 
 
 def _is_selected(acl: Acl, mirror: Mirror, image: Image) -> bool:
+    """Return whether a mirror copies the resource of a source's ACL. Prefixed and wildcard ACLs always count."""
     if acl.pattern_type != PatternType.LITERAL or acl.name == WILDCARD:
         return True
     if acl.resource_type != ResourceType.TOPIC:

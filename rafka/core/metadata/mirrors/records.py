@@ -1,4 +1,8 @@
-"""Builds the records that both AlterMirror and UpdateMirror write."""
+"""Builds the metadata records that both AlterMirror and UpdateMirror write.
+
+A mirror copies topics from a source cluster with their offsets and leader epochs. A fact is a value that the
+metadata keeps about one mirrored partition; `model.py` lists the kinds.
+"""
 
 from typing import Final
 

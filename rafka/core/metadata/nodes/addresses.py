@@ -1,8 +1,8 @@
 """The node addresses that responses advertise.
 
-A lone broker's address is the one that the requesting client can dial. Several appear with their registered endpoints
-for the client's listener, or are omitted if they have none. All of them must give a broker the same address, because a
-client hangs up when it changes.
+A cluster of one broker advertises the address by which the requesting client can reach it. In a larger cluster,
+brokers appear with their registered endpoints for the client's listener, or are omitted if they have none. All
+brokers must advertise the same address for a given broker, because a client disconnects when the address changes.
 """
 
 from rafka.core.metadata.decision import ControllerContext

@@ -40,8 +40,11 @@ def alter_tenant(name: str, wanted: Mapping[str, str], context: ControllerContex
     """Return the records that give a tenant the wanted settings."""
     image = context.image
     before = image.tenant_configs.get(name, {})
+    # The resource with the empty name is no tenant. It lists the users that have lost their tenant, who are locked
+    # out until they are removed from it.
     if not name:
         return _release_users(before, wanted)
+    # Setting `id` to "new" creates a tenant, and deleting `id` deletes it.
     if not before and wanted.get("id") != NEW_ID:
         return unknown_tenant(name)
     if "id" not in wanted:
@@ -66,10 +69,12 @@ def _change_settings(
     if isinstance(records, Refusal):
         return records
     prefix = prefix_for(name, int(after["id"]))
-    of_topics = tenant_key_records(prefix, before.get(ENCRYPTION_KEY), after.get(ENCRYPTION_KEY), context)
-    if isinstance(of_topics, Refusal):
-        return of_topics
-    records += of_topics
+    topic_key_records = tenant_key_records(
+        prefix, before.get(ENCRYPTION_KEY), after.get(ENCRYPTION_KEY), context
+    )
+    if isinstance(topic_key_records, Refusal):
+        return topic_key_records
+    records += topic_key_records
     changed = [key for key in {**before, **after} if before.get(key) != after.get(key)]
     records += [tenant_record(name, key, after.get(key)) for key in changed]
     return records if before else [*records, tenant_record("", LAST_ID, after["id"])]

@@ -1,4 +1,9 @@
-"""The controller's checks of a tenant's new partitions, ACLs, quotas and settings of groups."""
+"""The controller's checks of a tenant's new partitions, ACLs, quotas and settings of groups.
+
+A tenant is an isolated namespace in the cluster. The limits keep one tenant from filling the metadata that all
+share. The metadata image changes only after a request, so the `reserve_` functions count the request's earlier
+entries in its context.
+"""
 
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,7 @@
-"""The records that delete a tenant and its part of the metadata. Brokers remove its groups and transactional ids.
+"""The records that delete a tenant, an isolated namespace, with its topics, group settings, ACLs and quotas.
 
-The first batch makes the tenant unreachable. Whatever does not fit into it is an orphan, which later batches remove,
-also under another controller.
+Brokers remove the tenant's groups and transactional ids themselves. The first batch of records makes the tenant
+unreachable. Whatever does not fit into it is an orphan, which later batches remove, also under another controller.
 """
 
 from collections.abc import Callable, Iterator
@@ -30,6 +30,8 @@ def tenant_record(name: str, key: str, text: str | None) -> Message:
 def deletion_records(image: Image, tenant: Tenant) -> list[Message]:
     """Return the records that delete a tenant."""
     return [
+        # The resource with the empty name lists former users. They are locked out, because a user outside any
+        # tenant would see the whole cluster.
         *(tenant_record("", user, tenant.name) for user in tenant.users or ()),
         *(tenant_record(tenant.name, key, None) for key in image.tenant_configs[tenant.name]),
         *islice(_removals(image, lambda name: name.startswith(tenant.prefix)), REMOVALS_MAX),
@@ -42,6 +44,7 @@ def orphan_records(image: Image) -> list[Message]:
 
 
 def _removals(image: Image, is_removed: Callable[[str], bool]) -> Iterator[Message]:
+    """Yield the records that remove each topic, group setting, ACL and quota whose name `is_removed` accepts."""
     for name in filter(is_removed, image.topics):
         yield RemoveTopicRecord(topic_id=image.topics[name].topic_id)
     for group_id in filter(is_removed, image.group_configs):

@@ -1,4 +1,7 @@
-"""The audit topic's layout and settings, which no client can choose or weaken, a super user included."""
+"""The layout and settings of the topic that holds the audit log. No client can weaken them, not even a super user.
+
+The entries of the audit log form one hash chain, so the topic has one partition.
+"""
 
 from collections.abc import Mapping
 from typing import Final
@@ -42,7 +45,9 @@ def refusal_of_deletion(name: str, context: ControllerContext) -> Refusal | None
 
 
 def refusal_of_configs(name: str, after: Mapping[str, str], context: ControllerContext) -> Refusal | None:
-    """Refuse settings that could cost the audit topic records."""
+    """Refuse a change of the audit topic's settings that could lose records. `after` has the settings that would
+    result.
+    """
     if name != AUDIT_TOPIC:
         return None
     before, retention_min_ms = context.image.own_config(name), context.settings.number(AUDIT_RETENTION)

@@ -1,4 +1,8 @@
-"""The layout and settings of `__remote_extents`, without which no record in the object store can be found."""
+"""The layout and settings of the internal topic `__remote_extents`.
+
+The topic lists the objects that hold the records of tiered topics. Without it no record in the object store can be
+found, so clients may neither delete it nor weaken its settings.
+"""
 
 from collections.abc import Mapping
 from typing import Final
@@ -44,7 +48,7 @@ def refusal_while_tiered(context: ControllerContext) -> Refusal | None:
 
 
 def refusal_of_configs(name: str, after: Mapping[str, str], context: ControllerContext) -> Refusal | None:
-    """Refuse settings that could cost the topic records."""
+    """Refuse a change of the topic's settings that could lose records. `after` has the settings that would result."""
     before = context.image.own_config(name)
     if name != REMOTE_EXTENTS or not before:
         return None

@@ -14,7 +14,11 @@ from rafka.core.types import Uuid
 
 _ORIGIN: Final = "rafka.fork.origin"
 FIRST_EPOCH: Final = 1
-"""A fork's first leader epoch. Inherited batches are read with epoch 0, so an erasure can cover only them."""
+"""A fork's first leader epoch.
+
+Inherited batches are read with epoch 0. An erasure of keys applies to the batches of earlier epochs, so it can
+apply to exactly the inherited ones.
+"""
 
 
 class ForkOrigin(NamedTuple):
@@ -57,5 +61,7 @@ def descendants(image: Image, topic_id: Uuid) -> list[TopicImage]:
 
 def all_forks(image: Image) -> list[tuple[TopicImage, ForkOrigin]]:
     """Return every fork with its origin. The parent may be deleted."""
+    # The key of a ConfigRecord in `image.carried` is CONFIG, the resource's type, the resource's name and the
+    # setting.
     names = [str(key[2]) for key in image.carried if key[:2] == (CONFIG, TOPIC) and key[3] == _ORIGIN]
     return [(image.topics[name], origin) for name in names if (origin := fork_origin(image, name))]

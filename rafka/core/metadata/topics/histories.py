@@ -26,6 +26,7 @@ def earlier_ids(image: Image, topic: str) -> list[Uuid]:
     """Return the ids of the topics that a topic continues, with the history id first. Most topics have none."""
     record = image.carried.get(config_key(TOPIC, topic, EARLIER_IDS))
     texts = record.value.split(",") if isinstance(record, ConfigRecord) and record.value else []
+    # The last id is that of the mirror's source topic, which the topic's settings name.
     # The copy of an original needs no record, and a controller of version 0.2.0 writes none.
     source = image.own_config(topic).get(MIRROR_SOURCE)
     if source is not None and source not in texts:

@@ -59,7 +59,9 @@ class _BrokerList:
         self._start = _below(len(self.brokers), entropy)
 
     def next(self, number: int) -> int:
-        """Return the next broker of a round; -1 if the round is exhausted."""
+        """Return the next broker of the round with this number; -1 if the round is exhausted. A round places one
+        partition.
+        """
         size = len(self.brokers)
         if size and self._round != number:
             self._round, self._given, self._start = number, 0, (self._start + 1) % size
@@ -96,6 +98,7 @@ class _RackList:
             is_leaving = broker.in_controlled_shutdown and not broker.fenced
             if is_leaving or image.is_cordoned(broker.node_id):
                 continue
+            # The leading space keeps a rack with an empty name apart from the brokers without a rack.
             rack = racks.setdefault("" if broker.rack is None else f" {broker.rack}", _Rack())
             if broker.fenced:
                 rack.fenced.brokers.append(broker.node_id)
