@@ -30,10 +30,14 @@ class Catalogue:
         chain goes on adding points during that copy. The previous chain's last point may therefore be the newer
         one.
         """
-        last_two = [point for point in self.points if time_ms is None or point.time_ms <= time_ms][-2:]
-        if len(last_two) == 2 and not last_two[1].number and last_two[0].time_ms > last_two[1].time_ms:
-            return last_two[0]
-        return last_two[-1] if last_two else None
+        candidates = [point for point in self.points if time_ms is None or point.time_ms <= time_ms]
+        if not candidates:
+            return None
+        last = candidates[-1]
+        begins_chain = last.number == 0
+        if begins_chain and len(candidates) > 1 and candidates[-2].time_ms > last.time_ms:
+            return candidates[-2]
+        return last
 
 
 def read_sources() -> Script[list[str]]:
@@ -43,7 +47,7 @@ def read_sources() -> Script[list[str]]:
         folder = page[0].name.split("/")[1]
         if SOURCE.fullmatch(folder):
             sources.append(folder)
-        # Skip the rest of this cluster's folder.
+        # Skip the rest of this cluster's folder: "z" sorts after the names of all its subfolders.
         after = max(f"{ROOT}/{folder}/z", page[0].name)
     return sources
 
@@ -72,7 +76,8 @@ def expire(catalogue: Catalogue, oldest_ms: int) -> Script[None]:
         while page := (yield from page_of(f"{ROOT}/{catalogue.source}/{folder}", after)):
             objects = [(chain, entry.name) for entry in page if (chain := chain_of(entry.name)) is not None]
             expired = [(chain, name) for chain, name in objects if chain < oldest.chain]
-            if folder != CHAINS:  # a chain may have begun since the markers were listed
+            # A chain may have begun since the markers were listed, and its marker must be deleted first too.
+            if folder != CHAINS:
                 yield from delete(list(dict.fromkeys(chain.folder(CHAINS) for chain, _ in expired)))
             yield from delete([name for _, name in expired])
             # Names sort by chain, so nothing after the first chain that is kept has expired.

@@ -41,7 +41,8 @@ class CommittedRecords:
                 self._uncommitted.add(header.base_offset)
             elif header.is_control and header.count and (marker := marker_of(header, records_of(view)[0])):
                 ended = self._open.pop(header.producer_id, ())
-                self._uncommitted.difference_update(ended if marker.is_commit else ())
+                if marker.is_commit:
+                    self._uncommitted.difference_update(ended)
 
     def records(self, batches: list[Batch]) -> Iterator[Record]:
         """Yield the records that are committed, and neither deleted nor erased."""

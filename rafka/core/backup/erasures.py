@@ -39,21 +39,24 @@ def newest_erasures(
     catalogue: Catalogue, point: PointId, topics: Iterable[Uuid], saved: Sequence[SavedErasures] = ()
 ) -> Script[ErasuresByTopic]:
     """Return all known erasures of each of a point's topics; some may come twice. Raises BackupError."""
-    wanted, last = dict.fromkeys(topics), catalogue.points[-1]
+    wanted = dict.fromkeys(topics)
+    last = catalogue.points[-1]
     # There are three sources. The first is the last restore point that has the topic.
     by_topic = yield from _stored_erasures(catalogue, point, wanted)
     # The second is the lists that the operator has saved outside the backup.
-    additional = list(_with_forks(image_of((yield from read_state(point)).metadata), saved)) if saved else []
+    additional: list[SavedErasures] = []
+    if saved:
+        point_state = yield from read_state(point)
+        additional += _with_forks(image_of(point_state.metadata), saved)
     # The third is the last point of the previous chain, if there is one. The state of a new chain's first point is
     # fixed before its full copy is made, and the previous chain goes on adding points during that copy. The previous
     # chain's last point may therefore have newer erasures than the catalogue's last point.
-    for previous in [other for other in catalogue.points[:-1] if other.chain != last.chain][-1:]:
-        if previous.time_ms >= last.time_ms:
-            image = image_of((yield from read_state(previous)).metadata)
-            additional += [
-                SavedErasures(topic.topic_id, erasures_of(image, topic.name))
-                for topic in image.topics.values()
-            ]
+    points_of_earlier_chains = [other for other in catalogue.points[:-1] if other.chain != last.chain]
+    if points_of_earlier_chains and points_of_earlier_chains[-1].time_ms >= last.time_ms:
+        image = image_of((yield from read_state(points_of_earlier_chains[-1])).metadata)
+        additional += [
+            SavedErasures(topic.topic_id, erasures_of(image, topic.name)) for topic in image.topics.values()
+        ]
     for topic_id, erasures in additional:
         if erasures and topic_id in wanted:
             by_topic[topic_id] = [*by_topic.get(topic_id, ()), *erasures]
@@ -81,16 +84,19 @@ def _stored_erasures(catalogue: Catalogue, point: PointId, topics: Iterable[Uuid
     by_topic: ErasuresByTopic = {}
     for topic_id in topics:
         # A binary search among the later points. It probes the newest first, which usually has the topic.
-        last_with, first_without, probe = -1, len(later_points), len(later_points) - 1
+        last_with = -1  # the index of the last point that is known to have the topic
+        first_without = len(later_points)  # the index of the first point that is known to lack it
+        probe = len(later_points) - 1
         while last_with + 1 < first_without:
             if probe not in erasures_by_point:
                 image = image_of((yield from read_state(later_points[probe])).metadata)
                 erasures_by_point[probe] = {
                     topic.topic_id: erasures_of(image, topic.name) for topic in image.topics.values()
                 }
-            last_with, first_without = (
-                (probe, first_without) if topic_id in erasures_by_point[probe] else (last_with, probe)
-            )
+            if topic_id in erasures_by_point[probe]:
+                last_with = probe
+            else:
+                first_without = probe
             probe = (last_with + first_without) // 2
         if erasures := erasures_by_point[last_with][topic_id]:
             by_topic[topic_id] = erasures

@@ -42,9 +42,8 @@ def topic_records(old: Image, point: PointId, brokers: Sequence[int]) -> list[Me
     # The id depends only on the restore point, because all nodes of a restore must compute the same id.
     topic_id = Uuid(b"\x01" + blake2b(point.name.encode(), digest_size=15).digest())
     original_topic = old.topic(REMOTE_EXTENTS)
-    replicas = sorted(brokers)[
-        : REPLICAS if original_topic is None else len(original_topic.partitions[0].replicas)
-    ]
+    replica_count = REPLICAS if original_topic is None else len(original_topic.partitions[0].replicas)
+    replicas = sorted(brokers)[:replica_count]
     return [
         TopicRecord(name=REMOTE_EXTENTS, topic_id=topic_id),
         first_state((topic_id, 0), replicas, 0),
@@ -71,4 +70,11 @@ def _list_records(cuts: Sequence[Cut], lists: ExtentsByLog) -> Iterator[ShardRec
     for cut in cuts:
         extents = lists[cut.key]
         yield from (extent_record(cut.key, extents.at(index)) for index in range(len(extents)))
-        yield head_record(cut.key, ListHead(1, 0, cut.start_offset, cut.stored_end, cut.stored_epoch))
+        head = ListHead(
+            version=1,
+            leader_epoch=0,
+            start_offset=cut.start_offset,
+            end_offset=cut.stored_end,
+            last_epoch=cut.stored_epoch,
+        )
+        yield head_record(cut.key, head)

@@ -52,10 +52,10 @@ class Inventory:
         while self._unread:
             ancestor, oldest_number = self._unread[-1]
             parent = yield from self._add(ancestor)
-            # The walk continues with the parent, or ends if it has reached its last point.
-            self._unread[-1:] = (
-                [(parent, oldest_number)] if parent is not None and ancestor.number > oldest_number else []
-            )
+            if parent is not None and ancestor.number > oldest_number:
+                self._unread[-1:] = [(parent, oldest_number)]
+            else:
+                del self._unread[-1:]
         chain = point.chain
         yield from _find(chain.folder(POINTS), _point_id, self._points, point)
         yield from _find(chain.folder(DATA), bundle_of, self._bundles, point)
@@ -63,7 +63,8 @@ class Inventory:
 
     def _add(self, point: PointId) -> Script[PointId | None]:
         """Add the objects of one point, and return its parent."""
-        head, segments = (yield from read_head(point)), []
+        head = yield from read_head(point)
+        segments = []
         bundles = dict.fromkeys(piece.bundle for piece in (yield from head.read_pieces()))
         for position in head.segment_pages:
             segments.append(segment_ids((yield from head.read_segments(position))))  # noqa: PERF401 – it yields

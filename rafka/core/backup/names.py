@@ -110,4 +110,5 @@ def point_of(name: str) -> PointId | None:
     parts, chain = _POINT.fullmatch(name), chain_of(name)
     if parts is None or chain is None:
         return None
-    return PointId(chain, int(parts[3]), int(parts[4]), int(parts[5], 16))
+    number, time_ms, nonce = parts.group(3, 4, 5)
+    return PointId(chain, int(number), int(time_ms), int(nonce, 16))

@@ -157,20 +157,21 @@ def begin_chain(chain: ChainId, before: ChainId | None, spare: ExtentsByLog) -> 
         _pages(spare),
         lambda _, rows: packed_ids.extend(b"".join(itertools.chain.from_iterable(_LISTED.iter_unpack(rows)))),
     )
-    ensure_stored(
-        (
-            yield PutObject(
-                chain.folder(CHAINS), [packed_ids, crc32c(packed_ids).to_bytes(4)] if packed_ids else []
-            )
-        )
-    )
-    return spare if spare and before in (yield from _markers(chain.source)) else {}
+    marker = chain.folder(CHAINS)
+    answer = yield PutObject(marker, [packed_ids, crc32c(packed_ids).to_bytes(4)] if packed_ids else [])
+    ensure_stored(answer)
+    if spare and before in (yield from _markers(chain.source)):
+        return spare
+    return {}
 
 
 def segment_id(name: str) -> int | None:
     """Return the id under which a marker lists an object; None if the object is no segment."""
     parts = _NAME.fullmatch(name)
-    return None if parts is None else int(parts[1][:8] + parts[2], 16)
+    if parts is None:
+        return None
+    maker, nonce = parts.groups()
+    return int(maker[:8] + nonce, 16)  # the maker's first 8 digits are the number of its chain
 
 
 def segment_ids(rows: bytes) -> bytes:

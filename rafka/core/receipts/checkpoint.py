@@ -89,17 +89,13 @@ def save(log: Log, tree: HashTree, kept: KeptHashes, incidents: Sequence[TreeInc
     numbers = (kept.number, kept.count, kept.end, kept.complete_to, len(incidents))
     data = _HEAD.pack(_VERSION, layout.start, layout.file_tiles, size, first, first_offset, *numbers)
     data += b"".join([*(_INCIDENT.pack(*incident) for incident in incidents), *tree.edge])
-    for file_number, tile_numbers in grouped(
-        (number // layout.file_tiles, number) for number in tiles
-    ).items():
-        file, position = layout.file(file_number), tile_numbers[0] % layout.file_tiles * STORED_TILE_BYTES
-        ensure(
-            (
-                yield Write(
-                    file, position, [b"".join(tiles[n] + layout.crc(n, tiles[n]) for n in tile_numbers)]
-                )
-            )
-        )
+    tiles_by_file = grouped((number // layout.file_tiles, number) for number in tiles)
+    for file_number, tile_numbers in tiles_by_file.items():
+        file = layout.file(file_number)
+        # Unsaved tiles have consecutive numbers, so one write covers all that belong to this file.
+        position = tile_numbers[0] % layout.file_tiles * STORED_TILE_BYTES
+        tile_bytes = b"".join(tiles[number] + layout.crc(number, tiles[number]) for number in tile_numbers)
+        ensure((yield Write(file, position, [tile_bytes])))
         ensure((yield Sync(file, NO_ANSWER)))
     if tiles or kept.count:
         ensure((yield SyncDir(log.directory)))
@@ -118,10 +114,10 @@ def needed_from(log: Log, tree: HashTree) -> Script[tuple[int, int]]:
     if log.earliest_offset <= max(tree.first_offset, tree.layout.start):
         return tree.first, tree.first_offset
     try:
-        index = (
-            tree.size if log.earliest_offset >= tree.end else (yield from tree.find(log.earliest_offset))[0]
-        )
-        first = index - index % WIDTH
+        leaf_index = tree.size
+        if log.earliest_offset < tree.end:
+            leaf_index = (yield from tree.find(log.earliest_offset))[0]
+        first = leaf_index - leaf_index % WIDTH  # the first leaf of that leaf's tile
         if full_tiles(first) // tree.layout.file_tiles > full_tiles(tree.first) // tree.layout.file_tiles:
             return first, (yield from tree.end_at(first))[0]
     except CorruptRecord:

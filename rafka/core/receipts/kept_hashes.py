@@ -83,14 +83,15 @@ class KeptHashReader:
                 low = max(low, page_start + count)
             else:
                 high = page_start
-            is_next = page_start <= self._floor
-            page_start = low if is_next else max(low, (low + high - _PAGE_ENTRIES) // 2)
+            centered_start = max(low, (low + high - _PAGE_ENTRIES) // 2)
+            page_start = low if page_start <= self._floor else centered_start
         self._floor = low
         return low
 
     def entries(self, header: Header) -> Script[bytes]:
         """Return the entries of all records that a batch originally had; empty if they were not kept."""
-        start, count = (yield from self.index_of(header.base_offset)), header.last_offset_delta + 1
+        start = yield from self.index_of(header.base_offset)
+        count = header.last_offset_delta + 1
         if start + count > self.kept.count:
             return b""
         position = (start - self._page_at) * KEPT.size

@@ -46,13 +46,15 @@ def digests(effects: Sequence[Effect], rare: list[Effect] | None = None) -> list
     for effect in effects:
         effect_class = effect.__class__
         if effect_class is Send:
-            crc = effect.conn & MASK  # type: ignore[union-attr]  # here and below: kind has the type
+            # mypy does not narrow `effect` by `effect_class`, hence the ignored errors here and below.
+            crc = effect.conn & MASK  # type: ignore[union-attr]
             for piece in effect.pieces:  # type: ignore[union-attr]
-                is_short = piece.__class__ is bytes and len(piece) <= LONG  # the usual answer: one call less
+                # Short bytes are the usual case, and are summed here to save a call.
+                is_short = piece.__class__ is bytes and len(piece) <= LONG
                 crc = summed(piece, crc) if is_short else _piece(crc, piece)  # type: ignore[arg-type]
             add(crc)
         elif effect_class is Write:
-            seed = effect.position % PRIME ^ effect.token & MASK  # type: ignore[union-attr]
+            seed = (effect.position % PRIME) ^ (effect.token & MASK)  # type: ignore[union-attr]
             add(summed(_joined(effect.file.encode(), effect.buffers), seed))  # type: ignore[union-attr]
         elif effect_class is Sync:
             add(summed(effect.file.encode(), ~effect.token & MASK))  # type: ignore[union-attr]

@@ -152,7 +152,9 @@ class Extents:
     def spans(self, other: Extent) -> bool:
         """Return whether one of the extents has exactly the offsets of `other`."""
         extent = self.after(other.end_offset - 1)
-        return extent is not None and extent[:2] == other[:2]
+        if extent is None:
+            return False
+        return extent.start_offset == other.start_offset and extent.end_offset == other.end_offset
 
     def rows(self, start: int, stop: int) -> bytes:
         """Encode the extents between two positions."""

@@ -72,7 +72,7 @@ def visible_principal(principal: str) -> str:
 
 def owned_topic_id(drawn: Uuid, owner: int) -> Uuid:
     """Make a random UUID the id of a topic of the tenant with the id `owner`."""
-    version = bytes([_UUID_VERSION << 4 | drawn[6] & 0x0F])
+    version = bytes([(_UUID_VERSION << 4) | (drawn[6] & 0x0F)])  # a UUID's version is the high half of byte 6
     return Uuid(owner.to_bytes(4) + drawn[4:6] + version + drawn[7:])
 
 

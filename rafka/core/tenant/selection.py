@@ -35,8 +35,9 @@ def select_tenant(
             "This listener needs a TLS server name that begins with the name of a tenant."
         )
     tenant = tenants.by_name.get(name)
-    if tenant is not None and (
-        users_tenant is tenant or (users_tenant is None and (tenant.users is None or is_super_user))
-    ):
-        return tenant
+    if tenant is not None:
+        # A user of no tenant may enter a tenant that has no list of users. A super user may enter any tenant.
+        is_admitted_guest = users_tenant is None and (tenant.users is None or is_super_user)
+        if users_tenant is tenant or is_admitted_guest:
+            return tenant
     raise TenantAccessError(f"Tenant {name!r} does not exist, or the user does not belong to it.")

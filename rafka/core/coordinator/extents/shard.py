@@ -231,10 +231,13 @@ class ExtentShard:
 
     def write_failed(self, decision: ShardDecision, now: Now) -> None:
         """Release the list or the tails of a failed write, so that they accept requests again."""
-        if decision.records and decision.records[-1][0][0] != records.HEAD:
+        if not decision.records:
+            return
+        last_key, _ = decision.records[-1]
+        if last_key[0] != records.HEAD:  # every write to a list ends with the list's head
             self.tails.write_failed(decision.records, now)
-        elif decision.records:
-            key: ListKey = records.HEAD_KEY.unpack(decision.records[-1][0])[1:]
+        else:
+            key: ListKey = records.HEAD_KEY.unpack(last_key)[1:]
             self._pending.pop(key, None)
             self._untidy[key] = None
             self._tidy_at = MonoNs(now.mono + RETRY_NS)

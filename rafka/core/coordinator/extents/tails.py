@@ -66,11 +66,13 @@ class Tails:
 
     def is_garbage(self, bundle: BundleKey) -> bool:
         """Return whether a bundle is not committed, and never will be with a piece in a tail."""
-        return bundle[0] < self.generation - 1 and bundle not in self.bundles
+        generation, _nonce = bundle
+        return generation < self.generation - 1 and bundle not in self.bundles
 
     def is_too_old(self, bundle: BundleKey) -> bool:
         """Return whether a bundle may be garbage by the time that its commit would be applied."""
-        return bundle[0] < self.current_generation - 1
+        generation, _nonce = bundle
+        return generation < self.current_generation - 1
 
     def end_offset(self, key: ListKey, head: ListHead) -> int:
         """Return the offset after a partition's last committed record."""

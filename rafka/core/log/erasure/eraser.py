@@ -287,7 +287,7 @@ def stored_remainder(log: Log, stored: Batch) -> CpuSteps[Buffer]:
         return stored[0]
     is_encrypted = stored[1].codec == ENCRYPTED
     # This is the estimated CPU time of decrypting and encrypting again; 0 for a plain batch.
-    yield 2 * (CIPHER_NS + len(stored[0])) * is_encrypted
+    yield 2 * (CIPHER_NS + len(stored[0])) if is_encrypted else 0
     plain, header = log.keyring.decrypt(stored)
     filtered = yield from remainder(log, plain, header)
     if filtered is plain:

@@ -47,7 +47,8 @@ def replay_journal(out: Outbox, at_once: int = 1) -> Script[dict[File, range]]:
     error = yield from _restore_next(writes, restored)
     for worker in workers:
         while not worker.finished:
-            yield SyncDir(JOURNAL)  # a script can wait only for an effect of its own
+            # The sync only passes time: a script can wait for nothing but a disk operation of its own.
+            yield SyncDir(JOURNAL)
         error = error or worker.result
     if error is not None:
         raise error
@@ -104,9 +105,8 @@ def read_writes(out: Outbox, file_id: bytes, size_bytes: int, into: SegmentWrite
     for start in range(0, size_bytes, READ_BYTES):
         content += data_of((yield Read(path_of(file_id), start, min(READ_BYTES, size_bytes - start))))
     for position, body in frames_in(content, file_id):
-        if (
-            position > end
-        ):  # a frame is written only after the previous one is synced, so this is no torn write
+        # A frame is written only after the previous one is synced, so a gap before a valid frame is no torn write.
+        if position > end:
             out.note("error", DAMAGED, file=path_of(file_id), position=end, bytes=position - end)
         end = position + FRAME.size + len(body)
         for segment, segment_position, data in entries_in(body):

@@ -332,9 +332,8 @@ class _LogLoader:
         log.log_start_offset = log.log_end_offset = bases[0] if bases else start
         # A running node sees the log during its recovery, so the offsets stay in order.
         log.durable_offset = log.written_offset = log.log_start_offset
-        for stored, following in zip(
-            stored_segments, [*stored_segments[1:], None], strict=False
-        ):  # there may be none
+        # Pair each segment with the next. The lengths differ if the log has no segment.
+        for stored, following in zip(stored_segments, [*stored_segments[1:], None], strict=False):
             yield from self._read_one(stored, following)
         yield from self._remove_snapshots(sizes, start)
 
@@ -542,8 +541,9 @@ class _LogLoader:
         return states if states is not None and crc in (None, crc_of(data)) else None
 
     def _read_epochs(self, link: ChainLink, sizes: dict[str, int], start: int) -> Script[None]:
-        """Load the leader epochs up to a link. Raises _Untrusted if the checkpoint is needed and does not match the
-        link.
+        """Load the leader epochs up to a link.
+
+        Raises _Untrusted if the checkpoint is needed and does not match the link.
         """
         log = self.log
         entries = None

@@ -247,9 +247,8 @@ def _save(log: LogState, point: RecoveryPoint, snapshot: bytes | None, *, durabl
             ensure((yield SyncDir(log.directory)))
         segment.is_kept = True  # not earlier: from now on the cleaner may remove its files
     segment.forget_saved()
-    if previous_snapshot not in (log.points.snapshot[0], NO_PRODUCERS, UNKNOWN) and not log.has_segment_at(
-        previous_snapshot
-    ):
+    is_replaced = previous_snapshot not in (log.points.snapshot[0], NO_PRODUCERS, UNKNOWN)
+    if is_replaced and not log.has_segment_at(previous_snapshot):  # a snapshot at a segment's start is kept
         ensure((yield Unlink(log.file(previous_snapshot, SNAPSHOT))))
 
 

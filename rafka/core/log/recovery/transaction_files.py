@@ -44,13 +44,8 @@ def save_index(log: LogState, point: RecoveryPoint) -> Script[None]:
     start = segment.base_offset if segment.saved is None else segment.saved.end_offset
     if entries := aborted.entries(start, point.end_offset):
         file = log.file(segment.base_offset, TXN_INDEX)
-        ensure(
-            (
-                yield Write(
-                    file, aborted.position_of(start) - aborted.position_of(segment.base_offset), [entries]
-                )
-            )
-        )
+        position = aborted.position_of(start) - aborted.position_of(segment.base_offset)
+        ensure((yield Write(file, position, [entries])))
         ensure((yield Sync(file, NO_ANSWER)))
 
 

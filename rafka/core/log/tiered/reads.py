@@ -170,9 +170,8 @@ def offset_for_timestamp(log: LogState, timestamp: int, codecs: Codecs) -> Scrip
         if remote is not None:
             return remote
         local = yield from timestamps.offset_for_timestamp(log, timestamp, codecs)
-        if (
-            log.config.tiering is None or log.log_start_offset == start
-        ):  # or records have left the disk unseen
+        # If segments have left the disk during the search, neither part has seen their records: search again.
+        if log.config.tiering is None or log.log_start_offset == start:
             return local
 
 

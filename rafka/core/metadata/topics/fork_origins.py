@@ -50,8 +50,9 @@ def fork_origin(image: Image, name: str) -> ForkOrigin | None:
     parts = re.fullmatch("([0-9a-f]{32}):([0-9]{1,9}):(.+):([0-9a-f]*)", text or "")
     if parts is None:
         return None
-    ancestors = tuple(map(bytes.fromhex, re.findall(".{32}", parts[4])))
-    return ForkOrigin(Uuid(bytes.fromhex(parts[1])), int(parts[2]), parts[3], ancestors)
+    parent_id, partition_count, parent_name, ancestor_ids = parts.groups()
+    ancestors = tuple(map(bytes.fromhex, re.findall(".{32}", ancestor_ids)))
+    return ForkOrigin(Uuid(bytes.fromhex(parent_id)), int(partition_count), parent_name, ancestors)
 
 
 def descendants(image: Image, topic_id: Uuid) -> list[TopicImage]:

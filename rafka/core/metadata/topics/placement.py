@@ -116,7 +116,7 @@ class _RackList:
     def next(self, replication_factor: int) -> ReplicaIds:
         """Return the replicas of the next partition, the leader first."""
         assert 0 < replication_factor <= self.size
-        if self._since_shuffle == self.active > 1:
+        if self.active > 1 and self._since_shuffle == self.active:  # every active broker has led once
             self._shuffle()
         leader_rack = self._start
         while (first := self._racks[leader_rack].active.next(self._round)) == _NONE:
