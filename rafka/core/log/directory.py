@@ -168,6 +168,7 @@ def put_aside(directory: File, topic_id: Uuid) -> Script[File]:
 
 
 def _is_deleted(name: str) -> bool:
+    """Return whether a name ends in a dot, 32 hexadecimal digits and DELETED."""
     digits = name.removesuffix(DELETED)[-33:]
     return (
         name.endswith(DELETED)

@@ -36,6 +36,7 @@ def fail(log: LogState, event: Failed, now: Now, *, may_retry: bool) -> None:
     if log.is_offline:
         return
     log.failed = ErrorCode.KAFKA_STORAGE_ERROR
+    # This tells the node that the log's state has changed.
     log.out.moved.append(log)
     log.out.note("error", "log failed", file=event.file, op=event.op, errno=event.errno, text=event.text)
     if may_retry and event.errno in DISK_FULL:
@@ -62,6 +63,7 @@ def _roll_back(log: LogState, now: Now) -> None:
     log.keep_segments(log.segments.index(failed_segment) + 1)
     position = 0 if failed_segment.base_offset == end else log.written_position
     failed_segment.truncate(position, end, log.written_chain)
+    # `unnamed` is a segment whose directory entry is not synced yet.
     if failed_segment is log.unnamed and failed_segment.size_bytes == 0:
         log.unnamed = None
     log.rollback_token = log.out.token(log)

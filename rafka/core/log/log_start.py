@@ -1,11 +1,14 @@
 """The log start offset, which DeleteRecords and retention raise.
 
-The new offset is durable before the log shows it and before any file is deleted. So is the producer state: a retried
-batch must be recognised even if the original is deleted. Whichever unlinks survive a crash, the log starts at the
-last checkpointed offset, and recovery removes the files below it. If the disk is too full for the checkpoint, the
-indexes of the segments below the offset are removed first. Source: KIP-107.
+The new offset is durable before the log shows it and before any file is deleted. So is the producer state: a
+retried batch must be recognised even if the original is deleted. Whichever unlinks survive a crash, the log starts
+at the last checkpointed offset, and recovery removes the files below it. If the disk is too full for the
+checkpoint, the indexes of the segments below the offset are removed first. Source: KIP-107.
 
-In a tiered log it is the start of the local files. The list of extents says what remains below it.
+In a tiered log it is the start of the local files, and earlier records may remain in the object store.
+
+A *link* is an entry of a segment's `.chain` file. Recovery starts from the last link, and needs the producer
+snapshot that the link names (`recovery/recovery_point.py`).
 """
 
 from rafka.core.effects import Rename, Sync, SyncDir, Unlink
@@ -102,9 +105,9 @@ def save_producers(log: LogState, offset: int) -> Script[None]:
     could lose: a retry of that batch would be acknowledged as a duplicate.
     """
     # If all records are deleted, the next segment may start at `offset`, and recovery then drops the earlier ones.
-    is_all = offset == log.durable_offset
+    deletes_all = offset == log.durable_offset
     base_offset = offset
-    if not is_all:
+    if not deletes_all:
         if (first := log.segment_index(offset)) == 0:
             return
         base_offset = log.segments[first].base_offset
@@ -114,7 +117,7 @@ def save_producers(log: LogState, offset: int) -> Script[None]:
     states = log.producers.durable(max(offset, log.recoverable_offset()))
     if states:
         yield from replace(log.file(base_offset, SNAPSHOT), snapshot_of(states), log.attempt())
-        if is_all:
+        if deletes_all:
             log.start_checkpoint.snapshots += (offset,)
 
 

@@ -116,6 +116,7 @@ def age_ms(segment: Segment, config: LogConfig, wall_ms: int) -> int:
 def latest_ms(segment: Segment, wall_ms: int) -> int:
     """Return the time of a segment's newest record; without timestamps, of its last append as far as is known."""
     if segment.max_timestamp >= 0:
+        # A segment has `spans` only if its batch headers are not trusted.
         # Batches with a wrong max_timestamp may be much newer than the headers say.
         return (
             segment.max_timestamp

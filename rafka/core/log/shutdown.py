@@ -1,4 +1,8 @@
-"""The three ways to stop using a log: close it cleanly, release it for a new recovery, or delete it."""
+"""The three ways to stop using a log: close it cleanly, release it for a new recovery, or delete it.
+
+A recovery point is a saved state of the indexes, producers and leader epochs, from which the next recovery starts
+(`recovery/recovery_point.py`). Its last part is a link, an entry of the segment's `.chain` file.
+"""
 
 from rafka.core.effects import Sync, SyncDir, Unlink
 from rafka.core.errors import StorageError
@@ -43,6 +47,7 @@ def release(log: LogState) -> Script[None]:
     """Take the log offline and wait for its file operations, so that the directory can be opened again."""
     _retire(log)
     while log.is_swapping or log.points.is_saving or log.start_checkpoint.updates:
+        # The sync only passes time: a script can wait for nothing but a disk operation of its own.
         yield SyncDir(log.directory)
     for segment in log.segments:
         if log.end_of(segment) >= log.written_offset:
@@ -85,6 +90,7 @@ def _retire(log: LogState) -> None:
     """Stop serving and saving: the files are about to belong to another log."""
     log.go_offline()
     log.invalidate_lookups()
+    # The next log in this directory must not reuse the names of this one's temporary files.
     log.out.last_temporary = max(log.out.last_temporary, log.attempts)
     recovery_point.abandon(log, 0)
     log.out.alarms.clear(log.tick)

@@ -2,7 +2,10 @@
 
 Memory changes first, so that no reader gets the records. Then whole segments are deleted, newest first and each
 durably, so that a crash leaves no gap. The remaining segment's file is truncated last. The caller may ask for
-copies (`cut_files.py`). Source: Kafka's `UnifiedLog`.
+copies of the removed batches, which are called cut files (`cut_files.py`). Source: Kafka's `UnifiedLog`.
+
+The journal is the write-ahead log that all logs of a broker share. A swap is the replacement of segments by
+compaction. A link is an entry of a segment's `.chain` file, with a running checksum of the batches (the chain).
 """
 
 from contextlib import suppress
@@ -67,6 +70,7 @@ def restart_at(
     assert not log.queue
     assert not log.in_flight
     log.is_truncating = True
+    # Appends are refused until `retry_at`.
     retry_at, log.retry_at = log.retry_at, NEVER
     try:
         refused = yield from _while_online(log, _restart(log, offset, copies, states_in(producers) or {}))
@@ -106,6 +110,7 @@ def _truncate_to(
                 elif offsets.is_current(log, location):
                     log.out.note("error", "log not cut", log=log.directory, reason=str(error))
                     return ErrorCode.KAFKA_STORAGE_ERROR if error.op == "read" else NOT_COPIED
+    # Appends are refused until `retry_at`.
     retry_at, log.retry_at = log.retry_at, NEVER
     try:
         yield from _truncate(log, location, offset, copies)
@@ -131,6 +136,7 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
     if log.first_dirty_offset > end:
         yield from _reset_cleaner_offset(log)
     yield from log.removals.truncate(log.directory, end, log.attempt)
+    # If the cut files may have records of erased keys, erasure must start over, so that it rewrites them too.
     copies_covered = copies is not None and end < offsets.covered_offset(log)
     yield from log.erasure.truncate(log.directory, -1 if copies_covered else end)
     idle = _idle_producers(log, end)
@@ -232,6 +238,7 @@ def _idle_producers(log: LogState, end: int) -> dict[int, ProducerStateEntry]:
     if transactions is None or end < transactions.settled_offset:
         return {}
     marked = {producer for offset, producer, _ in transactions.ended if offset >= end}
+    # `state[1]` is the producer's last batches.
     return {
         producer_id: state
         for producer_id, state in log.producers.states().items()
@@ -240,7 +247,10 @@ def _idle_producers(log: LogState, end: int) -> dict[int, ProducerStateEntry]:
 
 
 def _reopen_transactions(log: LogState, end: int) -> Script[None]:
-    """Find the transactions that were open at `end`, if settled markers are about to be truncated."""
+    """Find the transactions that were open at `end`, if markers below `settled_offset` are about to be truncated.
+
+    Memory can undo only later markers, so this reads all batch headers.
+    """
     transactions = log.transactions
     if transactions is None or end >= transactions.settled_offset:
         return

@@ -49,6 +49,7 @@ TEXT_BYTES_MAX: Final = 4 << 20
 COMPARISONS_MAX: Final = 1_000_000
 """Bounds the work of a DeleteAcls with many broad filters."""
 _CIDR_LEVEL: Final = 32
+"""The metadata.version that a node must support to understand a CIDR range as an ACL's host."""
 _SUCCESS: Final = Refusal(ErrorCode.NONE)
 _DISABLED: Final = Refusal(
     ErrorCode.SECURITY_DISABLED,
@@ -173,6 +174,7 @@ def _refusal_of_filters(filters: list[AclFilter], context: ControllerContext) ->
         return _DISABLED
     if len(filters) > CHANGES_MAX:
         return _TOO_LARGE
+    # In each of these fields, 0 stands for an unknown value.
     are_known = all(
         acl_filter.operation
         and acl_filter.resource_type

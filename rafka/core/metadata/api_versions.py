@@ -33,6 +33,7 @@ from rafka.core.metadata.features import ADVERTISED_FEATURES, KRAFT_FEATURE, REL
 
 _PRODUCE: Final = 0
 _TELEMETRY: Final = (71, 72)
+"""The API keys of GetTelemetrySubscriptions and PushTelemetry."""
 _ALPHANUMERIC: Final = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789")
 _INNER: Final = _ALPHANUMERIC | frozenset("-.")
 
@@ -94,6 +95,7 @@ def _refusal(request: ApiVersionsRequest, context: ControllerContext) -> ErrorCo
         _is_software(request.client_software_name) and _is_software(request.client_software_version)
     ):
         return ErrorCode.INVALID_REQUEST
+    # A client must name both the cluster and the node that it expects, or neither.
     if (request.cluster_id is None) != (request.node_id == -1):
         return ErrorCode.INVALID_REQUEST
     if request.cluster_id is not None and (request.cluster_id, request.node_id) != (

@@ -55,6 +55,7 @@ class Capability:
     subject: str
     """The capability's name in messages, as a plural such as "ACLs for groups"."""
     level: int
+    """The lowest level of `feature` that has the capability. For RELEASE_FEATURE it is a release: 200 is 0.2.0."""
     feature: str = RELEASE_FEATURE
     is_required: Callable[[Image], bool] | None = None
     """Whether the metadata holds something that a broker must not ignore."""

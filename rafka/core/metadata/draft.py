@@ -1,15 +1,13 @@
-"""The records of one decision, overlaid on the unchanged image.
+"""The draft of a controller decision: its metadata records so far, overlaid on the unchanged metadata image.
 
-Each added record is applied to the draft at once, so later steps see earlier ones: the second change of a
-partition starts from the first. Some records must follow their consequences: a broker's partitions change
-before it is fenced, so that no record shows a fenced leader. `suppose` makes such a broker change visible
-early.
+Each added record is applied to the draft at once, so later steps see earlier ones: the second change of a partition
+starts from the first. Some records must follow their consequences: a broker's partitions change before it is
+fenced, so that no record shows a fenced leader. `suppose` makes such a broker change visible early.
 
-Finding a broker's partitions scans all partitions (0.2 µs each). That happens when a broker joins or leaves,
-not on a heartbeat.
+Finding a broker's partitions scans all partitions (0.2 µs each). That happens when a broker joins or leaves, not on
+a heartbeat.
 
-Source: the brokers "to add" and "to remove" of Kafka's
-`ReplicationControlManager.generateLeaderAndIsrUpdates`.
+Source: the brokers "to add" and "to remove" of Kafka's `ReplicationControlManager.generateLeaderAndIsrUpdates`.
 """
 
 from collections.abc import Iterator
@@ -52,7 +50,7 @@ class Draft:
     _settings: dict[tuple[int, str, str], str | None] = field(factory=dict)
     """Changed settings by resource type, resource name and setting name; None: deleted."""
     all_report_logs: bool | None = None
-    """Whether every node has the capability LOG_COMPARISON; None: not looked up yet."""
+    """Whether every node is new enough for elections that compare logs; None until it is looked up."""
 
     def add(self, record: Message) -> None:
         """Append a record and apply it to the draft."""
@@ -132,7 +130,11 @@ class Draft:
         return self.image.has_elr
 
     def compares_logs(self, partition: PartitionImage) -> bool:
-        """Whether a partition's logs are compared when neither its ISR nor its ELR has a leader."""
+        """Whether the replica with the longest log is elected when neither the ISR nor the ELR has one that can
+        lead.
+
+        See `partitions/log_comparison.py`.
+        """
         if self.all_report_logs is None:
             self.all_report_logs = compares_logs(self.image)
         return self.all_report_logs and self.has_elr and len(partition.replicas) > 1

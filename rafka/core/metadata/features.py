@@ -41,7 +41,7 @@ RELEASE: Final = 300
 RELEASE_MARKER: Final = b"%d\n" % RELEASE
 """What this release writes into the file `.finalized`."""
 RELEASE_0_2: Final = 200
-"""The first release that has a journal, and whose upgrades are finalized."""
+"""Release 0.2.0: the first with the journal (a write-ahead log that all partitions share) and finalized upgrades."""
 FIRST_RELEASE: Final = 100
 LATE_0_1: Final = 101
 """The two releases that call themselves 0.1.0, and register no RELEASE_FEATURE. The second has transactions."""
@@ -57,6 +57,7 @@ LEVEL_MAX: Final = 33
 """4.4-IV2."""
 CORDONED_LEVEL: Final = 30
 CONTROLLERS_LEAVE_LEVEL: Final = 33
+"""The metadata.version from which controllers can be unregistered by a record of their own."""
 UNREGISTERED: Final = b"not a controller"
 """The incarnation id that ends a controller's registration below that level."""
 _WITH_NEW_RECORDS: Final = (30, 32, 33)

@@ -17,12 +17,18 @@ if TYPE_CHECKING:
 EntityKey = tuple[object, ...]
 """A record type, and the fields that identify an entity of that type."""
 OpaqueRecords = dict[EntityKey, Message]
+"""The type of `Image.carried`: the latest record of each entity."""
 CONFIG: Final = 4
+"""The record type of ConfigRecord."""
 QUOTA: Final = 14
+"""The record type of ClientQuotaRecord."""
 USER: Final = 125
 """The resource type of the ConfigRecords that store revocations, which the image keeps here."""
 ERASURE: Final = "rafka.erasure."
-"""Begins the names of a topic's erasures, which the image keeps here and also parses."""
+"""The prefix of the names of the ConfigRecords that store erasures: orders to remove certain keys from a topic.
+
+The image keeps them here, and also parses them.
+"""
 ErasureLists = dict[str, "Erasures"]
 _KEY_FIELDS: Final = {10: ("token_id",), 11: ("name", "mechanism"), 18: ("id",)}
 """The identifying fields of DelegationTokenRecord, UserScramCredentialRecord and AccessControlEntryRecord."""

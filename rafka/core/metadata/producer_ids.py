@@ -62,7 +62,10 @@ class ProducerIds:
         self._asked = -1
 
     def _claim(self, end_of_mine: int) -> None:
-        """Adopt the proposed block if its record is committed. Its first id is already in use."""
+        """Adopt the proposed block if its record is committed. Its first id is already in use.
+
+        `end_of_mine` is the end of this node's last block in the metadata image.
+        """
         if self._asked >= 0 and end_of_mine == self._asked + BLOCK:
             self._adopt(self._asked + 1, self._asked + BLOCK)
             self._asked = -1

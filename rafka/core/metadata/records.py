@@ -28,7 +28,11 @@ FRAME_VERSION: Final = 1
 BATCH_BYTES_MAX: Final = 32 << 20
 """Well below the largest response that a node accepts: a batch that no follower can fetch would stop the quorum."""
 _VERSIONS: Final = {0: 3, 3: 2, 5: 2, 17: 2}
-"""Record type to the version written, where that is not 0: brokers and partitions know their directories (KIP-858)."""
+"""The version in which each record type is written, where that is not 0.
+
+These are RegisterBrokerRecord, PartitionRecord, PartitionChangeRecord and BrokerRegistrationChangeRecord, in the
+versions that have directories (KIP-858).
+"""
 
 
 def encode(record: Message) -> bytes:
@@ -66,6 +70,7 @@ def decode(value: Buffer) -> Message | None:
     Raises: CorruptRecord for a known one that does not parse.
     """
     try:
+        # Each of the three varints is usually a single byte. A byte above 127 says that one is longer.
         frame_version, record_type, version, pos = value[0], value[1], value[2], 3
         if frame_version | record_type | version > 127:
             frame_version, pos = read_uvarint(value, 0)

@@ -1,8 +1,8 @@
-"""Converts between the image and the records of a metadata snapshot (KIP-630).
+"""Converts between the metadata image and the records of a metadata snapshot (KIP-630).
 
-`records_of_image` is the inverse of the fold: applied to an empty image, its records reproduce the image,
-except for facts that only the log has (registration offsets, owners of producer id blocks). Topics precede
-their partitions and settings; all other records are independent. Source: Kafka's `MetadataImage.write`.
+Applied to an empty image, the records of `records_of_image` reproduce the image, except for facts that only the log
+has (registration offsets, owners of producer id blocks). Topics precede their partitions and settings; all other
+records are independent. Source: Kafka's `MetadataImage.write`.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -69,6 +69,7 @@ def records_of_image(image: Image) -> Iterator[Message]:
             for name, text in settings.items():
                 yield ConfigRecord(resource_type=resource_type, resource_name=resource, name=name, value=text)
     yield from image.carried.values()
+    # A cluster that was restored from a backup has a first producer id, below which no id is valid.
     if image.first_producer_id:
         yield ProducerIdsRecord(
             broker_id=NO_BROKER, broker_epoch=image.restored_offset, next_producer_id=image.first_producer_id

@@ -76,6 +76,8 @@ class OffsetMap:
             offsets, base, start = self.by_key, header.base_offset, self.end_offset
             for _, records, cost in stream:
                 is_full = self._bytes >= self._limit_bytes
+                # `records[0][4]` is the offset delta of the step's first record. A full map ends there, if it has
+                # made progress.
                 if is_full and records and start < base + records[0][4] <= header.last_offset:
                     self.end_offset = base + records[0][4]
                     return False
@@ -113,12 +115,12 @@ def compact(  # noqa: PLR0913 – the last three are options
         return batch
     stream = RecordStream(batch, header, codecs)
     attributes, base = header.attributes, header.base_timestamp
-    is_over = is_past_horizon(header, now) and not is_held
+    is_horizon_past = is_past_horizon(header, now) and not is_held
     count, newest, has_tombstone = 0, NO_TIMESTAMP, False
     try:
         # The first pass only counts, so that a batch that loses nothing is not compressed again.
         for _, records, cost in stream:
-            if kept := _kept(records, header, offsets, is_over=is_over):
+            if kept := _kept(records, header, offsets, is_over=is_horizon_past):
                 count += len(kept)
                 newest = max(newest, base + max(map(_TIME_DELTA, kept)))
                 has_tombstone = has_tombstone or any(map(_IS_TOMBSTONE, kept))
@@ -128,6 +130,7 @@ def compact(  # noqa: PLR0913 – the last three are options
     if not count:
         return _emptied(header) if is_needed else None
     if has_tombstone and not attributes & DELETE_HORIZON:
+        # The first cleaning that finds a tombstone stores the delete horizon in the base timestamp.
         attributes, base = attributes | DELETE_HORIZON, min(now + delete_retention_ms, INT64_MAX)
     elif count == header.count:
         return batch
@@ -135,7 +138,7 @@ def compact(  # noqa: PLR0913 – the last three are options
 
     def remaining() -> Iterator[bytes]:
         for data, records, _ in stream:
-            kept = _kept(records, header, offsets, is_over=is_over)
+            kept = _kept(records, header, offsets, is_over=is_horizon_past)
             yield b"".join(
                 [_retimed(data, record, shift) if shift else data[record[0] : record[2]] for record in kept]
             )

@@ -42,14 +42,15 @@ class CleaningAborted(Exception):
 def closed_segments(log: LogState) -> list[Segment]:
     """Return the segments that may be replaced.
 
-    Such a segment is rolled and synced, has no entries in the journal, and has its indexes and chain file saved
-    (`Segment.is_kept`).
+    Such a segment is rolled and synced, and has its indexes and checksums saved (`Segment.is_kept`). It also has no
+    entries in the journal, the broker's shared write-ahead log, whose replay would write old bytes into the new
+    file.
     """
-    newest = max(0, log.segment_index(log.written_offset - 1))
+    limit = max(0, log.segment_index(log.written_offset - 1))
     if log.journal is not None and log.directory in log.journal.held:
-        newest = min(newest, max(0, log.segment_index(log.journal.held[log.directory])))
-    unkept = (index for index, segment in enumerate(log.segments) if not segment.is_kept)
-    return log.segments[: min(newest, next(unkept, newest))]
+        limit = min(limit, max(0, log.segment_index(log.journal.held[log.directory])))
+    unsaved_indexes = (index for index, segment in enumerate(log.segments) if not segment.is_kept)
+    return log.segments[: min(limit, next(unsaved_indexes, limit))]
 
 
 def has_segments(log: LogState, segments: Sequence[Segment]) -> bool:

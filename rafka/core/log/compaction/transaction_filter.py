@@ -27,6 +27,8 @@ class TransactionFilter:
         ranges = self._aborted.get(header.producer_id)
         if ranges is None:
             return False
+        # Find the producer's first abort marker at or after the batch. Its transaction must have begun by that
+        # batch.
         index = bisect_left(ranges, (header.base_offset, 0))
         return index < len(ranges) and ranges[index][1] <= header.base_offset
 

@@ -30,7 +30,10 @@ class BatchScan(NamedTuple):
     batches: list[ScannedBatch]
     end_offset: int
     generation: int
-    """The log's generation during the scan. The positions are valid only as long as the log has that generation."""
+    """The log's generation during the scan, which changes when segments are truncated or replaced.
+
+    The positions are valid only as long as the log has that generation.
+    """
     aborted: Sequence[AbortedRange] = ()
     """The aborted transactions among batches from the object store, which the local log does not know."""
 
@@ -49,6 +52,7 @@ def _scan(log: LogState, offset: int, end: int) -> Script[BatchScan]:
     offset, end = max(offset, log.log_start_offset), min(end, log.written_offset)
     if offset >= end:
         return BatchScan([], offset, log.generation)
+    # `log.tail` has the positions of the newest batches. For older ones, start from the nearest index entry.
     segment, tail_index = log.segment_of(offset), log.tail.find(offset)
     if tail_index >= 0 and log.tail.offsets[tail_index] >= segment.base_offset:
         position = log.tail.positions[tail_index]

@@ -23,9 +23,9 @@ from rafka.core.types import File, FileSlice
 BATCH_NS = 15_000
 """The estimated cost of a batch, besides a nanosecond for each byte."""
 ON_LOOP_BYTES = 256 << 10
-"""The most that one step reads into the core, unless one batch is larger."""
+"""The most that one step reads and hashes on the event loop, unless one batch is larger."""
 OFF_LOOP_BYTES = 4 << 20
-"""The most that the driver hashes in one step, outside the event loop."""
+"""The most that the I/O layer hashes in one step, outside the event loop."""
 _SHA256_BYTES = 32
 
 HashedBatch = tuple[Header, bytes, memoryview | None]
@@ -98,7 +98,7 @@ def recall(log: LogState, generation: int, slices: Sequence[FileSlice]) -> bytes
 
 
 def pause(log: LogState) -> Script[None]:
-    """Give way to the event loop for a turn; for a `CpuBudget`."""
+    """Let the event loop serve others, by waiting for a read whose result is not used. It is for a `CpuBudget`."""
     yield Read(File(f"{log.directory}/{IDENTITY}"), 0, 1)
 
 

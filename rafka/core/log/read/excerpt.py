@@ -40,8 +40,9 @@ class Excerpt:
     def upload(
         self, home: bytes, topic_id: bytes, partition: int, version: int, nonce: int
     ) -> tuple[Extent, PutObject]:
-        """Return the extent that describes the excerpt under the given identity, and the effect that stores the
-        object.
+        """Return the extent that describes the excerpt, and the effect that stores its object.
+
+        The arguments form the object's name, as in `ObjectId` of `store/extents.py`.
         """
         index = self.index.encode()
         extent = Extent(
@@ -89,9 +90,12 @@ def _excerpt(
         stop = last.position
     if stop <= first.position:
         return ErrorCode.OFFSET_OUT_OF_RANGE
+    # Compare the range with the segment's checksums, one checked stretch at a time.
     checked = first.position
     while checked < stop:
         checked = yield from search.checked_end(log, segment, checked)
+    # Find out whether the largest timestamps in the batch headers are right. If not, `segment.spans` has the true
+    # ones.
     yield from timestamps.time_scan(log, segment, codecs)
     chunker = _Chunker(log, segment, first.position, chunk_bytes, first.base_offset)
     yield from segment_reader.each_batch(log, segment, first.position, stop, chunker.take)
@@ -153,6 +157,7 @@ class _Chunker:
 
     def _end_chunk(self) -> None:
         start, end = self.position + self._chunked, self.position + self._size_bytes
+        # A span has a start position, an end position, and the true largest timestamp of the records between them.
         spans = (span[2] for span in self.segment.spans or () if span[0] < end and start < span[1])
         self._chunks.append(
             ChunkEnd(self.next_offset, self._size_bytes, max([self._latest_ms, *spans]), self._crc)

@@ -126,6 +126,7 @@ def _rebuild(log: LogState, segment: Segment) -> Script[None]:
     segment.dense = None  # the new index may have other entries
     rebuilt.mark_time()
     rebuilt.link(link.end_offset)
+    # `checked` has one bit for the range before each link. All of them have just been read and checked.
     segment.checked = (1 << len(rebuilt.link_positions)) - 1
     _renumber(log, segment, rebuilt)
     segment.restore_links((rebuilt.link_positions, rebuilt.link_offsets, rebuilt.link_chains))

@@ -93,6 +93,7 @@ def _latest(log: LogState, codecs: Codecs) -> Script[TimestampAndOffset | None]:
         scans.append((yield from time_scan(log, segment, codecs)))  # noqa: PERF401  # it yields
     best: TimestampAndOffset | None = None
     for scan in sorted(scans, key=lambda scan: -scan.segment.time_bound):
+        # A result begins with its timestamp and its offset. No record of a segment is later than its `time_bound`.
         # The negated offsets make the lower offset win between equal timestamps.
         if best is not None and (best[0], -best[1]) >= (
             scan.segment.time_bound,

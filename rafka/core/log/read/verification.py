@@ -1,9 +1,11 @@
-"""Checks of batches that a reader suspects to be corrupt. Batches that this process wrote are not read back
-otherwise.
+"""Checks of batches that a reader suspects to be corrupt.
 
-A reader that fetches the same batches again may have found them corrupt, so `verify` checks their CRCs in the
-background. No CRC covers a batch's offset or leader epoch. For these, a follower can ask for `verified_lookup`,
-which first compares the batches with the checksum chain (`formats/chain.py`).
+Batches that this process wrote are not read back otherwise. A reader that fetches the same batches again may have
+found them corrupt, so `verify` checks their CRCs in the background.
+
+No CRC covers a batch's offset or leader epoch. For these, a follower can ask for `verified_lookup`, which first
+compares the batches with the chain: a running checksum of all batch headers. The chain's value is stored at
+intervals, in entries called links (`formats/chain.py`).
 """
 
 from bisect import bisect_right
@@ -65,6 +67,7 @@ def _verified_location(
         return evolve(location, limit=last.limit)
     segment = log.segment_of(offset)
     yield from index_loader.load(log, segment)
+    # The check ends at the next link, or at the end of the written batches if that comes first.
     index = bisect_right(segment.link_positions, location.position)
     end = segment_reader.written_end(log, segment)
     chain = segment.chain if end == segment.size_bytes else log.written_chain

@@ -66,7 +66,9 @@ class _TopicEntries:
     request: DescribeConfigsRequest
     context: ControllerContext
     _arrays: dict[Hashable, list[_Entry]] = field(factory=dict)
+    """The finished entries of a topic, by its overrides and the requested keys."""
     _entries: dict[tuple[str, str | None, bool], tuple[_Entry, bytes | None]] = field(factory=dict)
+    """Each entry and its encoding, by the setting's name, the topic's override, and whether the topic is diskless."""
 
     def of(self, topic: str, keys: Sequence[str]) -> list[_Entry]:
         """Return the entries of a topic for the settings in `keys`, or for all settings if `keys` is empty."""

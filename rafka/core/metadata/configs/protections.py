@@ -28,6 +28,7 @@ from rafka.core.shape import value
 
 _FEATURE: Final = "rafka.setting."
 _NODE: Final = "node"
+"""A role that every node has, besides its process roles."""
 _NEEDED_ON: Final = {
     **dict.fromkeys((AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE, AUDIT_ENABLE, *BOUND_SETTINGS), _NODE),
     **dict.fromkeys((DEFAULT_KEY, AUDIT_RETENTION, "delete.topic.enable"), CONTROLLER),
@@ -38,6 +39,7 @@ _NEEDED_ON: Final = {
 """The role that obeys each setting. The protocol of a listener is needed on the nodes that have the listener."""
 _LISTENER: Final = "listener "
 _LENGTH_MAX: Final = 100
+"""The longest value that is registered in full. A longer one is cut, and gets a hash."""
 
 
 @value
@@ -124,6 +126,7 @@ def _default(name: str) -> str:
 
 
 def _own(settings: Settings) -> _NodeProtections:
+    """Return this node's roles and those of its security settings that differ from their defaults."""
     texts = {name: ",".join(sorted(entries(settings.given.get(name, _default(name))))) for name in _NEEDED_ON}
     texts[SUPER_USERS] = ";".join(sorted(settings.authorization.super_users))
     for listener in settings.listeners:
@@ -154,6 +157,7 @@ def _short(text: str) -> str:
 
 
 def _registered(image: Image) -> Iterator[tuple[int, _NodeProtections]]:
+    """Yield the roles and security settings of each registered node that is new enough to register them."""
     for node_id in {**image.brokers, **image.controllers}:
         both: dict[str, BrokerImage | ControllerImage | None] = {
             CONTROLLER: image.controllers.get(node_id),
@@ -169,6 +173,7 @@ def _registered(image: Image) -> Iterator[tuple[int, _NodeProtections]]:
 
 
 def _values_in(features: Mapping[str, Range]) -> dict[str, str]:
+    """Return the settings that are encoded in the names of a node's features."""
     pairs = (
         feature.removeprefix(_FEATURE).partition("=") for feature in features if feature.startswith(_FEATURE)
     )

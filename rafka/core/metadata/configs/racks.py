@@ -99,10 +99,11 @@ def automatic_limit(image: Image) -> list[Message]:
 
 
 def new_epochs(topic: TopicImage, before: int) -> Iterator[Message]:
-    """Yield a new epoch for each partition that a higher minimum of replicas or racks than `before` affects.
+    """Yield a record that raises the partition epoch of each partition with more than `before` replicas.
 
-    A leader that has not heard of it could otherwise shrink its ISR and go on committing, while the replicas that left
-    count as eligible.
+    This is needed when min.insync.replicas or min.insync.racks rises above `before`. A leader that has not heard of
+    the change could otherwise shrink its ISR and go on committing, while the replicas that left count as eligible
+    leaders.
     """
     for partition in topic.partitions:
         if len(partition.replicas) > before:
@@ -110,10 +111,12 @@ def new_epochs(topic: TopicImage, before: int) -> Iterator[Message]:
 
 
 def _cluster(image: Image) -> Mapping[str, str]:
+    """Return the cluster-wide dynamic settings."""
     return image.broker_configs.get("", {})
 
 
 def _needed(own: Mapping[str, str], cluster: Mapping[str, str]) -> int:
+    """Return a topic's effective min.insync.racks, given its overrides `own` and the cluster-wide settings."""
     return limited(int(own.get(MIN_RACKS) or cluster.get(MIN_RACKS, "1")), cluster)
 
 
@@ -123,11 +126,12 @@ def _needs(cluster: Mapping[str, str], image: Image) -> list[tuple[TopicImage, i
 
 
 def _raised(needs: Iterable[tuple[TopicImage, int]], image: Image) -> list[tuple[TopicImage, int]]:
+    """Return the topics that would need more racks than they do now."""
     return [(topic, count) for topic, count in needs if count > image.log_config(topic.name).min_insync_racks]
 
 
 def _consequences(needs: list[tuple[TopicImage, int]], image: Image) -> Iterator[Message]:
-    """Yield the records that keep every eligible leader complete under the new minimum."""
+    """Yield the records that ensure that every eligible leader replica (ELR) still has all committed records."""
     for topic, needed in needs:
         config = image.log_config(topic.name)
         if needed > config.min_insync_racks:

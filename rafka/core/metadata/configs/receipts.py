@@ -70,7 +70,11 @@ def starts_proposal(topic_id: Uuid, starts: Sequence[tuple[int, int]]) -> AlterC
 
 
 def accept_proposal(name: str, facts: Sequence[AlterableConfig], image: Image) -> list[Message] | Refusal:
-    """Return the records for those of a resource's facts that are new and still apply."""
+    """Return the records for those of a resource's facts that are new and still apply.
+
+    If `name` is empty, each fact is a node id with its public key in hex. Otherwise `name` is a topic id in hex,
+    and each fact is a partition with its start offset.
+    """
     pattern = _NUMBER if name else "[0-9a-f]{64}"
     if not re.fullmatch("([0-9a-f]{32})?", name) or not all(
         re.fullmatch(_NUMBER, fact.name) and re.fullmatch(pattern, fact.value or "") for fact in facts

@@ -138,7 +138,7 @@ def _access_error(context: ControllerContext) -> ErrorCode:
 
 
 def _creation_error(types: set[str], principals: list[str], context: ControllerContext) -> ErrorCode:
-    """Check a new token. principals: its owner, requester and renewers, in this order."""
+    """Check a new token. `principals` has its owner, requester and renewers in this order, and `types` their types."""
     if types != {"User"}:
         return ErrorCode.INVALID_PRINCIPAL_TYPE
     if sum(len(principal.encode()) for principal in principals) > PRINCIPALS_BYTES_MAX:
@@ -174,7 +174,7 @@ def _time_with(code: ErrorCode) -> int:
 
 
 def _after(period_ms: int, setting: str, context: ControllerContext) -> int:
-    """Return the end of a requested period, of which a setting is the default and the limit."""
+    """Return when a period that begins now ends. The setting gives the period's default and its maximum."""
     limit_ms = context.settings.number(setting)
     return min(context.wall_ms + (period_ms if 0 < period_ms < limit_ms else limit_ms), INT64_MAX)
 
@@ -184,7 +184,7 @@ def _expiring_at(token: DelegationTokenRecord, wall_ms: int) -> DelegationTokenR
 
 
 def _new_id(context: ControllerContext) -> str:
-    """Draw an id that a command does not take for an option."""
+    """Draw a token id that does not begin with "-", which a command line would take for an option."""
     while (text := uuid_text(Uuid(context.entropy.bytes(16)))).startswith("-"):
         pass
     return text

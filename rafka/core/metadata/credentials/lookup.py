@@ -1,4 +1,8 @@
-"""Finds SCRAM credentials, delegation tokens and revocations in the image, which keeps their records verbatim."""
+"""Finds SCRAM credentials, delegation tokens and revocations in the metadata image.
+
+The image keeps their records verbatim in `Image.carried`, by key (`opaque_records.py`). A revocation ends all
+sessions that a user has at that moment.
+"""
 
 from collections.abc import Collection
 from typing import Final

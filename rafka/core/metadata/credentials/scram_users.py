@@ -63,7 +63,7 @@ def alter_user_scram_credentials(
         for name, outcome in outcomes.items()
     ]
     records = [outcome for outcome in outcomes.values() if isinstance(outcome, Message)]
-    deleted = {
+    users_without_credentials = {
         f"User:{record.name}"
         for record in records
         if isinstance(record, RemoveUserScramCredentialRecord)
@@ -73,7 +73,7 @@ def alter_user_scram_credentials(
             if other != record.mechanism
         )
     }
-    records += token_removals(context.image, deleted)
+    records += token_removals(context.image, users_without_credentials)
     return ControllerResult(AlterUserScramCredentialsResponse(results=results), records)
 
 

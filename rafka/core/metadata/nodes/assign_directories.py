@@ -67,13 +67,13 @@ def _assigned(topic_id: Uuid, index: int, directory: Uuid, broker: BrokerImage, 
     partition = draft.partition(topic, index)
     if broker.node_id not in partition.replicas:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
-    is_gone = all(draft.has_new_disk(node_id, partition) for node_id in partition.replicas)
-    begins_anew = is_gone and draft.allows_unclean(topic)
-    if _has_lost_everything(broker, partition) and not begins_anew:
+    all_disks_replaced = all(draft.has_new_disk(node_id, partition) for node_id in partition.replicas)
+    may_restart_empty = all_disks_replaced and draft.allows_unclean(topic)
+    if _has_lost_everything(broker, partition) and not may_restart_empty:
         return ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE
     if is_online(directory, broker):
         change = PartitionChange(
-            draft, topic, partition, ElectionType.UNCLEAN if begins_anew else ElectionType.ONLINE
+            draft, topic, partition, ElectionType.UNCLEAN if may_restart_empty else ElectionType.ONLINE
         )
     else:
         change = change_of(draft, topic, partition, leaves=broker.node_id)

@@ -1,8 +1,13 @@
 """Broker state transitions and their effects on partitions.
 
-Each function adds the partition changes and the registration change of one transition to a draft. The records
-are ordered so that none shows a fenced leader: a broker leaves its partitions before it is fenced, and is
-unfenced before it leads.
+Each function adds the partition changes and the registration change of one transition to a draft, which collects
+the records of one controller decision. The records are ordered so that none shows a fenced leader: a broker leaves
+its partitions before it is fenced, and is unfenced before it leads. `draft.suppose` lets the partition changes see
+the broker's new state before its record is added.
+
+A partition *compares logs* if, when neither its ISR nor its eligible leader replicas (ELR) can lead, the controller
+elects the replica with the longest log (`partitions/log_comparison.py`). The candidates for that are the ELR and
+the last known ELR.
 
 Source: `ReplicationControlManager.handleBroker…` of Kafka 4.4; KIP-631, KIP-841 (controlled shutdown), KIP-858
 (directories), KIP-966 (unclean shutdown).

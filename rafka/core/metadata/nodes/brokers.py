@@ -58,11 +58,11 @@ def register_broker(
 ) -> ControllerResult:
     """Answer a BrokerRegistration."""
     previous = context.image.brokers.get(request.broker_id)
-    is_same = previous is not None and previous.incarnation_id == request.incarnation_id
+    is_same_incarnation = previous is not None and previous.incarnation_id == request.incarnation_id
     code = _refusal(request, context)
     if (
         previous is not None
-        and not is_same
+        and not is_same_incarnation
         and heartbeats.is_alive((previous.node_id, previous.epoch), now.mono)
     ):
         code = ErrorCode.DUPLICATE_BROKER_REGISTRATION
@@ -73,7 +73,7 @@ def register_broker(
     draft = Draft(context.image)
     record = _registration(request)
     is_outdated = False
-    if previous is not None and is_same:
+    if previous is not None and is_same_incarnation:
         record.fenced, record.in_controlled_shutdown = previous.fenced, previous.in_controlled_shutdown
         record.broker_epoch = previous.epoch
         record.cordoned_log_dirs = None if previous.cordoned is None else list(previous.cordoned)
@@ -86,8 +86,10 @@ def register_broker(
 
 
 def _end_previous(draft: Draft, request: BrokerRegistrationRequest, previous: BrokerImage | None) -> bool:
-    """End a broker's previous incarnation. Return whether the data directory is an emptied or older copy of its
-    own.
+    """End a broker's previous incarnation.
+
+    Return whether the broker has come back with an emptied or older copy of its data directory, which may lack
+    records that it has acknowledged.
     """
     reports_incarnations = LOG_COMPARISON.is_in(_features(request))
     if not reports_incarnations:
@@ -96,6 +98,8 @@ def _end_previous(draft: Draft, request: BrokerRegistrationRequest, previous: Br
         replace_incarnation(draft, request.broker_id, was_clean=False)
         return False
     was_clean = previous.epoch == request.previous_broker_epoch
+    # A data directory lists the incarnations that have used it. If the previous one is missing, the directory is
+    # from before that incarnation ran.
     is_listed = was_clean or previous.incarnation_id in request.earlier_incarnations
     is_outdated = reports_incarnations and LOG_COMPARISON.is_in(previous.features) and not is_listed
     is_replaced = bool(previous.directories) and not any(
@@ -190,11 +194,15 @@ def broker_heartbeat(
         return ControllerResult(BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH), [])
     incarnation = broker.node_id, broker.epoch
     offset = request.current_metadata_offset
-    acls_at = context.image.acls.changed_at if context.settings.authorization.is_enabled else -1
+    acls_changed_offset = context.image.acls.changed_at if context.settings.authorization.is_enabled else -1
     # The heartbeat of a broker that lags behind the ACLs does not renew its session, so that the broker is fenced.
-    if acls_at < 0 or heartbeats.follows_acls(incarnation, offset, acls_at) or broker.fenced:
+    if (
+        acls_changed_offset < 0
+        or heartbeats.follows_acls(incarnation, offset, acls_changed_offset)
+        or broker.fenced
+    ):
         heartbeats.heard(incarnation, offset, now.mono)
-    is_caught_up = offset >= max(broker.registered_at, acls_at)
+    is_caught_up = offset >= max(broker.registered_at, acls_changed_offset)
     before = _state_of(broker)
     after = _next_state(request, broker, context.image, heartbeats, is_caught_up=is_caught_up)
     draft = Draft(context.image)
@@ -304,7 +312,11 @@ def _report_directories(draft: Draft, request: BrokerHeartbeatRequest, image: Im
 
 
 def _report_cordon(draft: Draft, request: BrokerHeartbeatRequest, broker: BrokerImage, image: Image) -> None:
-    """Record a broker's cordon in its registration or, where the metadata.version is too low, as a marker."""
+    """Record which directories of a broker are cordoned, so that they get no new replicas.
+
+    Below the metadata.version that has a field for them, a ConfigRecord marks a broker whose directories are all
+    cordoned.
+    """
     cordoned = request.cordoned_log_dirs
     has_field = image.features.get(METADATA_FEATURE, 0) >= CORDONED_LEVEL
     if has_field and cordoned is not None:

@@ -17,17 +17,17 @@ depend on wall time (future timestamps, retention) are measured in hours."""
 
 
 def reading_of(clock_ms: int, now: Now) -> int:
-    """Return the ms by which a wall clock is ahead of the local monotonic clock. now: the time of arrival."""
+    """Return the ms by which a wall clock is ahead of the local monotonic clock. `now` is when `clock_ms` arrived."""
     return clock_ms - now.mono // 1_000_000
 
 
 def agreed(readings: Iterable[int]) -> int | None:
-    """Return the median, if more than half of the clocks agree with one another; None: there is no such
-    majority.
+    """Return the median if more than half of the clocks agree with one another, and otherwise None.
 
     Every majority contains the median, so a clock more than APART_MS from it belongs to no majority.
     """
     ordered = sorted(readings)
     half = len(ordered) // 2
+    # Each pair is the first and the last of `half + 1` consecutive readings, which is a majority.
     is_majority = any(last - first <= APART_MS for first, last in zip(ordered, ordered[half:], strict=False))
     return ordered[half] if is_majority else None

@@ -51,8 +51,9 @@ def unregister_controller(
 ) -> ControllerResult:
     """Answer an UnregisterController.
 
-    Kafka refuses it below the level that has its record, but then a controller that is gone holds up every upgrade.
-    So the registration is written again as `UNREGISTERED`, which other versions take for a restart.
+    Kafka refuses the request below the metadata.version that has UnregisterControllerRecord. But a controller that
+    is gone and still registered holds up every upgrade. Below that version, the registration is therefore written
+    again with the incarnation id `UNREGISTERED`, which other versions take for a restart.
     """
     node_id, image = request.controller_id, context.image
     if (controller := image.controllers.get(node_id)) is None:

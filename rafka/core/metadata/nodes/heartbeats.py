@@ -36,7 +36,7 @@ class Heartbeats:
         self._offsets: dict[Incarnation, int] = {}
         """The metadata offset that each broker has reached."""
         self._acls_due: dict[Incarnation, int] = {}
-        """The last change of the ACLs at each broker's last heartbeat that counted."""
+        """The metadata offset that each broker must have reached at its next heartbeat: see `follows_acls`."""
         self._clocks: dict[Incarnation, tuple[int, int]] = {}
         """Each broker's clock reading, and the controller's at that time; see `clock_majority.py`."""
         self._leave_at: dict[Incarnation, int] = {}
@@ -100,15 +100,15 @@ class Heartbeats:
         self._clocks[incarnation] = reading, own
 
     def clocks(self, own: int) -> dict[int, int]:
-        """Return the valid readings by node id.
+        """Return the valid clock readings by node id. `own` is the controller's current reading.
 
-        A jump of the controller's clock invalidates older readings: its host, and with it the monotonic
-        clock, may have been suspended.
+        A jump of the controller's clock invalidates older readings: its host, and with it the monotonic clock, may
+        have been suspended.
         """
         return {
             node_id: reading
-            for (node_id, _), (reading, then) in self._clocks.items()
-            if abs(own - then) <= APART_MS
+            for (node_id, _), (reading, own_at_the_time) in self._clocks.items()
+            if abs(own - own_at_the_time) <= APART_MS
         }
 
     def stopped(self, incarnation: Incarnation) -> None:
@@ -118,6 +118,8 @@ class Heartbeats:
     def gone(self, incarnation: Incarnation, now: MonoNs) -> None:
         """Expire the session of a broker that is known to be dead; a later heartbeat renews it."""
         if self._contacts.pop(incarnation, None) is not None:
+            # Date its last heartbeat back beyond the timeout, and put it first, because `_contacts` is in order of
+            # time.
             over = MonoNs(now - self.session_timeout_ms * 1_000_000 - 1)
             self._contacts = {incarnation: over, **self._contacts}
 
@@ -161,4 +163,5 @@ class Heartbeats:
         )
 
     def _end(self, last: MonoNs) -> int:
+        """Return when a session expires whose last heartbeat was at `last`."""
         return last + self.session_timeout_ms * 1_000_000

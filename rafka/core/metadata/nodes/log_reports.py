@@ -1,7 +1,11 @@
-"""What brokers report about their logs of partitions without a leader. Only the active controller keeps it, in memory.
+"""What brokers report about their logs of partitions without a leader. Only the active controller keeps it, in
+memory.
 
-A log does not change while its partition has no leader. A report therefore holds for as long as the leader epoch and
-the broker's incarnation do. Each heartbeat replaces its broker's reports.
+A report has the offsets and the last epoch of a log. The controller uses them to elect the replica with the most
+records (`partitions/log_comparison.py`).
+
+A log does not change while its partition has no leader. A report therefore holds for as long as the leader epoch
+and the broker's incarnation do. Each heartbeat replaces its broker's reports.
 """
 
 from __future__ import annotations

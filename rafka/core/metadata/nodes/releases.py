@@ -1,5 +1,7 @@
 """The Rafka releases that a cluster's nodes run, and the previous release, to which the cluster can still return.
 
+A release is a number: major * 10000 + minor * 100 + patch. RELEASE is the one that this node runs.
+
 The level of `rafka.release` is the oldest release that may run in the cluster. The first upgraded controller sets
 it to the release of the other nodes, and finalizing the upgrade raises it. A cluster that has never been upgraded
 has no level.
@@ -52,7 +54,10 @@ def previous_release(image: Image) -> int:
 
 
 def allows_journal(previous: int) -> bool:
-    """Whether brokers may use the journal while the cluster can go back to this release; 0: to none."""
+    """Whether brokers may use the journal, their shared write-ahead log, which releases before 0.2.0 cannot replay.
+
+    `previous` is the release that the cluster can go back to, or 0 for none.
+    """
     return not 0 < previous < RELEASE_0_2
 
 

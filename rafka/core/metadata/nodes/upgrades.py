@@ -1,6 +1,8 @@
 """DescribeUpgrade, and the update of `rafka.release` that finalizes an upgrade.
 
-The level of `rafka.release` is the oldest release that may run in the cluster; see `releases.py`.
+The level of `rafka.release` is the oldest release that may run in the cluster; see `releases.py`. Until it is
+raised, the cluster can go back to its previous release. A capability is a feature that not every release
+understands (`capabilities.py`). It is withheld if its use would make that return impossible.
 """
 
 from collections.abc import Iterator
@@ -54,6 +56,7 @@ def _is_stored(capability: Capability) -> bool:
 
 
 def _obstacles(image: Image, previous: int) -> Iterator[str]:
+    """Yield what is in use that the previous release does not understand, each with the way to remove it."""
     for capability in CAPABILITIES:
         if capability.release > previous and capability.is_used(image):
             yield f"{capability.subject} are in use: {capability.undo or _RESTORE}"

@@ -45,13 +45,25 @@ def heal(draft: Draft, away: Collection[int]) -> bool:
     away = [node_id for node_id in away if brokers[node_id].rack not in offline_racks]
     has_more = False
     for topic, partition in draft.partitions():
-        lasting = [node_id for node_id in partition.replicas if node_id not in partition.removing_replicas]
-        gone = [node_id for node_id in lasting if node_id in away or node_id not in brokers]
-        if not gone or partition.leader == NO_LEADER or not all_brokers_can_host(topic.name, draft.image):
+        remaining_replicas = [
+            node_id for node_id in partition.replicas if node_id not in partition.removing_replicas
+        ]
+        dead_replicas = [
+            node_id for node_id in remaining_replicas if node_id in away or node_id not in brokers
+        ]
+        if (
+            not dead_replicas
+            or partition.leader == NO_LEADER
+            or not all_brokers_can_host(topic.name, draft.image)
+        ):
             continue
-        target = targets.instead(lasting, gone)
+        target = targets.instead(remaining_replicas, dead_replicas)
         has_more = has_more or target is None
-        if target is not None and target != tuple(lasting) and draft.spans_racks(topic, target, len(target)):
+        if (
+            target is not None
+            and target != tuple(remaining_replicas)
+            and draft.spans_racks(topic, target, len(target))
+        ):
             move(draft, topic, partition, target)
     return has_more
 
@@ -108,7 +120,11 @@ class _ReplacementTargets:
         return tuple(target)
 
     def _best(self, free: list[int], others: list[int]) -> int:
-        """Choose the broker in `free` for a new replica. `others` has the partition's remaining replicas."""
+        """Choose the broker in `free` for a new replica: one in an unused rack, then the one with the fewest
+        replicas.
+
+        `others` has the partition's remaining replicas.
+        """
         racks = [self._racks.get(candidate) for candidate in others]
         return min(
             free, key=lambda candidate: (self._racks[candidate] in racks, self._held[candidate], candidate)

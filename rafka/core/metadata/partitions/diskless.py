@@ -22,6 +22,8 @@ def placed(
     """
 
     def directory_of(node_id: int) -> Uuid:
+        # A broker keeps its assigned directory while it can lead from it. A replica whose directory is LOST stays
+        # marked so. Otherwise the broker gets the directory of a new replica.
         if node_id in directories:
             return directories[node_id]
         assigned = partition.directory_of(node_id) if node_id in partition.replicas else None
@@ -35,11 +37,13 @@ def placed(
         for broker_id in sorted(draft.image.brokers)
         if draft.may_lead_from(broker_id, directory_of(broker_id))
     )
+    # Prefer brokers that are not cordoned, and among them those in preferred.leader.rack.
     candidates = (
         tuple(broker_id for broker_id in candidates if not draft.image.is_cordoned(broker_id)) or candidates
     )
     candidates = draft.in_leader_rack(topic, candidates) or candidates
     if not candidates:
         return NO_LEADER, directory_of(wanted)
+    # A hash spreads the partitions over the candidates.
     chosen = candidates[crc32(topic.topic_id + partition.index.to_bytes(4)) % len(candidates)]
     return chosen, directory_of(chosen)

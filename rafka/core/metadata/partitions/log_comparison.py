@@ -32,8 +32,9 @@ from rafka.core.types import MonoNs
 
 
 def demote_shortened(draft: Draft, request: BrokerHeartbeatRequest) -> None:
-    """Take a broker's shortened replicas out of the ELR, or unfencing the broker would elect them without a
-    comparison.
+    """Take a broker's shortened replicas out of the ELR.
+
+    Otherwise unfencing the broker would elect them without a comparison.
     """
     for topic, partition, reported in _reported(draft, request):
         if reported.is_shortened and request.broker_id in partition.elr:
@@ -100,8 +101,8 @@ def _awaits_others(
         return False
     is_early = now < max(map(reports.heard_since, logs)) + context.settings.broker_heartbeat_interval_ms * MS
     is_running = any(sessions.is_alive((broker.node_id, broker.epoch), now) for broker in missing)
-    first = min(reports.reported_since(*report) for report in logs.items())
-    return (is_early or is_running) and now < first + sessions.session_timeout_ms * MS
+    first_report_at = min(reports.reported_since(*report) for report in logs.items())
+    return (is_early or is_running) and now < first_report_at + sessions.session_timeout_ms * MS
 
 
 def elect_by_logs(
@@ -116,11 +117,16 @@ def elect_by_logs(
         candidates = ()  # any other replica may have more
     readable = {node_id: log for node_id, log in logs.items() if log.end_offset != UNREADABLE}
     electable = [node_id for node_id in readable if draft.may_lead(node_id, partition)]
+    # A candidate whose log was synced has every committed record, so no other report is needed.
     is_clean = any(node_id in candidates and logs[node_id].is_synced for node_id in electable)
+    # Otherwise wait until every candidate has reported, or every replica if there is no candidate.
     if not (is_clean or is_forced or all(node_id in logs for node_id in candidates or partition.replicas)):
         return False
+    # The logs of all candidates are corrupt.
     if not is_forced and candidates and not any(node_id in readable for node_id in candidates):
         return False
+    # After waiting for all reports, a longer log counts even if its broker cannot lead now. The election then waits
+    # for it.
     compared = electable if is_clean or is_forced else list(readable)
     # Another replica's later epoch may be a branch that was never committed. It is only better than nothing.
     preferred = [node_id for node_id in compared if node_id in candidates and logs[node_id].end_offset > 0]
