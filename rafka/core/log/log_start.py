@@ -193,9 +193,10 @@ def drop_segments(log: LogState, now: Now) -> None:
         if log.transactions is not None:
             log.transactions.aborted.advance(log.end_of(log.segments[count - 1]))
         del log.segments[:count]
-        # The journal counts on the sync of a whole segment: recovery stops at a hole, even among deleted batches.
-        is_whole = log.journal is not None and bool(log.segments)
-        log.mark_synced(log.segments[0].base_offset if is_whole else log.log_start_offset)
+        # Deleted records count as synced. With the journal (the shared write-ahead log) that holds only for whole
+        # segments: after a crash, recovery stops at a hole in a segment, even among its deleted batches.
+        only_whole_segments = log.journal is not None and bool(log.segments)
+        log.mark_synced(log.segments[0].base_offset if only_whole_segments else log.log_start_offset)
     _drop_snapshots(log)
 
 

@@ -92,11 +92,8 @@ def bytes_left(segments: Sequence[Segment], offset: int, config: LogConfig) -> i
         return 0
     if offset >= segments[-1].base_offset:  # the active segment fills up first
         return config.retention_bytes + max(0, config.segment_bytes - segments[-1].size_bytes)
-    return max(
-        0,
-        config.retention_bytes
-        - sum(segment.size_bytes for segment in segments if segment.base_offset > offset),
-    )
+    later_bytes = sum(segment.size_bytes for segment in segments if segment.base_offset > offset)
+    return max(0, config.retention_bytes - later_bytes)
 
 
 def last_append_ms(log: LogState) -> int:

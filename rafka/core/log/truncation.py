@@ -151,7 +151,8 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
         log.active.mark_unsaved()
         log.active.truncate(position, end, chain)
         log.active.link(end)
-        log.active.checked |= 1 << len(log.active.link_positions) - 1  # the lookup has checked it
+        # `checked` has one bit for the range before each link. The lookup has checked the last range.
+        log.active.checked |= 1 << (len(log.active.link_positions) - 1)
     log.rewind(end)
     log.mark_written()
     if not kept_count:  # under flush=os the next segment would wait for the sync of one that is gone
@@ -223,9 +224,8 @@ def _read_producers(log: LogState, end: int, idle: dict[int, ProducerStateEntry]
     }
     if log.transactions is not None and log.active is not None:
         for producer in log.transactions.open:
-            if (
-                log.producers.epoch_of(producer) < 0
-            ):  # a snapshot has the transactions of known producers only
+            # A snapshot has the transactions of known producers only.
+            if log.producers.epoch_of(producer) < 0:
                 unknown.setdefault(producer, log.active.modified_ms)
     rebuilt = yield from search_producers(log, unknown)
     log.producers.load(log.producers.states() | idle | rebuilt)

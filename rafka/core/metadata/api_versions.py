@@ -54,7 +54,8 @@ def api_versions(request: ApiVersionsRequest, context: ControllerContext) -> Con
     levels = dict(context.image.features)
     if level := level_of_quorum(context.voters):
         levels[KRAFT_FEATURE] = level
-    if context.image.carried:  # a new broker has none, and starts without the import
+    # The release level is among the `carried` records. A new broker has none, and starts faster without the import.
+    if context.image.carried:
         from rafka.core.metadata.nodes.releases import release_level
 
         if level := release_level(context.image):

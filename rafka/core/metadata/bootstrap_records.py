@@ -138,7 +138,8 @@ def _registration(
         features=[
             BrokerFeature(name=name, min_supported_version=low, max_supported_version=high)
             for name, (low, high) in registered_features(settings).items()
-            if name != RELEASE_FEATURE  # only other nodes ask, and a node registers anew to join them
+            # Only other nodes read the release, and a standalone node registers anew when it joins them.
+            if name != RELEASE_FEATURE
             and (name not in COORDINATOR_LEVELS or name in image.features or _may_upgrade(settings))
         ],
         rack=settings.broker_rack,

@@ -271,9 +271,11 @@ BY_API: Final = {name: capability for capability in CAPABILITIES for name in cap
 def node_without(capability: Capability, image: Image) -> int | None:
     """Return another registered node that lacks a capability, or None."""
     controllers = image.controllers
-    if capability.feature == STORE_FEATURE:  # a restarted node is ready before its controller has registered
+    if capability.feature == STORE_FEATURE:
+        # For a node with both roles, only its broker counts: after a restart it is ready before its controller
+        # has registered again.
         controllers = {
-            node_id: capability for node_id, capability in controllers.items() if node_id not in image.brokers
+            node_id: controller for node_id, controller in controllers.items() if node_id not in image.brokers
         }
     for nodes in (image.brokers, controllers):
         for node_id in nodes:
@@ -332,7 +334,7 @@ def forwarding_refusal(request: Requested, image: Image, leader_id: int) -> Refu
     if leader is None or leader_id == image.node_id:
         return None
     is_for_tenant = any(
-        capability.resource_type == TENANT for capability in getattr(request.body, "resources", ())
+        resource.resource_type == TENANT for resource in getattr(request.body, "resources", ())
     )
     needed = TENANTS if is_for_tenant else BY_API.get(APIS[request.api_key].name)
     return None if needed is None or needed.is_in(leader.features) else needed.refusal(leader_id)

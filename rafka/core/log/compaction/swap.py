@@ -134,10 +134,8 @@ def _clear(log: LogState, old: Sequence[Segment]) -> Script[None]:
         ensure((yield Rename(segment.file, deleted)))
         renamed.append(deleted)
         for suffix in _SUFFIXES[1:]:
-            if suffix != ".snapshot" or segment.base_offset not in (
-                old[0].base_offset,
-                log.points.snapshot[0],
-            ):
+            keeps_snapshot = segment.base_offset in (old[0].base_offset, log.points.snapshot[0])
+            if suffix != ".snapshot" or not keeps_snapshot:
                 ensure((yield Unlink(log.file(segment.base_offset, suffix))))
     file_deletion.delete_later(log, renamed)
 

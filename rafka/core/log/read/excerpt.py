@@ -127,10 +127,8 @@ class _Chunker:
     def take(self, header: Header, batch: memoryview) -> None:
         if header.base_offset < self.next_offset or header.leader_epoch < self._epoch:  # no CRC covers these
             raise CorruptRecord(self.position + self._size_bytes, "a batch is out of order")
-        if (
-            self._size_bytes > self._chunked
-            and self._size_bytes + len(batch) - self._chunked > self.chunk_bytes
-        ):
+        open_chunk_bytes = self._size_bytes - self._chunked
+        if open_chunk_bytes > 0 and open_chunk_bytes + len(batch) > self.chunk_bytes:
             self._end_chunk()
         if not self._size_bytes:
             self._first_ms = header.max_timestamp

@@ -140,9 +140,9 @@ def _refusal(resource: DescribeConfigsResource, context: ControllerContext) -> R
             return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         case 4:  # BROKER
             return refusal_of_broker(name, context)
-        case 16:
+        case 16:  # CLIENT_METRICS
             return None if name else _bad("Client metrics subscription name must not be empty")
-        case 32:
+        case 32:  # GROUP
             return None if name else _bad("Group name must not be empty")
         case 126:  # TENANT
             return None if not name or name in context.image.tenant_configs else unknown_tenant(name)

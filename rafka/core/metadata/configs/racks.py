@@ -63,10 +63,8 @@ def with_racks(
     )
     for topic, needed in _raised(needs, image):
         for partition in topic.partitions:
-            for leaving in (
-                partition.adding_replicas,
-                partition.removing_replicas,
-            ):  # a move may be cancelled, or end
+            # A reassignment may be cancelled or may complete, and both outcomes need enough racks.
+            for leaving in (partition.adding_replicas, partition.removing_replicas):
                 replicas = [node for node in partition.replicas if node not in leaving]
                 if not spans(replicas, needed, len(replicas), image):
                     message = f"{topic.name}-{partition.index}: {_too_few(replicas, needed, image)}"

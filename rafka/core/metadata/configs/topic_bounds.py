@@ -37,7 +37,8 @@ def topic_bounds(topic: str, image: Image) -> list[TopicBound]:
     tenant = image.tenants.find(prefix_of(topic))
     if tenant is None:
         return bounds
-    if _STORAGE_LIMIT in tenant.limits:  # files that wait for their deletion are not counted
+    # The storage limit does not count files that wait for their deletion, so it implies a ceiling on their delay.
+    if _STORAGE_LIMIT in tenant.limits:
         source = f"{_STORAGE_LIMIT} of tenant '{tenant.name}'"
         implied = TopicBound(_DELETE_DELAY, topic_defaults(layers)[_DELETE_DELAY][0], True, source)
         bounds = overridden([implied], bounds)

@@ -80,7 +80,8 @@ def leader_records(image: Image, *, is_upgrading: bool, created_by: int) -> list
         oldest = min(oldest, created_by)  # a lone broker's registration names no release
     elif oldest >= RELEASE_0_2:
         return []  # only finalizing closes the way back to 0.1.0
-    return [release_record(oldest)] if level != oldest < RELEASE else []
+    needs_record = oldest < RELEASE and oldest != level
+    return [release_record(oldest)] if needs_record else []
 
 
 def _oldest(image: Image, *, with_own_broker: bool) -> int:

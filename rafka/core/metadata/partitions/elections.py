@@ -142,13 +142,15 @@ def _elect_where(draft: Draft, election: ElectionType) -> bool:
     for topic, partition in draft.partitions():
         if len(draft.records) >= AT_ONCE:
             return True
-        wants = (
-            partition.leader != draft.preferred_leaders(topic, partition.replicas)[0]
-            if election is ElectionType.PREFERRED
-            else partition.leader == NO_LEADER
-            and draft.allows_unclean(topic)
-            and not draft.compares_logs(partition)
-        )
-        if wants:
+        if election is ElectionType.PREFERRED:
+            needs_election = partition.leader != draft.preferred_leaders(topic, partition.replicas)[0]
+        else:
+            # If the replicas' logs are compared, that comparison elects the leader (`log_comparison.py`).
+            needs_election = (
+                partition.leader == NO_LEADER
+                and draft.allows_unclean(topic)
+                and not draft.compares_logs(partition)
+            )
+        if needs_election:
             PartitionChange(draft, topic, partition, election).decide()
     return False
