@@ -159,7 +159,10 @@ def _open(path: str, settings: Settings, notes: LogOutput) -> DataDir:
 
 
 def _identity(directory: DataDir, settings: Settings, notes: LogOutput) -> NodeIdentity:
-    """Return the node's identity, after marking the directory for a journal if it may have one."""
+    """Return the node's identity, after marking the directory for a journal if it may have one.
+
+    The journal is the write-ahead log that all partitions share. It stays off while an upgrade can still be undone.
+    """
     is_upgrading = directory.is_upgrading()
     allows_journal = settings.has_journal and not is_upgrading
     try:
@@ -184,11 +187,14 @@ def _prepare(directory: DataDir, settings: Settings, notes: LogOutput) -> None:
     """Do the work between locking the data directory and the node's first turn."""
     for listener in settings.listeners:
         client_auth = settings.of_listener(listener.name, "ssl.client.auth") or ""
-        is_open = listener.protocol == "PLAINTEXT" or (
+        is_unauthenticated = listener.protocol == "PLAINTEXT" or (
             listener.protocol == "SSL" and client_auth.lower() != "required"
         )
-        if is_open and not (listener.host in ("localhost", "::1") or listener.host.startswith("127.")):
+        if is_unauthenticated and not (
+            listener.host in ("localhost", "::1") or listener.host.startswith("127.")
+        ):
             notes(Note("warning", "no authentication", {"listener": listener.name, "why": UNAUTHENTICATED}))
+    # Reserve disk space that can be released when the disk is full.
     set_aside(directory.path)
     if is_full(directory.path):
         notes(Note("warning", "the disk is full", {"hint": "free some space, or delete topics or records"}))
@@ -279,7 +285,7 @@ def _drive(
 def _with_metrics(
     machine: Machine, server: Server[KafkaProtocol], driver: Driver, driver_name: str
 ) -> Machine:
-    """Wrap a broker's machine in the metrics server, if one is configured. server: the broker's Kafka server."""
+    """Wrap a broker's machine in the metrics server, if one is configured. `server` is the broker's Kafka server."""
     node = server.node
     assert isinstance(node, Node)
     address = _metrics_address(node.settings)
@@ -482,7 +488,7 @@ def _check_codecs() -> None:
 
 
 def _check_cordon(settings: Settings, data_dir: str) -> None:
-    """Raise ConfigError if a cordoned path is not the data directory. data_dir: its absolute path."""
+    """Raise ConfigError if a cordoned path is not the data directory, whose absolute path is `data_dir`."""
     text = settings.given.get(CORDONED, "")
     problem = wrong_with_cordon(text, (data_dir,))
     if problem is not None:

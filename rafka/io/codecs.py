@@ -85,7 +85,7 @@ class MeasuredCodecs(Compression):
         return self._measured_pieces(codec, data, limit, topic)
 
     def _measured_pieces(self, codec: int, data: Buffer, limit: int, topic: str) -> Iterator[bytes]:
-        """The compressed size is counted with the first piece."""
+        """Decompress in pieces, and count each. The compressed size is counted with the first piece."""
         packed_bytes = len(data)
         for piece, cpu_ns in _timed(super().decompress_pieces(codec, data, limit, topic)):
             self._account(topic, codec, DECOMPRESS).add(cpu_ns, len(piece), packed_bytes)
@@ -93,6 +93,7 @@ class MeasuredCodecs(Compression):
             yield piece
 
     def _account(self, topic: str, codec: int, operation: str) -> CodecCounters:
+        """Return the counters for a topic, a codec and an operation. Topics beyond the limit share those of OTHER."""
         if topic not in self._topics:
             if len(self._topics) > self._topics_max:
                 topic = OTHER

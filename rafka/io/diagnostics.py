@@ -1,7 +1,8 @@
-"""A local socket at which a node tells `rafka bundle` its settings, its last log lines and its threads' stacks.
+"""A local socket at which a node reports its settings, its last log lines and its threads' stacks.
 
-A thread answers, so a node that hangs still does. The socket is in Linux's abstract namespace, named after the data
-directory, and leaves no file. It reads nothing, and answers only the node's own user and root.
+The command `rafka bundle` reads them, to collect diagnostics. A thread answers, so a node that hangs still does.
+The socket is in Linux's abstract namespace, named after the data directory, and leaves no file. It reads nothing,
+and answers only the node's own user and root.
 """
 
 import json
@@ -19,6 +20,7 @@ from rafka.io.log_output import LAST_LINES
 TIMEOUT_S = 2.0
 ANSWER_BYTES_MAX = 8 << 20
 _CREDENTIALS = struct.Struct("iII")
+"""The answer to SO_PEERCRED: the peer's process id, user id and group id."""
 
 
 @contextmanager

@@ -112,6 +112,7 @@ class NonblockingWriter:
         self._held_bytes = 0
         self._dropped = 0
         self._is_waiting = False
+        """Whether the writer thread is running."""
         self._thread: threading.Thread | None = None
         """The most recent writer thread."""
 

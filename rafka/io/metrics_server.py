@@ -1,14 +1,18 @@
 """The metrics server: wraps a broker's machine and serves its pages on a separate HTTP listener.
 
-It is the outermost machine, outside the flight recorder. Its own events never reach the broker and all others pass
-through, so scraping changes neither behaviour nor recordings. It also reads the clock at the end of a turn, which
-gives the duration of the requests answered in that turn. Scrapes are rendered one at a time, a large one over
-several turns.
+A machine is the broker's logic without I/O: in each turn of the event loop it takes events and returns effects.
+This wrapper is outside the flight recorder, which records a machine's input for a replay. Its own events never
+reach the broker and all others pass through, so scraping changes neither behaviour nor recordings. It also reads
+the clock at the end of a turn, which gives the duration of the requests answered in that turn. Scrapes are rendered
+one at a time, a large one over several turns.
 
 Limits:
+
 - Connections beyond `CONNECTIONS_MAX` are closed at once.
-- A connection is closed if a request takes more than `REQUEST_NS` to arrive in full, or after `IDLE_NS` without one.
-- `rafka.net.http` limits sizes. A client that does not read its response is not read from (`core/effects.py`, law 7).
+- A connection is closed if a request takes more than `REQUEST_NS` to arrive in full, or after `IDLE_NS` without
+  one.
+- `rafka.net.http` limits sizes. The driver does not read from a client that does not read its response.
+
 If the listener cannot be opened, an error is logged and the broker runs without it.
 """
 
@@ -34,7 +38,7 @@ CONNECTIONS_MAX = 32
 REQUEST_NS = 10_000_000_000
 IDLE_NS = 120_000_000_000
 LISTEN_TOKEN = Token(-1)
-"""A node's own tokens are positive."""
+"""The token that identifies the answer to this server's Listen. A node's own tokens are positive."""
 _CONNECTION_EVENTS = (Connected, Disconnected, Listening, Failed)
 
 
@@ -103,6 +107,7 @@ class MetricsServer:
     def drain(self) -> list[Effect]:
         """End the turn: record request durations and return the effects."""
         effects = self._machine.drain()
+        # `left` has the requests whose responses leave in this turn.
         if self._protocol.left:
             self._protocol.settle(MonoNs(self._clock()))
         if self._effects:
@@ -181,6 +186,7 @@ class MetricsServer:
         return answer
 
     def _render(self, now: Now) -> None:
+        """Continue the pending pages for up to SWEEP_NS of estimated CPU time, and send those that are finished."""
         spent_ns = 0
         while self._renderings and spent_ns < SWEEP_NS:
             conn = next(iter(self._renderings))

@@ -1,4 +1,7 @@
-"""Adds listeners for Rafka's native protocol to a node's settings, for `rafka run` and test brokers."""
+"""Adds listeners for Rafka's native protocol to a node's settings, for `rafka run` and test brokers.
+
+The native protocol is a text protocol in the style of IMAP, which is served over TCP or WebSockets.
+"""
 
 from collections.abc import Mapping
 from typing import Final
@@ -12,6 +15,7 @@ from rafka.core.errors import ConfigError
 NATIVE: Final = "NATIVE"
 WEBSOCKET: Final = "WEBSOCKET"
 _KINDS: Final = {NATIVE: NATIVE_LISTENERS, WEBSOCKET: WEBSOCKET_LISTENERS}
+"""By the name of the new listener: the setting that lists the listeners of that kind."""
 _PROTOCOL_MAP: Final = "listener.security.protocol.map"
 
 
@@ -38,6 +42,7 @@ def with_native(base: Settings, addresses: Mapping[str, tuple[str | None, int]])
             raise ConfigError(
                 "listeners", settings["listeners"], f"has {name} already", "leave the option out"
             )
+        # The entries to append to comma-separated settings. An empty one is skipped.
         added = {
             "listeners": _listener(name, template.host if host is None else host, port),
             "advertised.listeners": advertised and _listener(name, advertised.host, port),
@@ -48,6 +53,7 @@ def with_native(base: Settings, addresses: Mapping[str, tuple[str | None, int]])
         settings |= {
             key: f"{settings.get(key, '')},{text}".lstrip(",") for key, text in added.items() if text
         }
+        # Copy the template's per-listener settings, such as its key store, unless the new listener has its own.
         overrides = {
             key.removeprefix(prefix): text for key, text in settings.items() if key.startswith(prefix)
         }

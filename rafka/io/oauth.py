@@ -1,7 +1,10 @@
-"""Fetches the issuers' public keys and this node's own bearer tokens, and hands them to the machine as events.
+"""Fetches the OAuth issuers' public keys and this node's own bearer tokens, for SASL/OAUTHBEARER.
 
-Each fetch runs in a thread, so a slow issuer delays no turn. After a failure the last result stays in use, and the
-fetch is repeated with a growing delay. The wrapper is outside the flight recorder, which records the events.
+The broker's logic does no I/O, so a wrapper around it hands over the results as events. The wrapper is outside the
+flight recorder, which therefore records them for a replay.
+
+Each fetch runs in a thread, so a slow issuer never delays the event loop. After a failure the last result stays in
+use, and the fetch is repeated with a growing delay.
 """
 
 import json

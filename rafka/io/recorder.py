@@ -1,9 +1,10 @@
-"""The flight recorder: wraps a machine and records all of its input, so that a run can be replayed exactly.
+"""The flight recorder: records all input of a broker's logic, so that a run can be replayed exactly.
 
-The core is pure, so a replay needs only the events, the time and the random draws. Each effect is stored as a
-checksum. `rafka.core.recording.format` defines the format. Entries are buffered, and written at the end of a turn
-when the buffer is full or `FLUSH_NS` old, or when the machine raises or stops. A killed process loses the buffer.
-Nothing is synced: the page cache outlives the process, and a power loss only shortens the recording.
+That logic is a machine, an object without I/O. In each turn of the event loop it takes events and returns effects.
+A replay therefore needs only the events, the time and the random draws. Each effect is stored as a checksum.
+`rafka.core.recording.format` defines the format. Entries are buffered, and written at the end of a turn when the
+buffer is full or `FLUSH_NS` old, or when the machine raises or stops. A killed process loses the buffer. Nothing is
+synced: the page cache outlives the process, and a power loss only shortens the recording.
 
 At most `bytes_max` are kept. A segment is an eighth of that, and the oldest are deleted. A new segment begins with
 a snapshot of the machine (the "frozen" machine), so it can be replayed without earlier ones. A machine cannot be
@@ -138,6 +139,7 @@ class FlightRecorder:
         self._is_paused = False
         self._detector: SecretDetector | None = None
         self._has_segment = True
+        """False between the deletion of the plain segments and the first encrypted one."""
         files.begin(1, header_bytes(header), OVERRUN * files.segment_bytes)
         self._writer = SegmentWriter(files)
 
@@ -173,6 +175,7 @@ class FlightRecorder:
             raise
 
     def _other(self, event: Event) -> None:
+        """Record an event other than Received."""
         if not self._is_on:  # lent buffers are no longer tracked
             return
         code = ANSWERS.get(event.__class__)
@@ -190,6 +193,7 @@ class FlightRecorder:
             self._write(event_bytes(event))
         if self._tell() >= self._limit:  # a turn may have many large Filled or Loaded events
             self._flush()
+            # No buffer position is -1, so this turn does not count as one without input.
             self._quiet_at = -1
 
     def tick(self, now: Now) -> None:
@@ -213,6 +217,7 @@ class FlightRecorder:
         if not self._is_on:
             return effects
         special_effects: list[Effect] = []
+        # A turn without input and effects does not start the timer of a flush.
         is_quiet = not effects and self._tell() == self._quiet_at
         checksums = digests(effects, special_effects)
         count = len(checksums)

@@ -87,7 +87,7 @@ class SegmentFiles:
         return {name: os.path.getsize(os.path.join(self.directory, name)) for name in names}
 
     def begin(self, segment: int, head: bytes, need: int) -> None:
-        """Begin the next segment, and make room for `need` bytes."""
+        """Begin the next segment with the header `head`, and make room for `need` bytes."""
         self._end_segment()
         if need > self.bytes_max:
             raise OSError(errno.EFBIG, f"--record-bytes {self.bytes_max} are too few: a segment needs {need}")
@@ -126,8 +126,9 @@ class SegmentFiles:
                 os.unlink(os.path.join(self.directory, name))
 
     def _make_room(self, room: int, *, keeps: bool = False) -> None:
-        """Delete the oldest segments until `room` bytes are free. With `keeps`, the last of them is kept for
-        overwriting.
+        """Delete the oldest segments until `room` bytes are free.
+
+        With `keeps`, the last of them becomes the spare file, which the next segment overwrites.
         """
         while self._sizes and sum(self._sizes.values()) > self.bytes_max - room:
             oldest = next(iter(self._sizes))

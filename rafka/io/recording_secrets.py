@@ -1,4 +1,8 @@
-"""Decides when a flight recording must be encrypted, and provides its key."""
+"""Decides when a flight recording must be encrypted, and provides its key.
+
+A flight recording holds all input of a broker, so that its run can be replayed (`recorder.py`). That input may
+include passwords and keys.
+"""
 
 import contextlib
 import os
@@ -25,6 +29,7 @@ SECRET_APIS = tuple(
         "ExpireDelegationToken",
     )
 )
+"""The APIs whose requests carry secrets."""
 
 
 def replayed_secrets(settings: Settings) -> dict[str, str]:
@@ -92,6 +97,7 @@ class SecretDetector:
     def has_found(self) -> bool:
         """Whether a request or the metadata has brought a secret."""
         receipts = self._services["receipts"]
+        # The protocol has a meter for each API that it has received.
         if (receipts and receipts.has_secret) or any(key in self._protocol.meters for key in SECRET_APIS):
             return True
         previous_offset = self._offset

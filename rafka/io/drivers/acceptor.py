@@ -18,6 +18,7 @@ from rafka.observe.tally import Tally
 ACCEPT_PAUSE_NS = 100_000_000
 """How long accepting pauses after descriptors have run out."""
 ACCEPTS_A_TURN = 64
+"""The most connections that one turn of the event loop accepts from a listener."""
 
 
 class Acceptor:
@@ -85,6 +86,7 @@ class Acceptor:
                         self._pause(os.strerror(error.errno), now)
                         return
                     continue  # the peer gave up before the accept
+                # Some descriptors stay free, because importing a module later needs one.
                 if not self._has_room() or is_kept_for_imports(sock.fileno()):
                     sock.close()
                     self._tally.turned_away += 1

@@ -1,7 +1,8 @@
-"""The two interfaces of a driver, which performs a machine's effects on real sockets and files.
+"""The two interfaces of a driver, the event loop that performs a broker's I/O.
 
-`Driver` is what a broker runs. `Poller` is what the engine (`engine.py`), which all drivers share, uses to wait for
-sockets.
+The broker's logic is a machine: an object without I/O that takes events and returns effects, once in each turn of
+the loop. `Driver` is what a broker runs. `Poller` is what the engine (`engine.py`), which all drivers share, uses
+to wait for sockets.
 """
 
 import socket
@@ -40,7 +41,7 @@ class Poller(Background, Protocol):
         """Begin to report `conn` through `Engine.readable`."""
 
     def rearm(self, conn: SocketConnection, *, is_drained: bool) -> None:
-        """Report `conn` again when it is readable. is_drained: the last receive emptied the socket."""
+        """Report `conn` again when it is readable. `is_drained` says that the last receive emptied the socket."""
 
     def await_room(self, conn: SocketConnection) -> None:
         """Report `conn` through `Engine.writable` once its socket takes bytes again."""

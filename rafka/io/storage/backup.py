@@ -1,17 +1,17 @@
 """Recognises a data directory that was restored from a copy.
 
-The node then skips the numbers that the original may have handed out after the copy was made. It learns of the copy
-from a marker file, which this module creates.
+The node then skips the ids and epochs that the original may have handed out after the copy was made. It learns of
+the copy from a marker file, which this module creates.
 
-The lock file holds a "stamp" of two lines that no copying tool can keep true. The directory is a copy if neither
-is:
+The lock file holds a "stamp" of two lines, with file attributes that no copying tool can preserve. The directory is
+a copy if neither line matches the files any more:
 
     the status-change time of meta.properties     a change of owner or mode alters it too
     the inode and birth time of `.started`        that empty file is created anew at each start, so a backup that
                                                   is written over the old files names an earlier one
 
 Without birth times, as on some network file systems, the first line decides. A rolled-back snapshot of the file
-system keeps both lines true: there the operator must create the marker.
+system matches both lines: there the operator must create the marker.
 """
 
 import contextlib
@@ -23,6 +23,7 @@ from rafka.core.node.quorum.restored_copy import RESTORED
 
 STARTED = ".started"
 LINE_BYTES = 21
+"""The size of one number in the stamp: 20 digits and a separator. The first line has one, and the second two."""
 STAMP_BYTES = 3 * LINE_BYTES
 AT_FDCWD, STATX_BTIME = -100, 0x800
 _STATX = Struct("=I28xQ40xqI164x")
@@ -30,8 +31,9 @@ _STATX = Struct("=I28xQ40xqI164x")
 
 
 def mark_if_copied(path: str, meta: str, lock: int) -> None:
-    """Create the marker if the directory is a copy. `meta` is the path of meta.properties, `lock` the open lock
-    file.
+    """Create the marker if the directory is a copy, and renew the stamp.
+
+    `meta` is the path of meta.properties, and `lock` is the descriptor of the lock file.
     """
     started = f"{path}/{STARTED}"
     with contextlib.suppress(OSError):  # on a full disk the old stamp stays for the next start

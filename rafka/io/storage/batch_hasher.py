@@ -1,5 +1,6 @@
-"""Performs the `HashBatches` effect in a thread. Reading and SHA-256 release the GIL, so the event loop keeps
-running.
+"""Reads and hashes record batches in a thread, for the Merkle trees behind receipts (the `HashBatches` effect).
+
+Reading and SHA-256 release the GIL, so the event loop keeps running.
 """
 
 from collections.abc import Callable

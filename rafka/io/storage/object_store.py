@@ -1,8 +1,9 @@
-"""Performs a machine's object store requests (PutObject, GetObject and so on) in threads, for either driver.
+"""Performs a broker's object store requests (PutObject, GetObject and so on) in threads.
 
-This wrapper is outside the flight recorder, so the recorder sees the answers as input. Each kind of request has its
-own threads, so uploads never delay reads. A thread holds only a few chunks of an upload in memory. The threads end
-with the process: a machine must tolerate that a stop abandons a request (`core/effects.py`, law 10).
+The broker's logic is a machine, which returns its requests as effects and gets the answers as events.
+`StoreThreads` wraps it outside the flight recorder, so the answers are recorded as input. Each kind of request has
+its own threads, so uploads never delay reads. A thread holds only a few chunks of an upload in memory. The threads
+end with the process: a machine must tolerate that a stop abandons a request (`core/effects.py`, law 10).
 """
 
 from collections import deque
@@ -130,7 +131,7 @@ def _size(effect: PutObject) -> int:
 
 
 def _put(store: ObjectStore, effect: PutObject, data_dir: str) -> None:
-    unread: list[StoreRequestError] = []  # kept here, because a library wraps what an iterator raises
+    source_errors: list[StoreRequestError] = []  # kept here, because a library wraps what an iterator raises
 
     def chunks() -> Iterator[bytes]:
         for piece in effect.pieces:
@@ -143,14 +144,14 @@ def _put(store: ObjectStore, effect: PutObject, data_dir: str) -> None:
                 else:
                     yield bytes(piece)
             except (OSError, EOFError, StoreRequestError) as error:
-                unread.append(StoreRequestError(StoreFailure.SOURCE, str(error)))
-                raise unread[0] from error
+                source_errors.append(StoreRequestError(StoreFailure.SOURCE, str(error)))
+                raise source_errors[0] from error
 
     try:
         store.put(effect.name, chunks(), _size(effect), is_exclusive=effect.is_exclusive)
     finally:
-        if unread:
-            raise unread[0]
+        if source_errors:
+            raise source_errors[0]
 
 
 def _bytes_of(piece: ObjectSlice, store: ObjectStore) -> bytes:

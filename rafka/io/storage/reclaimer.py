@@ -16,7 +16,7 @@ from rafka.io.limits import are_descriptors_scarce
 
 _HOLD: int = getattr(os, "O_PATH", os.O_RDONLY) | getattr(os, "O_NOFOLLOW", 0)
 FILES_AT_ONCE = 16
-"""The thread ends after these, so a busy loop does not find hundreds of results in one turn."""
+"""The most files that one thread closes, so that a busy event loop does not get hundreds of results in one turn."""
 LoopCall = Callable[[], None]
 
 
@@ -41,13 +41,12 @@ class Reclaimer:
         self._soon = soon
         self._waiting: deque[tuple[int, LoopCall]] = deque()
         self._closing = 0
+        """The number of files that were given to the thread, and whose calls have not run yet."""
         self._thread: Thread | None = None
         self._has_ended = False
 
     def release(self, fd: int, then: LoopCall, *, is_urgent: bool) -> None:
-        """Close a descriptor from `hold`, and then call `then` on the event loop. An urgent one goes before the
-        others.
-        """
+        """Close a descriptor from `hold`, and then call `then` on the event loop. An urgent one is closed first."""
         (self._waiting.appendleft if is_urgent else self._waiting.append)((fd, then))
         self._start()
 

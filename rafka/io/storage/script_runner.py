@@ -18,6 +18,7 @@ from rafka.observe.tally import Tally
 
 T = TypeVar("T")
 ASKED = Token(1)
+"""The token of every effect. A token matches an answer to its effect, and only one is outstanding here."""
 
 
 class ReadOnlyRunner:
@@ -76,6 +77,7 @@ class _Synchronous:
         try:
             os.fsync(operation.fd)
         except OSError as error:
+            # As in a system call, a negative result is an error number. 5 is EIO.
             operation.finish(-(error.errno or 5))
         else:
             operation.finish(0)

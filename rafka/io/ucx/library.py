@@ -113,6 +113,7 @@ class UcxContext:
         self.layout = " ".join([library.ucp_get_version_string().decode(), *map("=".join, sorted(sizes))])
         """UCX's version and the sizes of its queues in shared memory. Two nodes must have the same layout."""
         self.handle = c_void_p()
+        # Bit 0 of the mask says that `features` is set.
         parameters = _ContextParameters(mask=0b1, features=_STREAM | _WAKEUP)
         self.check(library.ucp_init_version(*API_VERSION, byref(parameters), None, byref(self.handle)))
 
@@ -140,8 +141,10 @@ class UcxEndpoint:
         self._worker, self._endpoint = c_void_p(), c_void_p()
         self._on_error = _ErrorHandler(self._failed)
         self._status = 0
+        """The error that UCX has reported for the peer; 0 if there is none."""
         self._plain = byref(_RequestParameters())
         self._request = 0
+        """The address of the send request in progress; 0 if there is none."""
         self._sending = b""
         """The bytes being sent. UCX reads them until the request is complete, so they must be kept alive."""
         self._fragments: deque[tuple[int, int]] = deque()
@@ -167,6 +170,7 @@ class UcxEndpoint:
 
     def connect(self, address: bytes) -> None:
         """Join the stream with the endpoint at an address, which does the same."""
+        # The mask says that all three following fields are set.
         parameters = _EndpointParameters(0b111, address, _HANDLE_PEER_FAILURE, self._on_error)
         self._check(self._library.ucp_ep_create(self._worker, byref(parameters), byref(self._endpoint)))
 
@@ -180,6 +184,7 @@ class UcxEndpoint:
         if stream := self._library.fmemopen(text, len(text) - 1, b"w"):
             self._library.ucp_ep_print_info(self._endpoint, stream)
             self._library.fclose(stream)
+        # UCX offers this only as text: find the lane that carries active messages ("am").
         matched = re.search(rb"lane\[\d+\]: +\d+:(\S+?)\.\d+ .* am\b", text.value)
         return matched[1].decode() if matched else "unknown"
 

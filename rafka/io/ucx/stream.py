@@ -1,14 +1,16 @@
 """One connection's bytes on UCX, behind the `recv_into` and `send` of a non-blocking socket.
 
-After their machines have agreed (`Upgrade`), the two drivers take over the TCP connection:
+UCX is a library that moves bytes over RDMA or shared memory. Once two nodes have agreed to use it (the effect
+`Upgrade`), their I/O drivers take over the TCP connection. The dialler is the node that opened it:
 
     dialler ── hello ──▶          its layout and its UCX address; both are empty if it lacks UCX
             ◀── hello ── acceptor
             ◀── probe ──▶         on UCX
             ◀── verdict ──▶       whether the probe has arrived within `PROBE_NS`
 
-If both say yes the bytes go on UCX, otherwise on TCP. The socket stays open, and its end is the end of the stream: the
-kernel reports a killed peer at once, which shared memory does not.
+The layout is UCX's version and queue sizes, which must be equal. If both say yes the bytes go on UCX, otherwise on
+TCP. The socket stays open, and its end is the end of the stream: the kernel reports a killed peer at once, which
+shared memory does not.
 """
 
 import errno
@@ -58,7 +60,9 @@ class UcxStream:
         self._exchange: Generator[None, None, str | None] | None = self._shake_hands(is_dialler=is_dialler)
         """The running handshake; None once it has ended."""
         self._sends_on_tcp = not is_dialler
-        """The acceptor's answer to the request for UCX precedes the dialler's hello."""
+        """Whether `send` still uses the socket. The acceptor must first send its answer to the request for UCX
+        there.
+        """
         self._is_connected = False
         self._is_probing = False
         self._owes_byte = False
@@ -145,7 +149,9 @@ class UcxStream:
         return self._failure is not None or not self.endpoint.is_sending
 
     def progress(self) -> None:
-        """Let UCX work, unless there is unread input and nothing to send: the queue then fills and holds back the
+        """Let UCX send and receive.
+
+        This is skipped if there is unread input and nothing to send, so that the queue fills and holds back the
         peer.
         """
         endpoint = self.endpoint
@@ -229,6 +235,7 @@ class UcxStream:
         return self.endpoint.has_input or self._failure is not None or is_late
 
     def _has_given_up(self) -> bool:
+        """Whether the peer has already sent a negative verdict, or closed the socket."""
         try:
             return self._sock.recv(1, socket.MSG_PEEK) != YES
         except BlockingIOError:

@@ -1,9 +1,10 @@
-"""Manages a driver's connections on UCX (see `library.py`): moves them from TCP, polls them, and lets them sleep.
+"""Manages a driver's connections on UCX: moves them from TCP, polls them, and lets them sleep.
 
-UCX does nothing unless it is polled. A stream that has moved bytes is awake, and is polled before each wait of the
-driver. An idle driver goes on polling until `poll_ns` after the last bytes. Then each stream is armed, and sleeps
-until its descriptor signals. One that cannot be armed, as when its peer's queue is full, is polled by a timer that
-backs off.
+UCX is a library that moves bytes over RDMA or shared memory (`library.py`). It does nothing unless it is polled. A
+stream that has moved bytes is awake, and is polled before each wait of the event loop. An idle loop goes on polling
+until `poll_ns` after the last bytes. Then each stream is armed, which asks UCX to signal the next input on a
+descriptor, and sleeps until then. One that cannot be armed, as when its peer's queue is full, is polled by a timer
+that backs off.
 """
 
 import contextlib
@@ -23,7 +24,7 @@ from rafka.io.ucx.stream import UcxStream
 ENDPOINTS_MAX: Final = 128
 """Each takes up to 4 MiB of shared memory. Further connections stay on TCP."""
 SPIN_NS_MAX: Final = 25_000
-"""Sockets and the disk get a look after this much polling."""
+"""The longest busy polling before the event loop looks at its sockets and the disk again."""
 RETRY_NS_MIN, RETRY_NS_MAX = 50_000, 50_000_000
 ARM_TRIES: Final = 3
 """The first try only clears the last signal."""
@@ -51,6 +52,7 @@ class UcxTransport:
         if conn is None or conn.stream is not conn.sock or conn.is_blocked or conn.closing is not None:
             return
         self._poll_ns = effect.poll_us * 1000
+        # Connections that this node has opened have negative ids.
         conn.stream = conn.ucx = UcxStream(conn.sock, self, is_dialler=conn.id < 0)
         self._connections[conn.ucx] = conn
         self._readable(conn)

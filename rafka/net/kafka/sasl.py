@@ -110,9 +110,11 @@ class SaslAuthenticator:
     """The number of frames that count as unanswered and will never get a response."""
 
     def takes(self, frame: memoryview) -> bool:
-        """Handle a frame and return True, or return False if it is a request for the node. Raises
-        RemoteProtocolError.
+        """Handle a frame and return True, or return False if it is a request for the node.
+
+        Raises RemoteProtocolError.
         """
+        # The API key is the frame's first two bytes.
         key = frame[0] << 8 | frame[1] if len(frame) > 1 else -1
         if self.session.now < self._valid_until and key != SASL_HANDSHAKE:
             return False

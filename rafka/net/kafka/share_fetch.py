@@ -1,6 +1,7 @@
 """Encodes a ShareFetch response as a list of pieces, so that its records stay slices of files and are not copied.
 
-The layout is the same in all versions.
+The layout is the same in all versions. They are flexible versions: a length is written as an unsigned varint of the
+length plus one, with 0 for null, and each struct ends with a zero byte for its empty tagged fields.
 """
 
 from collections.abc import Sequence

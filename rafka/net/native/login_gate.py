@@ -1,5 +1,6 @@
-"""Tracks the SASL login of a native connection, and ends the connection if the login is late or the session
-expires.
+"""Tracks the SASL login of a connection in Rafka's native text protocol.
+
+The connection is ended if the login is late or the session expires.
 """
 
 from typing import Final
@@ -12,6 +13,7 @@ from rafka.net.login import REAUTH_PAUSE_MS, ConnectionLogin
 from rafka.net.native.connection import Continuation, NativeConnection
 
 EARLY_COMMANDS_MAX: Final = 16
+"""The most commands that a client may send before it has logged in."""
 _EXPIRED: Final = "expired", "the session has expired, and the client did not log in again"
 
 

@@ -1,8 +1,9 @@
-"""The native protocol's commands APPEND and PRODUCER.
+"""The commands APPEND and PRODUCER of Rafka's native text protocol (see `command.py`).
 
-An APPEND becomes one batch in a Produce request; `plain_append.py` has its fast path. The log recognises a retry of
-an idempotent producer (a "repeat") by its sequence numbers alone. But the acknowledgement contains the hash of the
-last record, so the records of a repeat are first compared with the stored ones.
+An APPEND becomes one batch in a Produce request. `plain_append.py` has its fast path, which may put several APPENDs
+into one shared batch. The log recognises a retry of an idempotent producer (a "repeat") by its sequence numbers
+alone. But the acknowledgement contains the hash of the last record, so the records of a repeat are first compared
+with the stored ones.
 """
 
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
@@ -43,6 +44,7 @@ class AppendCommand(NativeCommand):
     _producer = _epoch = _sequence = -1
     _wants_receipt = False
     _before: int | None = None
+    """The number of records before this APPEND's in a shared batch; None if it has a batch of its own."""
 
     def start(self, arguments: Arguments) -> None:
         self._partition = arguments.partition()
@@ -108,8 +110,10 @@ class AppendCommand(NativeCommand):
 
     def _produced(self, response: ProduceResponse | PlainProduce) -> None:
         if isinstance(response, PlainProduce):
-            stamped = response.log_append_time_ms
-            self._acknowledge(response.base_offset, self._time if stamped < 0 else stamped)
+            log_append_time_ms = response.log_append_time_ms
+            self._acknowledge(
+                response.base_offset, self._time if log_append_time_ms < 0 else log_append_time_ms
+            )
         else:
             self._answered(response)
 
@@ -123,19 +127,24 @@ class AppendCommand(NativeCommand):
         cause = result.record_errors[0].batch_index_error_message if result.record_errors else None
         if not self.is_served(self._partition, result.error_code, cause or result.error_message):
             return
-        first, stamped = result.base_offset, result.log_append_time_ms
+        first, log_append_time_ms = result.base_offset, result.log_append_time_ms
         if is_repeat(result):
             self._read_back(first + (self._before or 0))
         else:
-            self._acknowledge(first, self._time if stamped < 0 else stamped)
+            self._acknowledge(first, self._time if log_append_time_ms < 0 else log_append_time_ms)
 
     def _place_of_repeat(self) -> int:
-        """Return the offset of an APPEND that is out of order because it is stored, in a batch with others."""
+        """Return the offset of a repeat that the log has refused as out of order.
+
+        The first attempt may have been part of a shared batch, and the log recognises only repeats of whole
+        batches. Raises Refused if the producer's recent batches do not contain the records.
+        """
         partition = self.connection.hosted(*self._partition)
         if partition is None:
             raise Refused("UNAVAILABLE", "the partition has left this broker: try again shortly")
         count = len(self._records)
         for first, last, base_offset in partition.log.producers.batches_of(self._producer, self._epoch):
+            # Sequence numbers wrap around.
             before = (self._sequence - first) % SEQUENCES
             if before + count <= (last - first) % SEQUENCES + 1:
                 if base_offset + before + count > partition.high_watermark:
@@ -150,8 +159,9 @@ class AppendCommand(NativeCommand):
         self.connection.read_batch(self._partition, last, self, bind(self._compare, first))
 
     def _compare(self, first: int, batch: memoryview | ErrorCode | None) -> None:
-        """Acknowledge a repeat, unless the log has other records at its offsets. `batch` is None if they are
-        deleted.
+        """Acknowledge a repeat, unless the log has other records at its offsets.
+
+        `batch` is None if the records are deleted.
         """
         if batch is None:
             self._acknowledge(first, self._time)
@@ -159,7 +169,7 @@ class AppendCommand(NativeCommand):
         if not isinstance(batch, memoryview):
             raise Refused("UNAVAILABLE", "the first attempt cannot be read from the log: try again shortly")
         header, sent = Header(batch), dict(enumerate(self._records, first))
-        is_stamped = header.attributes & LOG_APPEND_TIME
+        has_log_append_time = header.attributes & LOG_APPEND_TIME
         if header.count > RECORDS_MAX or header.is_transactional:
             raise _numbers_in_use(first)  # by a Kafka client
         try:
@@ -169,10 +179,10 @@ class AppendCommand(NativeCommand):
         for key, value, headers, time, offset in rows:
             sent_record = sent.get(offset)
             if sent_record is not None and sent_record != Record(
-                key, value, headers, sent_record.timestamp if is_stamped else time
+                key, value, headers, sent_record.timestamp if has_log_append_time else time
             ):
                 raise _numbers_in_use(offset)
-        self._acknowledge(first, header.max_timestamp if is_stamped else self._time)
+        self._acknowledge(first, header.max_timestamp if has_log_append_time else self._time)
 
     def _unpacked_bytes_max(self) -> int:
         """Return an upper bound for the uncompressed size of the first attempt's batch, even if that was shared."""

@@ -30,6 +30,7 @@ from rafka.net.native.topic_journal import TopicJournal
 from rafka.net.native.transport import NativeTransport
 
 EARLIEST: Final = -2
+"""ListOffsets' timestamps for the log's start and, in LATEST, its end."""
 LATEST: Final = -1
 STANDING_MAX: Final = 1024
 
@@ -67,6 +68,8 @@ class NativeCommand:
         self.is_done = False
         self._is_standing = self._overlaps = False
         self._timer = 0
+        # The connection counts its running commands: APPENDs that may overlap in `appends`, and the rest in
+        # `others`.
         self.connection.others += 1
 
     def start(self, arguments: Arguments) -> None:
@@ -174,6 +177,7 @@ class NativeCommand:
             then(result.offset)
 
     def _refer(self, partition: PartitionName, response: MetadataResponse) -> None:
+        """Refuse the command with the address of the partition's leader, or with the reason why there is none."""
         node, leader = self.connection.node, self.leader_of(partition, response)
         if leader != node.image.node_id:
             for broker in response.brokers:

@@ -41,6 +41,7 @@ HEARTBEAT_MS_MAX: Final = 1_000
 RETRY_MS: Final = 100
 _TRIES: Final = 50
 _LEAVING: Final = -1
+"""The member epoch with which a member leaves its group."""
 _ELSEWHERE: Final = (
     ErrorCode.NOT_COORDINATOR,
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -68,6 +69,7 @@ class _GroupCommand(NativeCommand):
         return True
 
     def retry(self, error_code: int) -> None:
+        """Send the request again after a pause. Raises Refused with this error once the tries are used up."""
         self._tries -= 1
         check(0 if self._tries > 0 else error_code)
         self.sleep(RETRY_MS, self.send)
@@ -84,11 +86,13 @@ class _GroupCommand(NativeCommand):
 
 
 class JoinCommand(_GroupCommand):
-    """A standing command that keeps the client in a group, and sends it each new assignment."""
+    """A command that keeps the client in a group, and sends it each new assignment. It runs in the background."""
 
     usage = "JOIN group (topic...) [SHARE] [MEMBER id]"
     epoch = 0
+    """The member epoch; 0 until the coordinator has admitted the member."""
     _is_asking = False
+    """Whether a heartbeat is waiting for its answer."""
 
     def start(self, arguments: Arguments) -> None:
         self.group, topics = arguments.name("a group"), arguments.inner("topics")
@@ -123,10 +127,11 @@ class JoinCommand(_GroupCommand):
         self.ask(self._heartbeat(self.epoch), self._answered)
 
     def confirm(self, generation: int) -> None:
-        """Give up the partitions that an assignment does not have, unless there is a later one."""
+        """Give up the partitions that the assignment with this number lacks, unless a later assignment was sent."""
         if generation > self._generation:
             raise Refused("INVALID", f"the last generation is {self._generation}")
         if generation == self._generation and self.owned != self._assigned:
+            # `_has_news` makes the next heartbeat go out at once, to tell the coordinator.
             self.owned, self._has_news = dict(self._assigned), True
             if not self._is_asking:
                 self.sleep(0, self.send)
@@ -269,6 +274,7 @@ class PositionCommand(_GroupCommand):
             result = only(only(group.topics).partitions)
             check(result.error_code)
             offset, stored = result.committed_offset, _STORED_HASH.fullmatch(result.metadata or "")
+            # STORE keeps the hash of the previous record in the offset's metadata.
             position = HashedPosition(offset, bytes.fromhex(stored[1]) if stored and offset else b"")
             self.complete(f"OK [POSITION {'NIL' if offset < 0 else position}]")
 

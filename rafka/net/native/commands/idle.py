@@ -1,7 +1,8 @@
-"""The native protocol's IDLE command, which pushes records to the client, and the commands that control it.
+"""The IDLE command of Rafka's native text protocol, which pushes records to the client, and those that control it.
 
-The client limits the pushed records by granting credit with CREDIT, and ends a standing command with DONE. ACK,
-NACK and EXTEND accept, release or reject, and renew the records of a share group.
+IDLE is a standing command: it runs in the background until DONE ends it (see `command.py`). The client limits the
+pushed records by granting credit with CREDIT. ACK, NACK and EXTEND accept, release or reject, and renew the records
+of a share group.
 """
 
 from rafka.core.api.fetch_response import PartitionData
@@ -26,6 +27,7 @@ class IdleCommand(NativeCommand):
 
     def start(self, arguments: Arguments) -> None:
         partition = arguments.partition()
+        # CREDIT may come before or after the start.
         credit = arguments.number("a credit") if arguments.has("CREDIT") else 0
         group = arguments.name("a group") if arguments.has("SHARE") else None
         self._start = None if group or arguments.has("*") else arguments.position()

@@ -64,6 +64,7 @@ class LogReader:
             self._leadership = leadership
             self.end = data.last_stable_offset
             self.cursor.load(data.records, data.aborted_transactions)
+            # The extra byte makes the count positive after the first fetch, even an empty one.
             self.fetched_bytes += 1 + (len(data.records) if isinstance(data.records, bytearray) else 0)
             then(not self.cursor.is_empty)
 
@@ -72,6 +73,7 @@ class LogReader:
         self.load(only(only(response.responses).partitions), then)
 
     def _out_of_range(self, then: Continuation, log_start: int) -> None:
+        """Skip to the log start offset if the wanted records are deleted; refuse if they lie beyond the log's end."""
         if self.cursor.fetch_offset >= log_start:
             raise Refused(
                 "DIVERGED", f"the log of {self.partition} ends before offset {self.cursor.next_offset}"
@@ -80,6 +82,7 @@ class LogReader:
         then(True)
 
     def _current_leadership(self) -> tuple[bytes, int] | None:
+        """Return the topic's id and the partition's leader epoch; None if the partition does not exist."""
         connection = self.command.connection
         topic = connection.node.image.topic(connection.client.tenant + self.partition.topic)
         if topic is None or self.partition.number >= len(topic.partitions):
@@ -108,12 +111,17 @@ class FetchCommand(NativeCommand):
         self._reader.fetch(self._step)
 
     def _step(self, has_more: bool | None) -> None:
+        """Send some of the fetched records, and then complete, fetch more, or continue in the next turn.
+
+        `has_more` says whether a fetch has brought anything; it is None after a pause.
+        """
         reader, output, tag = self._reader, self.connection.output, self.tag.encode()
         cursor, work = reader.cursor, 0
         if not cursor.entries:
             cursor.step()
         while cursor.entries and work < STEP_ITEMS and not self._has_enough():
             entry = cursor.entries.popleft()
+            # `Vanished` stands for a range of offsets that has no records.
             if isinstance(entry, Vanished):
                 entry = entry._replace(last=min(entry.last, self._last))
             else:
@@ -163,8 +171,9 @@ class SearchCommand(NativeCommand):
         self.find_offset(self._partition, self._since, bind(self._begin, end))
 
     def _begin(self, end: int, first: int) -> None:
-        """Start at the first record that is late enough. If there is none, start at `end`, the log's end before the
-        search.
+        """Start at `first`, the first record that is late enough, or at FROM if that is later.
+
+        If `first` is -1, there is no such record, and the search starts at `end`, the log's end before the search.
         """
         start = min(max(self._from, end if first < 0 else first), max(end, first))
         self._reader = LogReader(self, self._partition, HashedPosition(start))

@@ -1,7 +1,8 @@
-"""Implements the native protocol's IDLE command for a share group.
+"""Implements the IDLE command of Rafka's native text protocol for a share group.
 
-Each such IDLE is a share session (KIP-932) with one partition. The client names the records that it acknowledges by
-their hashes, which this module maps back to offsets.
+IDLE pushes records to the client for as long as the client grants credit (`idle.py`). Each IDLE for a share group
+is a share session (KIP-932) with one partition. The client names the records that it acknowledges by their hashes,
+which this module maps back to offsets.
 
 A new request of the session ends its waiting fetch, so acknowledgements never wait for records.
 """
@@ -38,7 +39,10 @@ from rafka.net.native.refusals import Refused, check, only
 
 ACQUIRED_MAX: Final = 500
 HELD_MAX: Final = 10_000
-"""The widest window of a share partition, so no record is forgotten while it is locked."""
+"""The most pushed records that are remembered.
+
+No share partition has more records in flight, so no record is forgotten while it is locked.
+"""
 
 
 class ShareSubscription:
@@ -96,6 +100,7 @@ class ShareSubscription:
                     line := entry_line(command.tag.encode(), entry, b" %d" % deliveries)
                 )
                 cost += cost_of(line)
+        # All fetched records are pushed, so the remaining locked offsets have no record.
         if cursor.is_empty and self._acquired:
             self._pass(self._acquired[-1].last_offset + 1)
         return cost
@@ -177,7 +182,10 @@ class ShareSubscription:
         self._cursor.step(passes_unreadable=True)  # or the locked records behind it would count as gaps
 
     def _pass(self, offset: int) -> int:
-        """Move past a record's offset, and return its number of deliveries; 0 if it is not locked for the client."""
+        """Move past a record's offset, and return its number of deliveries; 0 if it is not locked for the client.
+
+        Locked offsets before it have no record, and are acknowledged as gaps with the next fetch.
+        """
         acquired = self._acquired
         while acquired and acquired[0].first_offset <= offset:
             first, last, deliveries = (

@@ -27,7 +27,9 @@ from rafka.net.native.topic_journal import WHOLE
 PAGE_WORK: Final = 10_000
 """The work of one turn of a LIST, in partitions."""
 TOPIC_WORK: Final = 20
+"""The work of looking at one topic, in partitions."""
 FOLLOWERS_MAX: Final = 4
+"""The most LISTs with FOLLOW on one connection."""
 WILDCARDS_MAX: Final = 8
 STATUS_MAX: Final = 1000
 
@@ -96,8 +98,10 @@ class ListCommand(NativeCommand):
     def _brokers_known(self, response: MetadataResponse) -> None:
         check(response.error_code)
         image = self.connection.node.image
-        is_known = image.acls.changed_at <= self._since <= image.offset
-        self._changes = self.context.journal.since(self._since) if is_known else None
+        # A version is an offset of the metadata log. After a change of the ACLs the client may see other topics, so
+        # it gets the whole list again, which RESET announces.
+        may_send_changes = image.acls.changed_at <= self._since <= image.offset
+        self._changes = self.context.journal.since(self._since) if may_send_changes else None
         self._since = image.offset
         if self._changes is None:
             self.data(b"RESET")
@@ -140,6 +144,7 @@ class ListCommand(NativeCommand):
         shown = {broker.node_id: str(broker.node_id) for broker in response.brokers}
         for topic in response.topics:
             name = str(topic.name)
+            # Unquoted, that name would be the protocol's null.
             atom = f'"{name}"' if name.upper() == "NIL" else name
             partitions = [] if topic.error_code else self.connection.partitions_of(name)
             changed = (
@@ -206,9 +211,7 @@ class SelectCommand(NativeCommand):
 
 
 class StatusCommand(NativeCommand):
-    """Reports the offsets of several partitions. If one partition fails, the others are still reported before the
-    NO.
-    """
+    """Reports the offsets of several partitions. If one fails, the others are still reported before the refusal."""
 
     usage = "STATUS partition[:end]..."
 
