@@ -121,7 +121,8 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
         recorded = None if record is None else RecordingOptions(record, record_bytes, dict(about or {}))
         with serving_diagnostics(identity.data_dir, _facts(identity, node_settings, choice, record)):
             code = _serve(choice, node_settings, identity, reporter, recorded, tls=tls)
-        directory.mark_if_copied()  # at the start the disk may have been too full for the stamp
+        # Repeat the check for a restored directory: at the start, the disk may have been too full to record it.
+        directory.mark_if_copied()
         if reporter.failure is not None:
             raise RafkaError(reporter.failure)
         return code
@@ -161,7 +162,8 @@ def _open(path: str, settings: Settings, notes: LogOutput) -> DataDir:
 def _identity(directory: DataDir, settings: Settings, notes: LogOutput) -> NodeIdentity:
     """Return the node's identity, after marking the directory for a journal if it may have one.
 
-    The journal is the write-ahead log that all partitions share. It stays off while an upgrade can still be undone.
+    The journal is the write-ahead log that all partitions share. Release 0.1.0 cannot replay it, so it stays off
+    until an upgrade from that release is finalized.
     """
     is_upgrading = directory.is_upgrading()
     allows_journal = settings.has_journal and not is_upgrading
@@ -437,7 +439,8 @@ def settings_of(
             raise ConfigError(name, merged[name], "contradicts an option of the command", hint)
         merged[name] = text
     merged.setdefault("listeners", _listener(listen))
-    if FINDER.modules:  # a setting, so that a replay on the pure build decides the same
+    # The use of compiled modules is stored as a setting, so that a replay in pure Python makes the same decisions.
+    if FINDER.modules:
         merged.setdefault(VALIDATION_BUILD, FINDER.build)
     if CORDONED in merged:
         # Paths may be relative to the working directory, but are later compared in absolute form.

@@ -83,10 +83,9 @@ class JwksResource:
         if response.is_cut_off:
             raise ValueError(f"the document takes more than {DOCUMENT_BYTES_MAX} bytes")
         document = response.body.decode(json.detect_encoding(response.body))
-        key_set(document)
-        return KeysFetched(self.scope.listener, document), int(
-            self.scope.text(f"{OAUTH}jwks.endpoint.refresh.ms")
-        )
+        key_set(document)  # only a check: it raises if the document is invalid
+        refresh_ms = int(self.scope.text(f"{OAUTH}jwks.endpoint.refresh.ms"))
+        return KeysFetched(self.scope.listener, document), refresh_ms
 
 
 class BearerResource:
@@ -108,9 +107,8 @@ class BearerResource:
         """Get a token, and ask again after a third of its remaining life."""
         token = self._source.token()
         try:
-            left_ms = int(
-                (json.loads(urlsafe_b64decode(token.split(".")[1] + "=="))["exp"] - wall_s()) * 1000
-            )
+            claims = json.loads(urlsafe_b64decode(token.split(".")[1] + "=="))  # a JWT omits the padding
+            left_ms = int((claims["exp"] - wall_s()) * 1000)
         except (ValueError, LookupError, TypeError, OverflowError):
             raise ValueError("the token is not a JWT with an expiry") from None
         return TokenFetched(self._peer, token), min(max(left_ms // 3, RENEW_MS_MIN), RENEW_MS_MAX)

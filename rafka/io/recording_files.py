@@ -135,7 +135,10 @@ class SegmentFiles:
             del self._sizes[oldest]
             path = os.path.join(self.directory, oldest)
             with contextlib.suppress(FileNotFoundError):
-                os.replace(path, self._spare) if keeps else os.unlink(path)
+                if keeps:
+                    os.replace(path, self._spare)
+                else:
+                    os.unlink(path)
 
     def _write(self, position: int, parts: list[Buffer]) -> None:
         wanted = sum(map(len, parts))
@@ -203,7 +206,7 @@ class SegmentWriter:
                     self._perform(task)
             except OSError as error:
                 self.failed = error
-            if len(task) == 1:
+            if len(task) == 1:  # the task was a buffer, which is free again
                 buffer = task[0]
                 if buffer.tell() > LARGE * BUFFER_BYTES:
                     buffer = new_buffer()

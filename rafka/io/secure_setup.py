@@ -152,11 +152,8 @@ class SecureSetup:
     def _read_password(self) -> str:
         try:
             properties = read_properties(decode(self.java_file.read_bytes()))
-            return str(
-                names.translate({name: properties.get(name) for name in (names.JAAS, names.PASSWORD)})[
-                    names.PASSWORD
-                ]
-            )
+            login_properties = {name: properties.get(name) for name in (names.JAAS, names.PASSWORD)}
+            return str(names.translate(login_properties)[names.PASSWORD])
         except (KeyError, ValueError, RafkaError):
             raise RafkaError(
                 f"{self.java_file} has no readable {names.JAAS} with a password: restore it"

@@ -77,7 +77,8 @@ class Acceptor:
                     sock, peer = listener.accept()
                 except BlockingIOError:
                     self.acceptable.remove(listener)
-                    self._is_refusing &= not self._has_room()
+                    if self._has_room():  # nobody waits and there is room: the shortage is over
+                        self._is_refusing = False
                     self._poller.listen_again(listener)
                     break
                 except OSError as error:

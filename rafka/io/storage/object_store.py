@@ -139,7 +139,8 @@ def _put(store: ObjectStore, effect: PutObject, data_dir: str) -> None:
                 if isinstance(piece, FileSlice):
                     yield from _chunks_of(piece, data_dir)
                 elif isinstance(piece, ObjectSlice):
-                    with ThreadPoolExecutor(1) as other:  # a library takes no request from within another
+                    # Read in another thread: the store's library takes no request from within another request.
+                    with ThreadPoolExecutor(1) as other:
                         yield other.submit(_bytes_of, piece, store).result()
                 else:
                     yield bytes(piece)

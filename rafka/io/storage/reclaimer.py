@@ -47,7 +47,10 @@ class Reclaimer:
 
     def release(self, fd: int, then: LoopCall, *, is_urgent: bool) -> None:
         """Close a descriptor from `hold`, and then call `then` on the event loop. An urgent one is closed first."""
-        (self._waiting.appendleft if is_urgent else self._waiting.append)((fd, then))
+        if is_urgent:
+            self._waiting.appendleft((fd, then))
+        else:
+            self._waiting.append((fd, then))
         self._start()
 
     def close(self) -> None:

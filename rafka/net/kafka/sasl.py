@@ -157,8 +157,8 @@ class SaslAuthenticator:
             self.login.report("expired", "the session has expired, and the client did not log in again", now)
             self._close_after(0, now)
         elif self._state is not SaslState.CLOSING:
-            # The deferred message will get no response either.
-            self._ignored += self._state is SaslState.DEFERRED
+            if self._state is SaslState.DEFERRED:
+                self._ignored += 1  # the deferred message will get no response either
             hint = "" if self.login.mechanism else ": the client's security.protocol must begin with SASL_"
             self._refuse(f"a request came before the login{hint}", None, now)
 

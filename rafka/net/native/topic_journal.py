@@ -47,7 +47,7 @@ class TopicJournal:
         elif not image.changes.affects_partitions:
             return
         self.version, changes = image.offset, image.changes
-        # `changes.led` has the existing partitions whose state has changed.
+        # `changes.led` has the existing partitions whose leader, replicas or ISR have changed.
         changed = [(topic.name, number) for topic, number in changes.led]
         changed += [(topic.name, WHOLE) for topic, _ in changes.created]
         changed += [(topic.name, WHOLE) for topic in changes.deleted]

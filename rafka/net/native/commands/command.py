@@ -103,9 +103,10 @@ class NativeCommand:
         self.is_done = True
         connection.output.append(b"%b %b\r\n" % (self.tag.encode(), sentence(outcome)))
         status, *words = outcome.split(" ", 2)
-        connection.outcomes.others[
-            self.usage.partition(" ")[0], words[0].strip("[]") if status == "NO" else status
-        ] += 1
+        # For metrics, count the command by its name and by OK, BAD or the bracketed code of a NO.
+        command_name = self.usage.partition(" ")[0]
+        result = words[0].strip("[]") if status == "NO" else status
+        connection.outcomes.others[command_name, result] += 1
         connection.cancel(self._timer)
         if self._is_standing:
             del connection.standing[self.tag]

@@ -34,10 +34,11 @@ class IdleCommand(NativeCommand):
         credit += arguments.number("a credit") if arguments.has("CREDIT") else 0
         arguments.end()
         others = [other for other in self.connection.standing.values() if isinstance(other, IdleCommand)]
-        if (
-            sum(bool(other.share) if group else other.partition == partition for other in others)
-            >= SUBSCRIBERS_MAX
-        ):
+        if group:
+            similar_count = sum(bool(other.share) for other in others)
+        else:
+            similar_count = sum(other.partition == partition for other in others)
+        if similar_count >= SUBSCRIBERS_MAX:
             what = "for share groups" if group else "of one partition"
             raise Refused("LIMIT", f"a connection has at most {SUBSCRIBERS_MAX} IDLEs {what}: open another")
         self.partition = partition

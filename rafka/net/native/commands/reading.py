@@ -97,9 +97,10 @@ class FetchCommand(NativeCommand):
         partition = arguments.partition()
         first, colon, last = arguments.atom("a range such as 10:20").partition(":")
         start = position_of(first)
-        self._last = (
-            INT64_MAX if last == "*" else number_of(last, "the last offset") if colon else start.offset
-        )
+        if last == "*":
+            self._last = INT64_MAX
+        else:
+            self._last = number_of(last, "the last offset") if colon else start.offset
         self._records = arguments.number("a limit", 1) if arguments.has("LIMIT") else INT64_MAX
         """How many more records the answer may have."""
         arguments.end()

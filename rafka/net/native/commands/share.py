@@ -94,11 +94,12 @@ class ShareSubscription:
             entry = cursor.entries.popleft()
             if isinstance(entry, Vanished):
                 continue
-            if (deliveries := self._pass(entry[4])) and not self._has_lost(entry[4]):
-                self._hold(hash_of(entry), entry[4])
-                command.connection.output.append(
-                    line := entry_line(command.tag.encode(), entry, b" %d" % deliveries)
-                )
+            offset = entry[4]
+            delivery_count = self._pass(offset)
+            if delivery_count and not self._has_lost(offset):
+                self._hold(hash_of(entry), offset)
+                line = entry_line(command.tag.encode(), entry, b" %d" % delivery_count)
+                command.connection.output.append(line)
                 cost += cost_of(line)
         # All fetched records are pushed, so the remaining locked offsets have no record.
         if cursor.is_empty and self._acquired:
