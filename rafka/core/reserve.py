@@ -64,8 +64,9 @@ class Reserve:
         return True
 
     def resize(self, size_bytes: int) -> None:
-        """Set the present size. Growth repays the latest withdrawals first, such as that of a write that failed
-        again.
+        """Set the present size.
+
+        Growth repays the latest withdrawals first, such as that of a write that has failed again.
         """
         growth, self.size_bytes = size_bytes - self.size_bytes, size_bytes
         self._largest_bytes = max(self._largest_bytes, size_bytes)

@@ -119,6 +119,7 @@ def _arguments(cls: type, fields: dict[str, _FieldOptions]) -> tuple[str, ...]:
     is_optional = [
         options.default is not _ABSENT or options.factory is not None for options in taken.values()
     ]
+    # False sorts before True, so the list is sorted exactly if all required fields come first.
     if is_optional != sorted(is_optional):
         raise TypeError(f"{cls.__qualname__}: a field without a default follows one with a default")
     return tuple(taken)
@@ -171,6 +172,7 @@ def _needs_attrs(cls: type, own_fields: dict[str, _FieldOptions]) -> bool:
     return (
         any(base not in (object, Generic) and "__field_options__" not in vars(base) for base in cls.__bases__)
         or any(_is_of_attrs(options.default) for options in own_fields.values())
+        # A function that calls `super()` has a hidden variable `__class__`, which would refer to the old class.
         or any("__class__" in function.__code__.co_freevars for function in functions)
     )
 

@@ -45,6 +45,7 @@ from rafka.core.config.topic import (
 )
 from rafka.core.shape import value
 
+# The sources of a value, with their numbers in DescribeConfigs.
 TOPIC = 1
 DYNAMIC_BROKER = 2
 DYNAMIC_ALL_BROKERS = 3

@@ -14,9 +14,9 @@ _WORD_START: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z]
 
 @cache
 def load(package: str, name: str) -> type[Message]:
-    """Return the message class of that name from the package that holds its module.
+    """Return the message class of that name from `package`, which is "rafka.core.api" or "rafka.core.stored".
 
-    A module is named as its class, in snake case. package: "rafka.core.api" or "rafka.core.stored".
+    A module is named as its class, in snake case.
     """
     module = import_module(f"{package}.{_WORD_START.sub('_', name).lower()}")
     cls = getattr(module, name)

@@ -50,11 +50,13 @@ if TYPE_CHECKING:
     from rafka.core.quota.limit import MutationAllowance
 
 HEAL_INTERVAL_MS: Final = 300_000
+"""The longest time between two checks for lost brokers, whose replicas are then moved ("healed")."""
 HEAL_INTERVAL_MS_MIN: Final = 250
-"""A check costs a millisecond per thousand partitions."""
+"""The shortest such time. A check costs a millisecond per thousand partitions."""
 RACK_CHECK_NS = 250_000_000
 """How often the controller looks whether a rack is lost or back, if it keeps min.insync.racks.limit."""
 MORE_TO_HEAL_NS: Final = 5_000_000_000
+"""The time until the next check, if some replicas of lost brokers could not be moved yet."""
 SUSPENDED_NS: Final = 60_000_000_000
 """A tick this late means that the process or its machine was suspended, and received no heartbeats."""
 # The handlers by API name. A pair (module, function) is imported at its first request, to keep start-up short.
@@ -141,9 +143,13 @@ class Controller:
     """The release that created the data directory; see `NodeIdentity`."""
     heartbeats: Heartbeats = field(init=False)
     _balance_at: int | None = None
+    """When preferred leaders are next elected, in monotonic ns."""
     _unclean_at: int | None = None
+    """When unclean elections are next tried."""
     _heal_at: int | None = None
+    """When the controller next looks for lost brokers; None if it never does."""
     _limit_at: int = 0
+    """When min.insync.racks.limit is next compared with the racks that run."""
     _producer_ids: ProducerIds = field(factory=ProducerIds)
     _log_reports: LogReports = field(factory=LogReports)
 
@@ -178,7 +184,7 @@ class Controller:
         return Decision([*records, *way_back, *self._initial_users()], [])
 
     def found(self) -> Decision[Message]:
-        """Decide the first records of a cluster of several nodes."""
+        """Found a cluster of several nodes: decide its first records."""
         return Decision([*cluster_records(self.settings), *self.bootstrap_users, *self._initial_users()], [])
 
     def upgrade(self, *, is_sole: bool) -> Decision[Message]:
@@ -187,9 +193,7 @@ class Controller:
         return Decision([*levels, *self._way_back(), *self._initial_users()], [])
 
     def _way_back(self) -> list[Message]:
-        """Return the record that names the previous release, to which the cluster can still return, if it is
-        needed.
-        """
+        """Return the record that names the release to which the cluster can still go back, if one is needed."""
         from rafka.core.metadata.nodes.releases import leader_records
 
         return leader_records(self.image, is_upgrading=self.is_upgrading, created_by=self.created_by)

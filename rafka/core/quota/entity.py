@@ -25,6 +25,7 @@ _WHOLE_UP_TO: Final = {
     CONSUMER_BYTE_RATE: 1 << 63,
     CONNECTION_RATE: (1 << 31) - 1,
 }
+"""The quotas that must be whole numbers, each with its maximum."""
 
 EXACT: Final = 0
 DEFAULT: Final = 1
@@ -50,6 +51,8 @@ def entity_text(entity: QuotaEntity) -> str:
 def candidates(user: str, client_id: str) -> list[QuotaEntity]:
     """Return the entities that apply to a client. For each key, the first one that sets it decides."""
     clients: list[QuotaEntity] = [((CLIENT_ID, client_id),), ((CLIENT_ID, None),)]
+    # First the user, then the default user: each with the client id, the default client id, and alone. Then no
+    # user.
     return [(*client, (USER, name)) for name in (user, None) for client in (*clients, ())] + clients
 
 

@@ -253,4 +253,5 @@ def successor_backoff_ns(raft: Replica, message: EndQuorumEpochRequest) -> int:
         return raft.election_timeout()
     rank = preferred.index(raft.key)
     longest = raft.settings.election_backoff_max_ns
+    # The delay doubles with each rank, and the last successor waits half of the maximum.
     return 0 if rank == 0 else min(longest, (longest >> (len(preferred) - 1)) << (rank - 1))

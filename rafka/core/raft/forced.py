@@ -1,10 +1,9 @@
-"""The offsets and epochs of a forced quorum: one replica that an operator made the only voter after losing the
-rest.
+"""The offsets and epochs of a forced quorum: one replica that an operator made the only voter.
 
-The lost voters may have had longer logs and higher epochs, and may return. The forced log therefore begins with a
-snapshot far beyond any offset and epoch that they can have reached. A returning replica is then simply behind: it
-is fenced, and fetches the snapshot. No offset is used twice, and so no broker epoch either, because a broker epoch
-is the offset of its registration.
+That is the way to recover after the other voters are lost. They may have had longer logs and higher epochs, and may
+return. The forced log therefore begins with a snapshot far beyond any offset and epoch that they can have reached.
+A returning replica is then simply behind: it is fenced, and fetches the snapshot. No offset is used twice, and so
+no broker epoch either, because a broker epoch is the offset of its registration.
 """
 
 from typing import Final
@@ -12,7 +11,7 @@ from typing import Final
 from rafka.core.raft.messages import SnapshotId
 
 GENERATION_BITS: Final = 40
-"""An offset's higher bits count the forced quorums before it."""
+"""The bits of an offset above these count how often the quorum was forced before it."""
 EPOCH_GAP: Final = 1 << 23
 """The number of epochs that a forced quorum skips."""
 

@@ -1,9 +1,13 @@
 """Online membership changes, one voter at a time (KIP-853).
 
-A change is a record with the new voter set. It takes effect when it is appended; the next one must wait until
-it is committed, and none may begin before the leader has committed in its own epoch: otherwise two leaders
-could each change the set of the other, and their majorities need not overlap (Ongaro's note of 2015 on the
-dissertation's §4.1). Source: KIP-853; Kafka's `AddVoterHandler`, `RemoveVoterHandler`, `UpdateVoterHandler`.
+A change is a record with the new voter set. It takes effect when it is appended; the next one must wait until it is
+committed, and none may begin before the leader has committed in its own epoch: otherwise two leaders could each
+change the set of the other, and their majorities need not overlap (Ongaro's note of 2015 on the dissertation's
+§4.1).
+
+A *ticket* is a number that the caller chooses, and with which the outcome of its change is reported later.
+
+Source: KIP-853; Kafka's `AddVoterHandler`, `RemoveVoterHandler`, `UpdateVoterHandler`.
 """
 
 from rafka.core.errors import ErrorCode
@@ -116,7 +120,11 @@ def is_caught_up(raft: Replica, key: ReplicaKey, now: int) -> bool:
 def change(
     raft: Replica, voters: VoterSet, now: int, ticket: int, request: tuple[int, int] | None = None
 ) -> None:
-    """Append the new voter set, which takes effect at once."""
+    """Append the new voter set, which takes effect at once.
+
+    If a voter has asked for the change, `request` has its node id and correlation, and it gets the answer instead
+    of the ticket.
+    """
     role = raft.role
     assert isinstance(role, Leader)
     assert raft.voters.overlaps(voters), "majorities of sets that follow one another meet"

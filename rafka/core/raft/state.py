@@ -63,7 +63,7 @@ class Replica:
     correlation: int = 0
     """The last correlation issued."""
     election_token: int = 0
-    """The last token of the election file."""
+    """The token of the latest write of the election file. A token is a counter that the disk's answer repeats."""
     synced_token: int = 0
     """The last acknowledged token of the election file."""
     needed_token: int = 0
@@ -76,6 +76,7 @@ class Replica:
     has_listener: bool = True
     """Whether the others can fetch from this replica."""
     _held: deque[tuple[int, RaftMessage]] = field(factory=deque)
+    """The messages that wait for the election file, each with the token that releases it."""
 
     def __attrs_post_init__(self) -> None:
         self.log = RaftLog(self.out)
@@ -140,7 +141,7 @@ class Replica:
             self.out.append(held.popleft()[1])
 
     def answer(self, ticket: int, error: ErrorCode, offset: int = -1) -> None:
-        """Resolve a caller's ticket."""
+        """Report the outcome of a caller's operation. The ticket is the number that the caller gave it."""
         self.out.append(TicketResolved(ticket, error, offset))
 
     def note(self, text: str, offset: int = -1) -> None:

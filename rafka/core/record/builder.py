@@ -88,6 +88,7 @@ def build_batch(  # noqa: PLR0913 – a batch header has that many fields
     length = HEADER_BYTES - LENGTH_OVERHEAD + len(body)
     _header.pack_into(batch, 0, base_offset, length, leader_epoch, MAGIC, 0, attributes, *numbers)
     batch += body
+    # The CRC is at bytes 17 to 20, and covers everything after it.
     batch[17:CRC_STARTS] = crc32c(memoryview(batch)[CRC_STARTS:]).to_bytes(4, "big")
     return batch
 
@@ -95,6 +96,7 @@ def build_batch(  # noqa: PLR0913 – a batch header has that many fields
 def empty_batch(start: int, end: int) -> bytearray:
     """Build a batch without records, like those that compaction leaves. It takes a reader past its offsets."""
     batch = bytearray(HEADER_BYTES)
+    # The last offset delta, two timestamps, the producer's id, epoch and sequence, and the number of records.
     numbers = (end - start - 1, -1, -1, -1, -1, -1, 0)
     _header.pack_into(batch, 0, start, HEADER_BYTES - LENGTH_OVERHEAD, -1, MAGIC, 0, NONE, *numbers)
     batch[17:CRC_STARTS] = crc32c(memoryview(batch)[CRC_STARTS:]).to_bytes(4, "big")

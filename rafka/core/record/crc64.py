@@ -1,6 +1,7 @@
-"""CRC-64/XZ, the checksum of a log's chain. It continues from a previous value, so a batch costs one call.
+"""CRC-64/XZ, for the running checksum over a log's batch headers (`log/formats/chain.py`).
 
-"123456789" gives 0x995DC9BBDF1939FA. Source: the xz file format, section 5; ECMA-182.
+It continues from a previous value, so a batch costs one call. "123456789" gives 0x995DC9BBDF1939FA. Source: the xz
+file format, section 5; ECMA-182.
 """
 
 from collections.abc import Callable

@@ -37,6 +37,8 @@ def count_items(data: Buffer, start: int, count: int, latest: int, items_max: in
             else:
                 size, at = _raw(data, at)
             end = at + (size >> 1)
+            # After the attributes byte come the timestamp delta, the offset delta, and the lengths of key and
+            # value.
             time, at = (raw, at + 2) if (raw := data[at + 1]) < 0x80 else _raw(data, at + 1)
             delta, at = (raw, at + 1) if (raw := data[at]) < 0x80 else _raw(data, at)
             key, at = (raw, at + 1) if (raw := data[at]) < 0x80 else _raw(data, at)
@@ -55,6 +57,7 @@ def count_items(data: Buffer, start: int, count: int, latest: int, items_max: in
                 return UNUSUAL
             if key & 1 and (needs_keys or key != NULL):
                 return UNUSUAL
+            # The number of headers, which is usually 0.
             if data[at]:
                 headers, at = _skip_headers(data, at, items_max - items)
                 items += headers

@@ -21,6 +21,7 @@ POSIX_CLASSES: Final = {
     "word": "09AZ__az",
     "xdigit": "09AFaf",
 }
+"""Each class as the first and the last character of its ranges: "09AZ" is [0-9A-Z]."""
 PERL_CLASSES: Final = {"d": "09", "s": "\t\n\f\r  ", "w": POSIX_CLASSES["word"]}
 ALL_CHARACTERS: Final = "\x00\U0010ffff"
 _SUBCATEGORIES: Final = {

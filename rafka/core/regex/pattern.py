@@ -17,7 +17,9 @@ PATTERN_SIZE_MAX: Final = 8000
 """The limit on a pattern's characters, and on its terms once counted repetitions are written out."""
 _CACHED_STATES_MAX: Final = 20_000
 _SLICE_COST: Final = 1000
+"""The work of `fullmatch` between two checks of its limit, in visited states."""
 _ACCEPT: Final = 0
+"""The index of the accepting state."""
 _WORD: Final = CharacterSet(PERL_CLASSES["w"])
 
 
@@ -53,6 +55,7 @@ class Pattern:
         """Each state's condition and successors."""
         self._start = frozenset([self._compile(PatternParser(text).parse(), _ACCEPT)])
         self._steps: dict[tuple[frozenset[int], str, str], tuple[frozenset[int], str, int]] = {}
+        """The cached results of `_step`, by its arguments."""
         self._cached_states = 0
 
     def fullmatch(self, text: str, work_max: int | None = None) -> bool:
@@ -112,7 +115,10 @@ class Pattern:
         return result
 
     def _compile(self, term: Term, successor: int) -> int:
-        """Add the states of a term, and return the first."""
+        """Add the states of a term, which lead to the state `successor`, and return the first.
+
+        The automaton is built from the end of the pattern to its start.
+        """
         if isinstance(term, Alternation):
             self._grow(len(term.branches))
             firsts = []
@@ -128,12 +134,14 @@ class Pattern:
     def _repeat(self, repetition: Repetition, successor: int) -> int:
         first, required = successor, repetition.low
         if repetition.high is None:
+            # A loop: one state either leaves, or enters the term, which leads back to that state.
             choices = [successor]
             first = self._add(None, choices)
             choices.append(self._compile(repetition.term, first))
             if required:
                 first, required = choices[1], required - 1
         else:
+            # Each optional repetition may skip all the later ones.
             for _ in range(repetition.high - required):
                 first = self._add(None, [successor, self._compile(repetition.term, first)])
         for _ in range(required):

@@ -16,7 +16,9 @@ _COUNT_MAX: Final = 1000
 _DEPTH_MAX: Final = 50
 _CONTROLS: Final = {"a": "\a", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 _REPETITION: Final = r"(?:([*+?])|\{(0|[1-9][0-9]{0,8})(?:(,)(0|[1-9][0-9]{0,8})?)?\})\??"
+"""A repetition operator. The groups are one of "*+?", or else the minimum, the comma and the maximum in braces."""
 _FLAGS: Final = r"\(\?([imsU]*)(?:-([imsU]+))?"
+"""The start of a group with flags. The groups are the flags to set and those to clear."""
 
 
 class PatternError(RafkaError):
@@ -66,6 +68,7 @@ class PatternParser:
         return tree
 
     def _take(self, token: str) -> re.Match[str] | None:
+        """Match a regular expression at the current position, and move past it if it matches."""
         match = re.compile(token, re.DOTALL).match(self._text, self._at)
         if match is not None:
             self._at = match.end()
@@ -174,4 +177,7 @@ class PatternParser:
         )
 
     def _set(self, ranges: str, category: str = "", *, is_negated: bool = False) -> CharacterSet:
+        """Return a set under the current flags. `ranges` has the first and last character of each range: "aa" is
+        [a].
+        """
         return CharacterSet(ranges, category, (), is_negated, "i" in self._flags)

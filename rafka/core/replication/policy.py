@@ -29,14 +29,21 @@ class PartitionPolicy:
     and acks=1 waits for the high watermark too. This is a constant, so that an ordinary produce makes no call.
     """
     needs_takeover: ClassVar[bool] = False
-    """Whether the log is only a cache, which a service must rebuild before this broker leads. See `may_lead`."""
+    """Whether the log is only a cache, as that of a diskless partition is.
+
+    Before this broker leads, a service must then rebuild the log from the object store. That is the takeover.
+    """
     has_local_writers: ClassVar[bool] = True
     """Whether the records originate in this cluster. If not, their leader epochs, their transactions, the gaps
     between their offsets and the log start offset are all decided elsewhere.
     """
 
     def append_refusal(self, _stored: StoreCommits | None, _now: Now, /) -> ErrorCode | None:
-        """Return why the leader cannot commit more records now. Asked only unless `commits_by_replication`."""
+        """Return why the leader cannot commit more records now. This is asked only if `commits_by_replication` is
+        false.
+
+        `_stored` has the state of a diskless partition's commits to the object store.
+        """
         return None
 
     def may_lead(self, _stored: StoreCommits | None, _leader_epoch: int, /) -> bool:

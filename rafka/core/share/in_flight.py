@@ -28,6 +28,7 @@ class InFlightRange:
     first_size: int = 0
     """The number of records that were first delivered together with these."""
     is_rejected: bool = False
+    """Whether a consumer has rejected the records."""
 
     @property
     def size(self) -> int:

@@ -71,8 +71,9 @@ class Erasures:
         """The highest epoch for each number of partitions."""
 
     def add(self, number: str, text: str | None) -> None:
-        """Apply a ConfigRecord, unless it is malformed or out of order. `number` is its name after
-        `rafka.erasure.`.
+        """Apply a ConfigRecord, unless it is malformed or out of order.
+
+        `number` is the part of its name after `rafka.erasure.`.
         """
         if stored := re.fullmatch(rf"{STORED}([0-9]{{1,10}})=([0-9]{{1,10}})", f"{number}={text}"):
             self.stored[int(stored[1])] = int(stored[2])
@@ -90,7 +91,9 @@ class Erasures:
         )
 
     def epoch_of(self, index: int) -> int:
-        """Return the leader epoch from which no erasure covers a partition's batches; -1: none concerns it."""
+        """Return the leader epoch from which no erasure covers the batches of partition `index`; -1 if none
+        concerns it.
+        """
         return max([epoch for count, epoch in self._epochs.items() if index < count], default=-1)
 
     def is_stored(self, index: int) -> bool:
@@ -98,9 +101,7 @@ class Erasures:
         return self.stored.get(index, 0) >= len(self.entries) or self.epoch_of(index) < 0
 
     def mark(self, count: int) -> int:
-        """Return a checksum that identifies the list's first `count` erasures; -1 if `count` is 0 or exceeds its
-        length.
-        """
+        """Return a checksum that identifies the first `count` erasures; -1 if `count` is 0 or the list is shorter."""
         return crc32(self.entries[count - 1].text.encode()) if 0 < count <= len(self.entries) else -1
 
     def covering(self, key: bytes, index: int, leader_epoch: int) -> list[Erasure]:

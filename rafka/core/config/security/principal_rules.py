@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 _RULE: Final = r"(?:DEFAULT|RULE:((?:\\.|[^\\/])*+)/((?:\\.|[^\\/])*+)/([LU]?)|)\s*+(?:,\s*+|\Z)"
+"""One rule and the comma after it. The groups are the pattern, the replacement and the case."""
 
 
 class PrincipalRule(NamedTuple):
@@ -83,6 +84,7 @@ def _template(replacement: str, pattern: re.Pattern[str]) -> str:
         if escaped is not None:
             return token[0] if escaped == "\\" else str(escaped)
         if digits is not None:
+            # The group's number is the longest run of the digits that names an existing group.
             length = next((n for n in range(len(digits), 0, -1) if int(digits[:n]) <= pattern.groups), 0)
             return rf"\g<{digits[:length]}>{digits[length:]}" if length else token[0]
         if name not in pattern.groupindex:

@@ -1,4 +1,7 @@
-"""The broker's settings for tenants. A tenant's own are in `metadata/tenants/settings.py`."""
+"""The broker's settings for tenants, which are isolated namespaces in the cluster.
+
+A tenant's own settings are in `metadata/tenants/settings.py`.
+"""
 
 from collections.abc import Mapping
 from typing import Final

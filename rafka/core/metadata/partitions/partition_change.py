@@ -89,7 +89,9 @@ class PartitionChange:
     directories: Mapping[int, Uuid] = field(factory=dict)
     """New directory assignments by node id."""
     _elr: ReplicaIds = ()
+    """The new eligible leader replicas."""
     _leader: int = UNCHANGED_LEADER
+    """The record's leader field. Any value but UNCHANGED_LEADER raises the leader epoch, even the present leader."""
     _is_unclean: bool = False
     erased: ReplicaIds = ()
     """The replicas whose disk was replaced, emptied or reset to an older copy."""
@@ -135,6 +137,7 @@ class PartitionChange:
     # ---- the steps -------------------------------------------------------------------------------
 
     def _place(self) -> None:
+        """Move the one replica of a diskless partition to a broker that can lead."""
         from rafka.core.metadata.partitions.diskless import placed
 
         before = self.partition
@@ -159,13 +162,14 @@ class PartitionChange:
             return
         if len(self.adding) < len(self.removing) and _without(replicas, isr):
             return  # a shrinking replica set must be entirely in sync
-        holders = (*self.isr, *self.partition.isr, *self.partition.elr)
+        # The replicas that have all committed records.
+        complete_replicas = (*self.isr, *self.partition.isr, *self.partition.elr)
         if self.draft.compares_logs(self.partition):  # a replica that has only crashed can still be elected
-            holders = _without((*holders, *self._complete_elsewhere()), self.erased)
+            complete_replicas = _without((*complete_replicas, *self._complete_elsewhere()), self.erased)
         else:
-            holders = _without(holders, self.lost)
+            complete_replicas = _without(complete_replicas, self.lost)
         is_enough = self.draft.is_enough(self.topic, isr, len(replicas))
-        if not is_enough and any(node_id in self.removing for node_id in holders):
+        if not is_enough and any(node_id in self.removing for node_id in complete_replicas):
             return  # a leaving replica holds acknowledged records that too few others have
         self.isr, self.replicas, self.adding, self.removing = isr, replicas, (), ()
 
@@ -183,6 +187,7 @@ class PartitionChange:
         return self.draft.is_enough(self.topic, isr, len(settled))
 
     def _choose_eligible(self) -> None:
+        """Compute the new ELR (step 2)."""
         if not self.draft.has_elr or self._is_enough(self.isr):
             self._elr = ()
             return
@@ -202,15 +207,16 @@ class PartitionChange:
             self._elr = () if self._is_enough(self.isr) else _without(self._elr, self.isr)
 
     def _elected(self) -> int:
-        near = self.draft.in_leader_rack(self.topic, self.replicas)
-        first = (near or self.replicas[:1]) if self.election is ElectionType.PREFERRED else ()
-        for candidate in (*first, self.partition.leader, *near, *self.replicas):
+        """Return the leader of step 3, or NO_LEADER. This also notes whether the election is unclean."""
+        in_leader_rack = self.draft.in_leader_rack(self.topic, self.replicas)
+        preferred = (in_leader_rack or self.replicas[:1]) if self.election is ElectionType.PREFERRED else ()
+        for candidate in (*preferred, self.partition.leader, *in_leader_rack, *self.replicas):
             if self._may_lead_cleanly(candidate):
                 return candidate
-        last = self._last_leader()
-        if last != NO_LEADER:
+        last_leader = self._last_leader()
+        if last_leader != NO_LEADER:
             self._is_unclean = True
-            return last
+            return last_leader
         if self.election is ElectionType.UNCLEAN:
             # A replica that is being added may be almost empty.
             for candidate in (*_without(self.replicas, self.adding), *self.adding):
@@ -306,8 +312,11 @@ class PartitionChange:
     def _complete_elsewhere(self) -> ReplicaIds:
         """Return the replicas outside the ISR and the ELR that had every committed record when they last ran."""
         before = self.partition
-        is_led = (before.leader if self._leader == UNCHANGED_LEADER else self._leader) != NO_LEADER
-        is_settled = (self.is_confirmed and self._is_enough(self.isr)) or (is_led and len(self.replicas) == 1)
+        has_leader = (before.leader if self._leader == UNCHANGED_LEADER else self._leader) != NO_LEADER
+        # From now on the leader may commit records that the replicas outside its ISR lack.
+        is_settled = (self.is_confirmed and self._is_enough(self.isr)) or (
+            has_leader and len(self.replicas) == 1
+        )
         if is_settled or self._is_unclean:
             return ()
         former = _without((*before.isr, *before.elr, *before.last_known_elr), self.erased)
@@ -316,7 +325,7 @@ class PartitionChange:
             for node_id in _without(self.replicas, (*self.isr, *self._elr))
             # Beside a leader, a failed replica may be deleted and copied again.
             if node_id in former
-            and not (is_led and self.directories.get(node_id, before.directory_of(node_id)) == LOST)
+            and not (has_leader and self.directories.get(node_id, before.directory_of(node_id)) == LOST)
         )
 
 

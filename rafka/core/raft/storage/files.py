@@ -88,9 +88,11 @@ class RaftStorage:
     snapshots: dict[tuple[int, int], None] = field(factory=dict)
     """End offset and epoch of each durable snapshot."""
     moves: Moves = field(factory=dict)
+    """The new addresses of voters that have moved (`moves.py`)."""
     _election: SaveElection | None = None
     """The newest election state that waits to be written."""
     _is_electing: bool = False
+    """Whether the election file is being written."""
     _asked: deque[RaftLogEffect] = field(factory=deque)
     """Log operations that have not started."""
     _appends: deque[tuple[int, int]] = field(factory=deque)
@@ -221,7 +223,10 @@ class RaftStorage:
         return True
 
     def _roll_back(self, now: Now) -> None:
-        """Drop the batches that the owner rolls back; their tokens then cover only the remaining batches."""
+        """Ask the owner what to do about a full disk, and drop the batches that it rolls back.
+
+        The tokens of their appends then cover only the remaining batches.
+        """
         end_offset = self.on_full(self.log.log_end_offset)
         if end_offset is None:
             return

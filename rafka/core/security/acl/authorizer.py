@@ -42,10 +42,11 @@ IMPLIED: Final = {
     AclOperation.ALTER: AclOperation.DESCRIBE,
     AclOperation.ALTER_CONFIGS: AclOperation.DESCRIBE_CONFIGS,
 }
-"""Allowing a key also allows its value. Denying it does not deny its value."""
+"""For each operation, the one that allowing it also allows. Denying an operation denies nothing else."""
 _UNUSED_SUFFIX: Final = "\0"
 """Makes a name that has a given prefix, and no ACL of its own."""
 _DECIDING_MAX: Final = 20_000
+"""The most entries in the cache of `_deciding`."""
 
 Ruling = tuple[bool, Acl | DefaultRule]
 """Whether the operation is allowed, and by which rule."""
@@ -108,6 +109,7 @@ class Authorizer:
         self, principal: str, host: str, operation: AclOperation, kind: ResourceType, groups: UserGroups = ()
     ) -> bool:
         """Return whether the operation is allowed on any resource of a type."""
+        # First try a name that only wildcard ACLs and the defaults can cover.
         if self.allows(principal, host, operation, kind, _UNUSED_SUFFIX, groups):
             return True
         index = self.acls.of_tenant(prefix_of_principal(principal))
@@ -121,6 +123,7 @@ class Authorizer:
             and host_matches(acl.host, host)
         ]
         denials = AclIndex(acl for acl in acls if acl.permission != AclPermission.ALLOW)
+        # Otherwise take a sample name from each ACL that allows, and look for one that no denial covers.
         names = (
             acl.name + _UNUSED_SUFFIX if acl.pattern_type == PatternType.PREFIXED else acl.name
             for acl in acls
@@ -150,6 +153,7 @@ def _deciding(index: AclIndex, acls: Mapping[Uuid, Acl], operation: AclOperation
         if len(index.deciding) >= _DECIDING_MAX:
             index.deciding.clear()
         matching = [acl for acl in acls.values() if governs(acl, operation) and host_matches(acl.host, host)]
+        # False sorts first, so a denial wins.
         index.deciding[key] = min(
             matching, key=lambda acl: acl.permission == AclPermission.ALLOW, default=None
         )

@@ -20,7 +20,9 @@ from rafka.core.tenant.names import prefix_of_principal, visible_principal
 from rafka.core.types import Uuid
 
 _ENTRY_RECORD: Final = 18
+"""The record type of AccessControlEntryRecord."""
 _REMOVAL_RECORD: Final = 19
+"""The record type of RemoveAccessControlEntryRecord."""
 
 AclsByPrincipal = dict[str, dict[Uuid, Acl]]
 
@@ -42,10 +44,13 @@ class AclIndex:
         self.deciding: dict[tuple[Uuid, AclOperation, str], Acl | None] = {}
         """The authorizer's cache, by the first ACL of a pattern and principal, an operation and a host."""
         self._by_pattern: dict[tuple[ResourceType, bool, str], AclsByPrincipal] = {}
+        """The ACLs by resource type, by whether the name is a prefix, and by name."""
         self._counts: Counter[Acl] = Counter()
         self._prefix_lengths: Counter[int] = Counter()
+        """How many prefixed ACLs have a name of each length. Only prefixes of these lengths are looked up."""
         self._sorted_lengths: list[int] = []
         self._tenants: dict[str, AclIndex] = {}
+        """An index of each tenant's ACLs with the names that the tenant sees, by the tenant's prefix."""
         for acl_id, acl in by_id.items():
             self._add(acl_id, acl)
 

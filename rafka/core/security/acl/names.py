@@ -8,9 +8,11 @@ from rafka.core.security.acl.model import EVERY_USER, USER_GROUP, WILDCARD
 _TYPES: Final = {"user": "User", "group": "Group"}
 _OTHER_TYPE: Final = re.compile(r"(?!User:|Group:)[A-Z][A-Za-z]*:")
 _WILDCARD_HOST: Final = re.compile(r"(?:^|(?<==))\*\.")
-"""As in a certificate for *.example.com."""
+"""A star at the start of a host name, as in a certificate for *.example.com. It is no pattern."""
 _FIRST_ATTRIBUTE: Final = re.compile(r"/?(?:CN|OU|O|L|ST|C|DC|UID|STREET|EMAILADDRESS) *=")
+"""The start of a certificate's subject, such as "CN="."""
 _LOOSE_ATTRIBUTE: Final = re.compile(r"^/|(?<!\\), +[A-Za-z0-9.]+ *=|(?:^|(?<!\\),)[A-Z]+ +=")
+"""A subject that is written with a leading slash, or with spaces after a comma or before an equals sign."""
 
 
 def principal_of(text: str) -> str:

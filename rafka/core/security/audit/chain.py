@@ -44,7 +44,7 @@ def hash_of(record: Record) -> str:
 
 
 def link_of(record: Record) -> AuditLink | None:
-    """Return a record's link; None if it has none."""
+    """Return a record's link; None if it has none, or if a field of it is missing or has the wrong type."""
     fields = list(map(parse_object(dict(record.headers).get(LINK)).get, AuditLink._fields))
     return AuditLink._make(fields) if list(map(type, fields)) == [str, int, str, int] else None
 

@@ -49,8 +49,8 @@ def parse_entry(data: bytes | None) -> AuditEntry | None:
     """Read a record's value; None if it is no entry. Fields of later versions are ignored."""
     parsed, defaults = parse_object(data), AuditEntry("")._asdict()
     fields = {name: parsed.get(name, default) for name, default in defaults.items()}
-    is_typed = all(type(fields[name]) is type(default) for name, default in defaults.items())
-    return AuditEntry._make(fields.values()) if is_typed and fields["event"] else None
+    has_right_types = all(type(fields[name]) is type(default) for name, default in defaults.items())
+    return AuditEntry._make(fields.values()) if has_right_types and fields["event"] else None
 
 
 def parse_object(data: bytes | None) -> dict[str, object]:

@@ -12,8 +12,11 @@ from rafka.core.security.audit.entry import LOGIN_FAILED, AuditEntry
 from rafka.core.shape import field, mutable
 
 BURST_S: Final = 1_000
+"""How many seconds of unused budget a source may save up."""
 SOURCES_AT_FULL_RATE: Final = 4
+"""The node's budget, in multiples of that of one source."""
 SOURCES_MAX: Final = 100
+"""The most sources whose excess events are counted separately."""
 UNLISTED: Final = "too many to list"
 
 
@@ -25,7 +28,9 @@ class AuditLimiter:
     """The entries per second that one source may write."""
     _buckets: BucketTable = field(factory=lambda: BucketTable(BURST_S))
     _repeats: dict[AuditEntry, int] = field(factory=dict)
+    """The events that were written since the last flush, each with the number of its repeats."""
     _unlisted: dict[AuditEntry, int] = field(factory=dict)
+    """The number of events beyond the budget, by source."""
 
     def admits(self, entry: AuditEntry, now_ns: int) -> bool:
         """Return whether to write an event now; if not, count it."""

@@ -1,6 +1,8 @@
 """Checks the records of the audit topic in one pass.
 
-A problem means that the stored log was changed or cut. A gap means that a node could not store some events.
+The records form a hash chain: each one's key is its hash, and its link header names the previous key (`chain.py`).
+Each node also numbers its entries. A problem means that the stored log was changed or cut. A gap means that a node
+could not store some events.
 """
 
 from collections import Counter
@@ -68,6 +70,7 @@ class AuditVerifier:
             return
         start, link = self.first.offset, link_of(self.first)
         if start and link is not None:
+            # Retention may have deleted the earlier records only if the last of them is old enough.
             age_ms = now_ms - link.previous_ms + _CLOCK_SKEW_MS
             if not link.previous or self._retention_ms is None or age_ms < self._retention_ms:
                 _report(self.problems, start, "earlier records are gone, and retention does not explain it")
@@ -85,6 +88,7 @@ class AuditVerifier:
             _report(self.problems, offset, "the record does not follow from the one before it")
 
     def _check_entry(self, offset: int, entry: AuditEntry, *, is_whole: bool) -> None:
+        """Check a node's sequence numbers. `is_whole` says that the log begins at 0, so each sequence must too."""
         sender = entry.node, entry.incarnation
         if sender not in self._next:
             if entry.node in self._running:
