@@ -73,7 +73,8 @@ def size_min(cls: type[Message], version: int) -> int:
     """Return the fewest bytes that a struct takes at a version; at least 1, so that it bounds an array's length."""
     flexible = version >= cls.FLEXIBLE_FROM
     fields = [f for f in fields_of(cls, version) if f.present and f.tag < 0]
-    return max(1, sum(_field_size_min(f, version) for f in fields) + flexible)
+    tag_count_bytes = 1 if flexible else 0
+    return max(1, sum(_field_size_min(f, version) for f in fields) + tag_count_bytes)
 
 
 def _field_size_min(field: Field, version: int) -> int:

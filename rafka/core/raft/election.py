@@ -151,7 +151,8 @@ def on_vote_response(raft: Replica, message: VoteResponse, now: int) -> None:
         return
     if role.waiting.get(message.sender) != message.correlation:
         return
-    if message.pre_vote is not isinstance(role, Prospective):
+    is_in_pre_vote = isinstance(role, Prospective)
+    if message.pre_vote is not is_in_pre_vote:
         return
     del role.waiting[message.sender]
     role.granted[message.sender] = message.granted

@@ -103,7 +103,8 @@ def is_expected(raft: Replica, sender: int, epoch: int, correlation: int) -> boo
         isinstance(role, Follower)
         and epoch == raft.election.epoch
         and sender == role.leader_id
-        and correlation == role.in_flight != 0
+        and role.in_flight != 0  # 0 means that no request is in flight
+        and correlation == role.in_flight
     )
 
 

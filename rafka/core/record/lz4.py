@@ -55,7 +55,8 @@ def first_frame(data: memoryview) -> Lz4Frame:
     position += 8 if flags & CONTENT_CHECKSUM else 4
     if position > len(data):
         raise CorruptRecord(len(data), "the data ends inside an lz4 frame")
-    return Lz4Frame(position, 256 << 2 * (data[5] >> 4 & 7), not flags & INDEPENDENT_BLOCKS, blocks)
+    block_size_code = (data[5] >> 4) & 7  # 4 stands for 64 KiB, and each step for four times as much
+    return Lz4Frame(position, 256 << (2 * block_size_code), not flags & INDEPENDENT_BLOCKS, blocks)
 
 
 def check_frame(data: memoryview, frame: Lz4Frame) -> None:

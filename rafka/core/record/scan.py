@@ -28,7 +28,7 @@ def count_items(data: Buffer, start: int, count: int, latest: int, items_max: in
     at, items, has_latest = start, count, False
     try:
         # Most numbers stay in zigzag form: the value is `raw >> 1`, and an odd number is negative.
-        for offset in range(0, 2 * count, 2):  # as a varint has it
+        for offset in range(0, 2 * count, 2):  # the expected offset delta, in zigzag form
             # Most varints have one or two bytes. Reading those inline halves the cost.
             if (size := data[at]) < 0x80:
                 at += 1

@@ -161,6 +161,7 @@ class Pattern:
 def _holds(anchor: Anchor, before: str, after: str) -> bool:
     """Whether an anchor matches between two kinds of character: "w" of a word, a newline, " " any other, "" none."""
     if anchor.kind in "bB":
-        return ((before == "w") != (after == "w")) == (anchor.kind == "b")
+        is_word_boundary = (before == "w") != (after == "w")
+        return is_word_boundary if anchor.kind == "b" else not is_word_boundary
     neighbour = before if anchor.kind in "A^" else after
     return neighbour == "" or (neighbour == "\n" and anchor.kind in "^$")

@@ -59,9 +59,9 @@ def _compiled(pattern: str) -> re.Pattern[str]:
     """Translate a Java pattern and compile it. Raises ValueError for syntax that is not supported."""
 
     def translate(token: re.Match[str]) -> str:
-        return (
-            {"(?<": "(?P<", r"\z": r"\Z"}.get(token[0], token[0]) if token[1] is None else re.escape(token[1])
-        )
+        if token[1] is not None:  # the literal text between \Q and \E
+            return re.escape(token[1])
+        return {"(?<": "(?P<", r"\z": r"\Z"}.get(token[0], token[0])
 
     translated = re.sub(r"\\Q(.*?)(?:\\E|$)|\\.|\(\?<(?=[A-Za-z])", translate, pattern)
     for members in re.findall(r"\[([^\]]*)", re.sub(r"\\.", "", translated)):

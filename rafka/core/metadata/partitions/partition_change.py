@@ -301,12 +301,10 @@ class PartitionChange:
             return (previous_leader,)
         if self._leader == UNCHANGED_LEADER and previous_leader == NO_LEADER and not (last_known or self.isr):
             return self.partition.isr[:1]  # the last ISR member from before ELR was enabled
-        return (
-            ()
-            if self._leader >= 0
-            else tuple(
-                node_id for node_id in last_known if not self.draft.has_new_disk(node_id, self.partition)
-            )
+        if self._leader >= 0:  # a leader was elected
+            return ()
+        return tuple(
+            node_id for node_id in last_known if not self.draft.has_new_disk(node_id, self.partition)
         )
 
     def _complete_elsewhere(self) -> ReplicaIds:

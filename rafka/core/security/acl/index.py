@@ -74,7 +74,9 @@ class AclIndex:
 
     def of_tenant(self, tenant: str) -> "AclIndex":
         """Return the ACLs of a tenant as it sees them; all ACLs for the prefix ""."""
-        return self._tenants.get(tenant) or AclIndex() if tenant else self
+        if not tenant:
+            return self
+        return self._tenants.get(tenant) or AclIndex()
 
     def __contains__(self, acl: Acl) -> bool:
         return acl in self._counts
