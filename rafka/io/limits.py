@@ -72,7 +72,10 @@ def tuned_gc(thresholds: tuple[int, int, int] | None = None) -> Iterator[None]:
 
 
 def is_kept_for_imports(fd: int) -> bool:
-    """Return whether a new descriptor is one of the last, and must be closed again. POSIX assigns the lowest."""
+    """Return whether a new descriptor is one of the last IMPORT_DESCRIPTORS, and must be closed again.
+
+    POSIX assigns the lowest free number, so a high number means that few are left.
+    """
     return os.name == "posix" and 0 < os.sysconf("SC_OPEN_MAX") - fd <= IMPORT_DESCRIPTORS
 
 

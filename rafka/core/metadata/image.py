@@ -57,6 +57,7 @@ GROUP: Final = 32
 RECEIPT_FACTS: Final = 121
 """Rafka's own resource type, for `configs/receipts.py`. Its name is a topic id in hex, or empty for a key."""
 MIRROR: Final = 122
+"""Rafka's own resource type for mirrors, which copy topics from another cluster."""
 CORDON_MARKER: Final = "rafka.cordoned"
 """The broker config that records a reported cordon below metadata.version 30, where registrations cannot.
 
@@ -245,6 +246,7 @@ class Image:
     carried: OpaqueRecords = field(factory=dict)
     """Records that are kept verbatim, such as credentials, quotas and unknown settings. See `opaque_records.py`."""
     erasures: opaque_records.ErasureLists = field(factory=dict, eq=False)
+    """Each topic's erasures, by topic name. An erasure is an order to remove the records of a key."""
     acls: AclIndex = field(factory=AclIndex, eq=False)
     colliding: dict[str, list[str]] = field(factory=dict)
     """Topics whose names have a dot or an underscore, by the name with all dots made underscores."""
@@ -255,6 +257,7 @@ class Image:
     changes: MetadataDelta = field(factory=MetadataDelta, eq=False)
     _log_configs: dict[tuple[tuple[str, str], ...], LogConfig] = field(factory=dict, eq=False)
     parsed_tenants: TenantsImage | None = field(default=None, eq=False)
+    """The cache behind `tenants`; None after a tenant's settings have changed."""
 
     # ---- queries -------------------------------------------------------------------------------
 
@@ -442,6 +445,7 @@ class Image:
                 self.acls.apply_tenant(record, self.offset)
                 self.parsed_tenants = None
                 self.changes.quotas = True
+        # A setting that this node does not obey is kept verbatim, so that its snapshots still have it.
         if is_obeyed:
             self.carried.pop(config_key(record.resource_type, record.resource_name, record.name), None)
         else:
@@ -517,6 +521,7 @@ _FOLDS: dict[type[Message], Callable[[Image, Any], None]] = {
     FeatureLevelRecord: Image._feature,  # noqa: SLF001
     ProducerIdsRecord: Image._producer_ids,  # noqa: SLF001
 }
+"""The method that applies each class of record to the image."""
 
 
 def registered(record: RegisterBrokerRecord, offset: int) -> BrokerImage:
@@ -561,7 +566,7 @@ def _partition_image(record: PartitionRecord) -> PartitionImage:
 
 def changed_partition(partition: PartitionImage, record: PartitionChangeRecord) -> PartitionImage:
     """Return the partition after a change. Every change raises the partition epoch by one."""
-    is_led_anew = record.leader != UNCHANGED_LEADER
+    has_new_leader_epoch = record.leader != UNCHANGED_LEADER
     recovery = record.leader_recovery_state
     replicas, isr, directories = record.replicas, record.isr, record.directories
     removing, adding = record.removing_replicas, record.adding_replicas
@@ -572,8 +577,8 @@ def changed_partition(partition: PartitionImage, record: PartitionChangeRecord) 
         isr=partition.isr if isr is None else _shared(tuple(isr)),
         removing_replicas=partition.removing_replicas if removing is None else tuple(removing),
         adding_replicas=partition.adding_replicas if adding is None else tuple(adding),
-        leader=record.leader if is_led_anew else partition.leader,
-        leader_epoch=partition.leader_epoch + 1 if is_led_anew else partition.leader_epoch,
+        leader=record.leader if has_new_leader_epoch else partition.leader,
+        leader_epoch=partition.leader_epoch + 1 if has_new_leader_epoch else partition.leader_epoch,
         partition_epoch=partition.partition_epoch + 1,
         directories=partition.directories if directories is None else _shared(tuple(directories)),
         leader_recovery_state=partition.leader_recovery_state

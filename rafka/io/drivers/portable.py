@@ -1,8 +1,9 @@
-"""The portable driver: trio reports readiness, and a few threads wait for the disk.
+"""The portable driver: an event loop in which trio reports readiness, and a few threads wait for the disk.
 
-The engine does the receiving, so both drivers share every rule of `engine.py`. On Linux one edge-triggered epoll
-holds all connections, and trio waits for it (`EpollReadiness`). Elsewhere each connection has a task that waits
-for readability (`TaskReadiness`). Syncs and reads run in at most `THREADS` threads.
+A driver performs the I/O of a machine, which is the broker's logic. It is used where io_uring is not available. The
+engine (`engine.py`) does the receiving and sending for both drivers, so they share all of its rules. On Linux one
+edge-triggered epoll holds all connections, and trio waits for it (`EpollReadiness`). Elsewhere each connection has
+a task that waits for readability (`TaskReadiness`). Syncs and reads run in at most `THREADS` threads.
 docs/decisions/0003-own-io-uring-ring.md compares its cost with `uring.py`.
 """
 
@@ -33,9 +34,11 @@ if TYPE_CHECKING:
 
 THREADS = 8
 EDGES_A_TURN = 1024
+"""The most epoll events that one turn of the event loop collects."""
 HUNG = True
 """The value of `conn.poll` once epoll has reported that the peer has hung up."""
 ENDED = select.POLLHUP | select.POLLERR | getattr(select, "POLLRDHUP", 0) if hasattr(select, "poll") else 0
+"""The epoll events that say that the peer has hung up, or that the connection has failed."""
 
 
 class _TrioClock(trio.abc.Clock):
@@ -230,6 +233,7 @@ class PortableDriver:
             except RuntimeError:  # no thread is available: block on the disk rather than crash
                 result = call() or 0
         except OSError as error:
+            # As in a system call, a negative result is an error number. 5 is EIO.
             result = -(error.errno or 5)
         operation.finish(result)
         self._readiness.wake()

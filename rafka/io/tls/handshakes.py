@@ -41,6 +41,7 @@ CAUSES_MAX: Final = 50
 
 @lru_cache(maxsize=128)
 def _foreign_context(properties: tuple[tuple[str, str], ...]) -> ssl.SSLContext:
+    """Return the TLS context for a connection to another cluster, from the client properties for that cluster."""
     return client_context(dict(properties))
 
 
@@ -94,8 +95,9 @@ class Handshakes:
         return len(self._ready) >= BACKLOG
 
     def watch(self, soon: Callable[[Callable[[], None]], None]) -> dict[str, TlsCounters]:
-        """Begin to reload the listeners' stores, and return their counters. `soon` schedules a call on the event
-        loop.
+        """Begin to reload the listeners' stores, and return their counters.
+
+        `soon` schedules a call on the event loop from another thread.
         """
         listeners = self._listeners
         if listeners.by_name:

@@ -34,6 +34,7 @@ class TlsListener(ListenerStores):
     def __init__(self, settings: Settings, name: str, *, accepts: bool, dials: bool) -> None:
         self._has_sasl = settings.security_protocol(name) == "SASL_SSL"
         properties = listener_properties(settings.revealed(), name)
+        # As in Kafka, a SASL_SSL listener asks for client certificates only by a setting of its own.
         if self._has_sasl and override_name(CLIENT_AUTH, name) not in settings.given:
             properties[CLIENT_AUTH] = "none"
         self._rules = parse_rules(properties[MAPPING_RULES])
@@ -59,6 +60,7 @@ class TlsListener(ListenerStores):
         return f"User:{name}"
 
     def _loss(self, old: ListenerContexts, new: ListenerContexts) -> str:
+        """Return why the reloaded certificates must not replace the old ones; "" if they may."""
         if why := super()._loss(old, new):
             return why
         if (

@@ -1,7 +1,8 @@
-"""The format of the write-ahead journal's files, which are named `journal/<id, 16 hex digits>`.
+"""The format of the journal's files, which are named `journal/<id, 16 hex digits>`.
 
-A file is a sequence of frames. A frame is written and synced as a unit, and has one entry for each write to a
-segment. All numbers are big-endian, and sizes are in bytes:
+The journal is a write-ahead log that all logs of a broker share, so that one sync makes the small writes of many
+partitions durable. A file is a sequence of frames. A frame is written and synced as a unit, and has one entry for
+each write to a segment. All numbers are big-endian, and sizes are in bytes:
 
     frame   the file's id (8), the length of the entries (4), their CRC-32C (4), the entries
     entry   a position (8), the length of the data (4), the length of the path (2), a segment's path, the data

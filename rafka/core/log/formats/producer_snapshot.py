@@ -55,6 +55,7 @@ class TransactionSnapshot:
     coordinator_epochs: dict[int, int]
     """The epoch of the transaction coordinator, by producer id."""
     settled_offset: int
+    """The offset from which `ended` has every marker. Earlier transactions are called settled."""
     ended: list[tuple[int, int, int]]
     """The marker's offset, the producer id and the first offset of each ended transaction that is not yet settled."""
     indexes: list[tuple[int, int, int]]
@@ -123,11 +124,14 @@ def transactions_in(data: bytes) -> TransactionSnapshot | None:
     entries, position = _rows(_entry, content, 0)
     (count,) = _count.unpack_from(content, position)
     position += _count.size
+    # Skip the section with the producers' earlier batches.
     for _ in range(count):
         position += _former.size + _former.unpack_from(content, position)[1] * _batch.size
     if position == len(content):
         return None
     ended, indexes_position = _rows(_row, content, position + 8)
+    # In an entry, [0] is the producer id, [6] the coordinator epoch, and [7] the first offset of the open
+    # transaction.
     return TransactionSnapshot(
         open={
             producer: first

@@ -22,9 +22,7 @@ AbortedRange = tuple[int, int, int]
 
 
 class AbortIndex:
-    """The aborted transactions of a whole log: the entries of all its `.txnindex` files, in memory and in their
-    format.
-    """
+    """The aborted transactions of a whole log: the entries of all its `.txnindex` files, in the files' format."""
 
     __slots__ = ("data",)
 

@@ -59,6 +59,8 @@ def _join(
     if change.config.consumer_migration_policy == "disabled" and not group.classic_count:
         raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
     check_room(group, member_id, instance_id, change.config.consumer_max_size)
+    # `classic_protocols` counts the classic members that support each protocol. All of them must share one with the
+    # joiner.
     is_common = any(
         group.classic_protocols[protocol.name] == group.classic_count for protocol in request.protocols
     )
@@ -135,6 +137,7 @@ def _heartbeat(change: GroupTransition, request: HeartbeatRequest) -> Message:
     missing = (
         partition for partition in group.targets.get(member_id, ()) if partition not in current.assigned
     )
+    # A member that waits for partitions which others still hold gains nothing by joining again yet.
     is_waiting = current.state == UNRELEASED and any(partition in group.held for partition in missing)
     if current.epoch < group.target_epoch or not (current.state == STABLE or is_waiting):
         change.expect("join", member_id)

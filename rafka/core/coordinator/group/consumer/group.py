@@ -45,9 +45,7 @@ K = TypeVar("K")
 
 @mutable
 class ConsumerGroup:
-    """A group that uses the consumer protocol, as a `ModernGroup`. Its dictionaries of members are keyed by member
-    id.
-    """
+    """A group that uses the consumer protocol. Its dictionaries of members are keyed by member id."""
 
     commits_offsets: ClassVar[bool] = True
     admits_classic_members: ClassVar[bool] = True
@@ -67,7 +65,9 @@ class ConsumerGroup:
     # Indexes, so that a heartbeat costs the same in a group of any size. The counters count members.
     instances: StaticMembers = field(factory=StaticMembers)
     held: Counter[TopicIdPartition] = field(factory=Counter)
+    """How many members hold each partition, either assigned or still being revoked."""
     names: Counter[str] = field(factory=Counter)
+    """How many members subscribe to each topic by name."""
     regexes: Counter[str] = field(factory=Counter)
     assignors: Counter[str] = field(factory=Counter)
     classic_protocols: Counter[str] = field(factory=Counter)
@@ -164,6 +164,7 @@ class ConsumerGroup:
         self.refreshed_at = -1
 
     def _index(self, member_id: str, change: int) -> None:
+        """Add a member to the counters (`change` 1), or remove it from them (-1)."""
         member = self.members.get(member_id)
         if member is None:
             return

@@ -14,8 +14,9 @@ from rafka.core.security.acl.model import AclOperation, ResourceType
 
 
 def note_subscriber(group: ConsumerGroup, member_id: str, client: ClientIdentity, image: Image) -> None:
-    """Record who sent the heartbeat of a member with a pattern. If that or the ACLs changed, resolve patterns
-    again.
+    """Record who sent the heartbeat of a member with a pattern.
+
+    If the sender or the ACLs have changed, the group's patterns are marked to be resolved again.
     """
     if not image.static.get(AUTHORIZER):
         return

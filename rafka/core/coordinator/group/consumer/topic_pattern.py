@@ -13,6 +13,7 @@ STEP_COST_MAX: Final = 3_000
 STEP_PAUSE_MS: Final = 10
 """Leaves most of the broker's time to other clients, however costly a pattern is."""
 _NAME_COST: Final = 5
+"""The cost of trying one name, besides the states that its match visits."""
 
 
 class TopicPattern:
@@ -32,6 +33,7 @@ class TopicPattern:
         self.matches: dict[str, None] = {}
         self.untried = self._candidates(topics)
         self.setup_cost = 5 * len(text) + self._pattern.size + len(self.untried) // 10
+        """The estimated cost of this constructor, in visited states like the budget of `step`."""
         self._match: PartialMatch | None = None
         """The match that the last step left unfinished. Its topic is still in `untried`."""
 

@@ -285,4 +285,5 @@ def create_group(store: GroupStore, group_id: str, epoch: int, update: GroupUpda
 
 
 def _subscription(member: ConsumerGroupMemberMetadataValue | None) -> tuple[str, ...]:
+    """Return a member's regular expression and topic names as one comparable value."""
     return ("",) if member is None else (member.subscribed_topic_regex or "", *member.subscribed_topic_names)

@@ -43,9 +43,9 @@ def _distribute(many: Sequence[A], few: Sequence[B], previous: Mapping[A, Sequen
         before = [kept[target] for target in previous.get(element, ()) if target in kept]
         # Keep the element with the emptiest of its previous targets. Without one, it is free to go anywhere.
         min(before, key=len, default=free).append(element)
-    quota, larger = divmod(len(many), len(few))
+    quota, remainder = divmod(len(many), len(few))
     fullest_first = sorted(kept.values(), key=len, reverse=True)
-    sizes = [quota + 1 if rank < larger else quota for rank in range(len(fullest_first))]
+    sizes = [quota + 1 if rank < remainder else quota for rank in range(len(fullest_first))]
     for bucket, size in zip(fullest_first, sizes, strict=True):
         while len(bucket) > size:
             free.append(bucket.pop())

@@ -73,6 +73,7 @@ class ShareLagQuery:
                 row.start_offset, row.leader_epoch = summary.start_offset, summary.leader_epoch
                 if min(summary.start_offset, summary.delivery_complete_count) >= 0:
                     self._summaries[key] = summary
+        # The timestamp -1 asks for the end offset.
         entries = {key: ListOffsetsPartition(partition_index=key[1], timestamp=-1) for key in self._summaries}
         calls = PartitionCalls(self._store.image, self._result.group_id, None, entries)
         ShareOperation(self._store, calls, self._listed).start(update)

@@ -85,6 +85,7 @@ def check_join(
         (version.epoch, {subtopology.subtopology_id: subtopology for subtopology in version.subtopologies})
         for version in (group.topology, topology)
     )
+    # An epoch of -1 means that the group has no topology yet. A member with an older topology may join.
     if 0 <= group.topology.epoch <= topology.epoch and ours != theirs:
         message = (
             "The topology differs from the group's. Use a new application.id, or delete the group first."
@@ -108,10 +109,10 @@ def check_epoch(group: StreamsGroup, request: StreamsGroupHeartbeatRequest, owne
     tasks = group.tasks_of(request.member_id)
     if request.member_epoch == tasks.epoch:
         return
-    runs_its_own = owned is not None and all(
+    runs_only_assigned_tasks = owned is not None and all(
         tasks.assigned.get(task) in (role, ACTIVE) for task, role in owned.items()
     )
-    if not (runs_its_own and request.member_epoch == tasks.previous_epoch < tasks.epoch):
+    if not (runs_only_assigned_tasks and request.member_epoch == tasks.previous_epoch < tasks.epoch):
         message = f"The member's epoch is {tasks.epoch}, not {request.member_epoch}. It must drop its tasks and rejoin."
         raise GroupError(ErrorCode.FENCED_MEMBER_EPOCH, message)
 

@@ -59,6 +59,7 @@ def assign_tasks(
 
 def _holders(members: Mapping[str, TaskCandidate]) -> dict[TaskId, list[str]]:
     """Return the members that have state of each task, the most recent state first."""
+    # Members that run the task come first, the active one before standbys. Then the higher changelog offset wins.
     ranked = sorted(
         (
             task not in member.previous,
@@ -112,12 +113,14 @@ class _TaskPlacement:
     def _spread(self, tasks: Iterable[TaskId], role: int) -> None:
         """Give each task to the least loaded member that may run it. Among equals, the processes take turns."""
         by_process: dict[str, list[tuple[int, int, str]]] = {}
+        # Each process has a heap of its members as (load, turn, member id).
         for member_id, assigned in self.assignment.items():
             threads = by_process.setdefault(self._members[member_id].process_id, [])
             heapq.heappush(threads, (len(assigned), len(threads), member_id))
         # A heap of heaps, which compare by their least loaded members.
         processes = sorted(by_process.values())
         for task in tasks:
+            # Take processes off the heap until the least loaded member of one may run the task.
             taken = [heapq.heappop(processes)]
             while not self._may_run(taken[-1][0][2], task):
                 taken.append(heapq.heappop(processes))

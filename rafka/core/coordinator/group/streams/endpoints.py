@@ -39,6 +39,7 @@ def endpoints_of(group: StreamsGroup, image: Image) -> tuple[int, list[EndpointT
                         standby_partitions=_partitions(standby + warmup, inputs, image),
                     )
                 )
+        # The shift makes the checksum a non-negative int32.
         group.endpoints = crc32c(b"".join(encode(entry, 0) for entry in entries)) >> 1, entries
     return group.endpoints
 

@@ -69,12 +69,15 @@ class StreamsGroup:
     topics_epoch: int = -1
     """The store's metadata epoch at which `configured` and `topics_hash` were last checked."""
     endpoints: tuple[int, list[EndpointToPartitions]] | None = None
+    """The result of `endpoints_of`: the epoch of the list of endpoints, and the list."""
 
     # Lost with the coordinator.
     task_offsets: dict[str, dict[TaskId, int]] = field(factory=dict)
     task_end_offsets: dict[str, dict[TaskId, int]] = field(factory=dict)
     shutdown_by: str | None = None
+    """The member that has asked the whole application to shut down, if any."""
     creation_error: str = ""
+    """Why the internal topics could not be created; "" if nothing has failed."""
     description: bytes | None = None
     """The encoded `TopologyDescription`; empty if it was too large to keep."""
 

@@ -116,6 +116,8 @@ def reconciled(
         if before is not None and role in (ACTIVE, before):
             kept[task] = before
         if role != before and not is_blocked(task, role):
+            # A replica that the member has already becomes a standby or warm-up replica at once, except that an
+            # active task cannot become a warm-up replica in place.
             changes_in_place = before is not None and role != ACTIVE and (before != ACTIVE or role == STANDBY)
             if changes_in_place:
                 kept[task] = role

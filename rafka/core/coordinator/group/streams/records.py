@@ -65,8 +65,9 @@ class StreamsWriter:
         self.store.write(key, record, self.update)
 
     def target_epoch(self, timestamp: int) -> None:
-        """Record that the target assignment is up to date. A `timestamp` of 0 lets the next assignment follow at
-        once.
+        """Record that the target assignment is up to date.
+
+        A `timestamp` of 0 lets the next assignment follow at once.
         """
         key = StreamsGroupTargetAssignmentMetadataKey(group_id=self.group.group_id)
         record = StreamsGroupTargetAssignmentMetadataValue(

@@ -26,6 +26,7 @@ from rafka.core.shape import value
 from rafka.core.types import Now
 
 _BACKOFF: Final = ("creation",)
+"""The key of the group's timer that keeps two attempts to create the topics apart."""
 _BACKOFF_MS: Final = 2000
 _TIMEOUT_MS: Final = 10_000
 _ERROR_LENGTH_MAX: Final = 500
