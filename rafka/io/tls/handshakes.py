@@ -177,7 +177,10 @@ class Handshakes:
             self._fail(
                 oldest.conn, f"it took more than {self._listeners.timeout_ms} ms (ssl.handshake.timeout.ms)"
             )
-        self.due = 0 if self._ready else None if oldest is None else oldest.due
+        if self._ready:
+            self.due = 0
+        else:
+            self.due = None if oldest is None else oldest.due
 
     def _end_revoked(self) -> None:
         ended: Counter[tuple[str, str]] = Counter()

@@ -40,7 +40,7 @@ class AbortIndex:
             _, producer_id, first, last, stable = _entry.unpack_from(self.data, position)
             if first < end:
                 transactions.append((producer_id, first, last))
-            if stable >= end:
+            if stable >= end:  # no later entry begins below `stable`
                 break
         return transactions
 
