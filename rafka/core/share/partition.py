@@ -1,5 +1,4 @@
-"""A share partition: which member of a share group holds which record of one partition, and what became of the
-others.
+"""A share partition: which member of a share group holds which record of one partition, and the state of the rest.
 
     available ──acquire──> acquired ──accept──> acknowledged
         ^                   │    └──reject──> (archiving ──>) archived
@@ -108,6 +107,8 @@ class SharePartition:
             span.state = state if ACKNOWLEDGED <= state <= ARCHIVED else AVAILABLE
             span.delivery_count = count
             span.first_size = span.size
+            # The cause is not stored: a record that was given up below the delivery count limit must have been
+            # rejected.
             span.is_rejected = state == ARCHIVING and count < rules.delivery_count_limit
         self.in_flight.drop_complete()
 
@@ -209,6 +210,7 @@ class SharePartition:
         alone.
         """
         limit = self.rules.delivery_count_limit
+        # Halving begins after half of the allowed deliveries, and no earlier than after the second.
         halvings = span.delivery_count - max(2, (limit + 1) // 2) + 1
         if halvings <= 0:
             return None

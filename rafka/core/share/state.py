@@ -78,6 +78,7 @@ def combine(ranges: Iterable[StateRange], start_offset: int) -> list[StateRange]
             continue
         if waiting:
             last = min(last, waiting[-1].first_offset - 1)
+        # Extend the previous range if it is adjacent and has the same state and count.
         if combined and combined[-1][1:] == (offset - 1, state, count):
             offset = combined.pop().first_offset
         combined.append(StateRange(offset, last, state, count))

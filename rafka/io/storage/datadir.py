@@ -43,6 +43,7 @@ from rafka.core.types import Uuid
 DEFAULT_NODE_ID = 1
 VERSION = 1
 JOURNAL_VERSION = 9
+"""The version in meta.properties while the directory may have a journal, the write-ahead log of all partitions."""
 META = "meta.properties"
 TEMPORARY = ".tmp"
 META_NEW = META + TEMPORARY
@@ -218,10 +219,10 @@ def need_unused(path: str) -> None:
 def format_data_dir(
     path: str, cluster_id: str, node_id: int, directory_id: Uuid, files: Mapping[str, bytes]
 ) -> None:
-    """Prepare a new directory for a node of a cluster. files: its initial contents, by path.
+    """Prepare a new directory for a node of a cluster. `files` has its initial contents, by path.
 
     meta.properties is written last, so a directory left incomplete by a crash counts as new and is prepared again.
-    Raises: DataDirError, without changing anything, if it is already formatted, in use, or not writable.
+    Raises DataDirError, without changing anything, if it is already formatted, in use, or not writable.
     """
     path = os.path.abspath(path)
     with _explained(path):
@@ -263,6 +264,7 @@ def random_uuid() -> Uuid:
     """Draw a uuid from the system's generator; its text does not begin with "-"."""
     while True:
         raw = bytearray(os.urandom(16))
+        # Set the bits of the version (4) and the variant.
         raw[6] = raw[6] & 0x0F | 0x40
         raw[8] = raw[8] & 0x3F | 0x80
         uuid = Uuid(bytes(raw))
@@ -283,7 +285,7 @@ def _inspect(
 ) -> MetaProperties | None:
     """Return the directory's identity; None if it is new. Raises OSError, DataDirError.
 
-    begun: the files that an interrupted format may have left, by path.
+    `begun` has the files that an interrupted format may have left, by path.
     """
     try:
         names = os.listdir(path)

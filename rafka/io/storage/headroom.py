@@ -78,6 +78,7 @@ def _reclaim(root: str) -> None:
     """
     files = list(_log_files(root))
     for name in filter(is_metadata_segment, files):
+        # Truncating a file to its own length frees the blocks that were preallocated beyond its end.
         os.truncate(f"{root}/{name}", os.path.getsize(f"{root}/{name}"))
     missing = START_BYTES - _grow(f"{root}/{FILE}", START_BYTES)
     for name in files:

@@ -88,6 +88,7 @@ class ListenerStores:
         self._errors: dict[str, str] = {}
         self._warn_at = self._warn_of_lists_at = 0.0
         self._once_trusted: set[str] = set()
+        """The names of the authorities, and of their issuers, that an earlier version of the trust store had."""
         self._first_end = math.inf
         """The earliest expiry among the chains that `refusal_of` has accepted since the last `recheck`."""
         self._must_recheck = False
@@ -127,8 +128,8 @@ class ListenerStores:
         return True
 
     def check(self, now: float) -> Iterator[Note]:
-        """Reload changed files and check expiry dates; yield the entries to log. `now` is in seconds since the
-        epoch.
+        """Reload changed files and check expiry dates, and yield the entries to log. `now` is a Unix time in
+        seconds.
         """
         findings, self._findings = self._findings, []
         yield from findings
@@ -223,6 +224,7 @@ class ListenerStores:
         if not self._accepts:
             failure = self._as_client(new) if self._asks and not self._as_client(old) else None
             return f"other nodes would reject it on {self.name}: {explain(failure)}" if failure else ""
+        # Try the old and the new certificate in test handshakes. Only a failure that is new counts.
         before, after = self._trial(old), self._trial(new)
         if (failure := after.by_itself()) and not before.by_itself():
             return f"clients would reject it: {explain(failure)}"

@@ -22,7 +22,10 @@ HANDSHAKE_BYTES_MAX: Final = 64 << 10
 UNASKED_BYTES_MAX: Final = 4 << 10
 """The most alerts and key updates that may wait for the next send."""
 VERSION_ALERT: Final = b"\x15\x03\x03\x00\x02\x02\x46"
-"""OpenSSL sends a plaintext peer no alert. Java does, and clients learn from it that they need TLS."""
+"""The alert "protocol version", as a TLS record.
+
+OpenSSL sends a plaintext peer no alert. Java does, and clients learn from it that they need TLS.
+"""
 
 
 class TlsStream:

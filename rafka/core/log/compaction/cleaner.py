@@ -177,7 +177,8 @@ def thin_out(log: Log, segment: Segment, thinned: BatchThinner) -> Script[None]:
 def erasable_offset(log: Log) -> int:
     """Return the offset up to which an erasure may change batches.
 
-    Uploads wait for the erasure, so the only limit is the hold for receipts, whose hashes must be saved first.
+    Uploads to the object store wait for the erasure, so only a topic with receipts has a limit: the hashes of its
+    records must be saved before any record is removed.
     """
     return log.hold(RECEIPTS_HOLD).compact_to if log.config.receipts else NEVER
 
@@ -308,7 +309,10 @@ class _Cleaner:
         self._after += new.size_bytes
 
     def _save_removal_offset(self, group: Sequence[Segment]) -> Script[None]:
-        """Make the removal offset durable before the swap that removes the tombstones and markers below it."""
+        """Make the removal offset durable before the swap that removes the tombstones and markers below it.
+
+        That offset says how far the log may have lost tombstones and markers (`removals.py`).
+        """
         log = self.log
         if not log.removals.is_saved(self._removal_offset):
             yield from log.removals.save(log.directory, self._removal_offset, log.attempt)
@@ -374,8 +378,9 @@ class _Cleaner:
         return log.encrypt(remainder)[0]
 
     def _compacted(self, batch: memoryview, header: Header, *, is_last: bool) -> CpuSteps[Buffer | None]:
-        """Return what is left of a plain batch; None if the batch is dropped. `is_last` marks the last of its
-        group.
+        """Return what is left of an unencrypted batch; None if the batch is dropped.
+
+        `is_last` says that the batch is the last of the new segment, so that its header must stay.
         """
         is_needed = is_last or self.log.producers.needs(header, self.log.durable_offset)
         retention_ms = self.log.config.delete_retention_ms

@@ -126,8 +126,9 @@ class GroupStore:
         return GroupError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id[:1000]} {reason}.")
 
     def claim(self, group_id: str, group_type: str, update: GroupUpdate) -> None:
-        """Free an id for a new group by removing an empty classic group. Raise GroupError if any other group has
-        it.
+        """Free an id for a new group by removing an empty classic group.
+
+        Raises GroupError if any other group has the id.
         """
         classic = self.classic.groups.get(group_id)
         if self.find(group_id) is not None or (classic is not None and classic.state is not GroupState.EMPTY):
@@ -179,10 +180,12 @@ class GroupStore:
         decoded_key = _decode_key(key)
         value = self._pending[key][-1][1] if key in self._pending else self._committed.get(key)
         self._fold(key, decoded_key, _decode_value(key, value))
+        # A timer without a name makes the group's manager resume the group from its restored state.
         self.classic.rebalancer.alarms.set((TIMER, TYPE_BY_RECORD[key[:2]], decoded_key.group_id), now.mono)
         self.rolled_back[decoded_key.group_id] = None
 
     def _end_pending(self, record: ShardRecord) -> bool:
+        """Remove a record from the pending ones, and return whether it was among them."""
         pending = self._pending.pop(record[0], [])
         if rest := [other for other in pending if other is not record]:
             self._pending[record[0]] = rest
@@ -233,7 +236,10 @@ class GroupStore:
             self.classic.rebalancer.alarms.set(_alarm(group, ()), now.mono)
 
     def on_alarm(self, key: tuple[Any, ...], update: GroupUpdate) -> None:
-        """Pass a due timer to its manager. A group's timer with an empty name makes the manager resume the group."""
+        """Pass a due timer to its manager. A group's timer with an empty name makes the manager resume the group.
+
+        `key` is TIMER followed by the group's type, its id and the timer's name, or else by None and a method.
+        """
         if key[1] is None:
             key[2](update)
             return

@@ -52,8 +52,9 @@ class ShareGroupManager:
         return ShareGroup(group_id)
 
     def handle(self, event: Requested, client: ClientIdentity, update: GroupUpdate) -> Message | None:
-        """Return the response to a request, or None if it is parked. A request that can be parked names only one
-        group.
+        """Return the response to a request, or None if it is parked.
+
+        A request that can be parked names only one group.
         """
         match request := event.body:
             case DeleteGroupsRequest():
@@ -83,7 +84,9 @@ class ShareGroupManager:
         return None
 
     def resume(self, group: ShareGroup, update: GroupUpdate) -> None:
-        """Start the missing session timers, and end any operation in progress, whose calls a rollback may have
+        """Continue a group after a load or a rollback.
+
+        This starts the missing session timers, and ends any operation in progress, whose calls a rollback may have
         dropped.
         """
         for member_id in group.members:

@@ -88,13 +88,13 @@ class StatePartitions:
         update: GroupUpdate,
     ) -> None:
         """Begin to delete the state of topics."""
-        image, doomed = self.store.image, set(topic_ids)
-        initializing = [key for key in group.initializing if key[0] not in doomed]
-        initialized = [key for key in group.initialized_partitions() if key[0] not in doomed]
-        self._write(group, initializing, initialized, doomed.union(group.deleting), update)
+        image, deleted_ids = self.store.image, set(topic_ids)
+        initializing = [key for key in group.initializing if key[0] not in deleted_ids]
+        initialized = [key for key in group.initialized_partitions() if key[0] not in deleted_ids]
+        self._write(group, initializing, initialized, deleted_ids.union(group.deleting), update)
         entries = {
             (topic.topic_id, partition.index): DeleteData(partition=partition.index)
-            for topic in filter(None, map(image.topic_by_id, sorted(doomed)))
+            for topic in filter(None, map(image.topic_by_id, sorted(deleted_ids)))
             for partition in topic.partitions
         }
         self._start(PartitionCalls(image, group.group_id, DELETE_STATE, entries), event, then, update)
