@@ -57,7 +57,7 @@ class AppendResult(PartitionProduceResponse):
     """Whether nothing was stored, because the batch at the base offset has the same sequence numbers."""
 
 
-# A message is copied, compared and shown by this list.
+# Copying, comparing and printing a message go by `__slots__`, so it must list the inherited fields too.
 Append.__slots__ += PartitionProduceData.__slots__
 AppendResult.__slots__ += PartitionProduceResponse.__slots__
 

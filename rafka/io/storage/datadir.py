@@ -125,7 +125,8 @@ class DataDir:
             return
         from rafka.io.storage.backup import stamp
 
-        # The write makes one line of the stamp untrue. Unless the other is durable, a crash would leave a "copy".
+        # The stamp in the lock file has two lines, and the directory counts as a restored copy if neither matches
+        # (`backup.py`). Changing meta.properties outdates the first, so the second must be durable before that.
         self.mark_if_copied()
         os.fsync(self._lock)
         _sync_names(self.path)

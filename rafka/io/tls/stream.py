@@ -155,7 +155,7 @@ class TlsStream:
         if self._unsent:
             if not self._transmit(self._unsent):
                 raise BlockingIOError
-            data = memoryview(data)[1:]
+            data = memoryview(data)[1:]  # this byte was reported as not taken, and has now been sent
         while data and (count := self.session.write(data)) < len(data):
             data = memoryview(data)[count:]
         return size if self._transmit(self._outgoing.read()) else size - 1

@@ -118,18 +118,18 @@ def survey(log: Log, last_stable_offset: int, wall_ms: int) -> LogToClean:
     )
     limit = min(limit, next(young_offsets, limit), ends[-1] if ends else start)
     first_timestamps = [segment.first_timestamp for segment in dirty if segment.first_timestamp > 0]
+    clean_bytes = sum(segment.size_bytes for segment, end in zip(closed, ends, strict=True) if end <= start)
+    dirty_bytes = 0
+    if start < limit:
+        dirty_bytes = sum(segment.size_bytes for segment in dirty if segment.base_offset < limit)
+    overdue_before_ms = wall_ms - log.config.max_compaction_lag_ms
     return LogToClean(
         log=log,
         first_dirty_offset=start,
         end_offset=max(start, limit),
-        clean_bytes=sum(
-            segment.size_bytes for segment, end in zip(closed, ends, strict=True) if end <= start
-        ),
-        dirty_bytes=sum(segment.size_bytes for segment in dirty if segment.base_offset < limit)
-        if start < limit
-        else 0,
-        is_overdue=bool(first_timestamps)
-        and min(first_timestamps) < wall_ms - log.config.max_compaction_lag_ms,
+        clean_bytes=clean_bytes,
+        dirty_bytes=dirty_bytes,
+        is_overdue=any(timestamp < overdue_before_ms for timestamp in first_timestamps),
     )
 
 
@@ -233,7 +233,8 @@ class _Cleaner:
         """Raise CleaningAborted if the segments were changed or removed, or another script uses their files."""
         log = self.log
         allowed_offset = log.compactable_offset if self.thinned is None else erasable_offset(log)
-        is_held = allowed_offset < self.found.end_offset  # a hold may have come meanwhile
+        # A feature may have asked meanwhile that these records be kept.
+        is_held = allowed_offset < self.found.end_offset
         is_busy = log.is_offline or log.is_truncating or log.replays > 0 or is_held
         is_free = not is_busy and all(segment.is_kept for segment in segments)
         if not is_free or log.generation != self._generation or not has_segments(log, segments):
@@ -293,9 +294,8 @@ class _Cleaner:
                 yield from swap(self.log, group, new, self._permit_swap)
                 self._generation = self.log.generation
                 if self.log.transactions is not None:
-                    self.log.producers.is_changed = (
-                        True  # the snapshot describes the indexes of aborted transactions
-                    )
+                    # The producer snapshot has the checksums of the indexes of aborted transactions.
+                    self.log.producers.is_changed = True
                 end = self.log.end_of(new)
                 is_newest = end == self.log.log_end_offset and self.thinned is not None
                 yield from recovery_point.save_now(self.log, new, end, is_end=True, is_newest=is_newest)
