@@ -72,9 +72,15 @@ def test_every_node_is_shown_with_its_role(scripted, ask):
     ("fetched", "said"),
     [
         ([10_000, 9_500, 9_000], "1 of 3 voters may fail"),
-        ([10_000, 9_500, -1], "node 3 is silent; of the other voters none may fail"),
-        ([10_000, 6_000, 9_000, 9_000, 9_000], "node 2 is silent; of the other voters 1 may fail"),
-        ([10_000, 6_000, -1, 9_000, 9_000], "nodes 2, 3 are silent; of the other voters none may fail"),
+        ([10_000, 9_500, -1], "node 3 is silent, and the quorum cannot survive the failure of another voter"),
+        (
+            [10_000, 6_000, 9_000, 9_000, 9_000],
+            "node 2 is silent, and the quorum can survive the failure of 1 more voter",
+        ),
+        (
+            [10_000, 6_000, -1, 9_000, 9_000],
+            "nodes 2, 3 are silent, and the quorum cannot survive the failure of another voter",
+        ),
         ([-1, -1, -1], "1 of 3 voters may fail"),
     ],
 )

@@ -24,10 +24,10 @@ from rafka.formats.address import join_address
 SHOWN = 3
 """The number of names shown of a longer list."""
 DOWN_REMEDY = (
-    "start stopped brokers on their own disks; format a new disk only with `--no-initial-controllers`, never with the "
-    "cluster's first command; `rafka unregister` brokers that are gone and hold no replicas"
+    "start stopped brokers on their own disks; format a replacement disk with `--no-initial-controllers`, never with "
+    "`--initial-controllers` or `--standalone`; `rafka unregister` brokers that are gone and hold no replicas"
 )
-"""The first command gives an empty disk the old one's identity, and the cluster would count on its records."""
+"""Those two options would give an empty disk the old one's identity, and the cluster would count on its records."""
 
 
 def summary(found: ClusterHealth) -> str:

@@ -126,10 +126,13 @@ def _status(response: DescribeQuorumResponse) -> QuorumStatus:
 
 def tolerance_text(found: QuorumStatus) -> str:
     """Return a sentence on the number of voters that may still fail."""
-    more = found.spare_voters or "none"
+    spare = found.spare_voters
     if not found.silent:
-        return f"{more} of {len(found.voters)} voters may fail"
-    return f"{are_silent(found.silent)}; of the other voters {more} may fail"
+        return f"{spare or 'none'} of {len(found.voters)} voters may fail"
+    if not spare:
+        return f"{are_silent(found.silent)}, and the quorum cannot survive the failure of another voter"
+    voters = "voter" if spare == 1 else "voters"
+    return f"{are_silent(found.silent)}, and the quorum can survive the failure of {spare} more {voters}"
 
 
 def are_silent(nodes: list[int]) -> str:
