@@ -22,6 +22,7 @@ CLIENT_DRIVERS = {
         "aio",
         *(f"asynchronous/{name}" for name in ("admin", "base", "consumer", "producer")),
         *(f"blocking/{name}" for name in ("admin", "base", "consumer", "producer")),
+        "blocking/registrar",
         "drivers/base",
         "drivers/oauth",
         "on_trio",

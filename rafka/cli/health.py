@@ -7,13 +7,18 @@ import attrs
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.lineage import known_lineage
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import Unavailable
 from rafka.cli.network.retry import RetryTimer
 from rafka.cli.network.scripts import run
 from rafka.cli.options import Seconds, with_bootstrap, with_json
 from rafka.cli.terminal.output import show_json
+from rafka.cli.terminal.text import printable
 from rafka.client.reports.health import ClusterHealth, cluster_health
+from rafka.client.reports.lineage.graph import MIRROR, LineageGraph
+from rafka.client.reports.lineage.survey import LineageDetail
+from rafka.client.reports.lineage.text import trouble_text
 from rafka.client.reports.probes.service import ServiceFaults
 from rafka.client.reports.problems import notices, problems, summary
 from rafka.client.reports.replication import BELOW_MIN, BELOW_MIN_RACKS, LEADERLESS, UNDER_REPLICATED
@@ -25,7 +30,7 @@ ANSWER_S = 10.0
 @click.command(
     cls=Command,
     short_help="Check cluster health, or wait until it is healthy.",
-    examples=["rafka health", "rafka health --wait 60"],
+    examples=["rafka health", "rafka health --wait 60", "rafka health --programs"],
 )
 @click.option(
     "-w",
@@ -36,15 +41,24 @@ ANSWER_S = 10.0
     metavar="SECONDS",
     help="Wait this long for the cluster to become healthy, as between the steps of a rolling restart.",
 )
+@click.option(
+    "--programs",
+    "counts_programs",
+    is_flag=True,
+    help="Also fail if a pipeline, view, transform, application or mirror has stopped or is stuck.",
+)
 @with_bootstrap
 @with_json
 @click.pass_context
-def health(ctx: click.Context, *, wait_s: float, bootstrap: str, as_json: bool) -> None:
+def health(
+    ctx: click.Context, *, wait_s: float, counts_programs: bool, bootstrap: str, as_json: bool
+) -> None:
     """Check the controllers, brokers, disks and transactions, and that every partition is replicated and served.
 
     A healthy cluster prints one line and exits with 0. Otherwise each problem is printed with a remedy, and the exit
     code is 1. Nothing is written. Checks for which the user lacks permissions are listed, and do not count as
-    problems.
+    problems. Pipelines, views, transforms, applications and mirrors that have stopped or are stuck are named, but
+    count only with --programs.
     """
     timer = RetryTimer(wait_s)
     while True:
@@ -56,13 +70,32 @@ def health(ctx: click.Context, *, wait_s: float, bootstrap: str, as_json: bool) 
                 raise
             continue
         troubles = list(problems(report))
-        if report.is_healthy or not timer.wait(troubles[0]):
+        if not report.is_healthy and timer.wait(troubles[0]):
+            continue
+        graph = known_lineage(bootstrap, LineageDetail.STATES, report.unreachable)
+        program_troubles = _program_troubles(graph) if counts_programs else []
+        if not (report.is_healthy and program_troubles and timer.wait(program_troubles[0])):
             break
+    is_healthy = report.is_healthy and not program_troubles
+    troubles += program_troubles
+    stopped = [part for part in graph.parts() if part.is_troubled]
     if as_json:
-        show_json(as_data(report, troubles))
+        programs = {"programs": list(map(attrs.asdict, stopped))} if stopped else {}
+        show_json(as_data(report, troubles) | {"healthy": is_healthy} | programs)
     else:
-        click.echo("\n".join([*(troubles or [summary(report)]), *notices(report)]))
-    ctx.exit(0 if report.is_healthy else UNHEALTHY)
+        lines = [*(troubles or [summary(report)]), *notices(report)]
+        if not counts_programs:
+            # The notices have already named the mirrors.
+            lines += [printable(trouble_text(part)) for part in stopped if part.kind != MIRROR]
+        click.echo("\n".join(lines))
+    ctx.exit(0 if is_healthy else UNHEALTHY)
+
+
+def _program_troubles(graph: LineageGraph) -> list[str]:
+    """Return the problems for --programs. A failed look-up is one too, because it may hide a stopped program."""
+    lines = [trouble_text(part) for part in graph.parts() if part.is_troubled]
+    lines += [f"the {subject} could not be checked: {reason}" for subject, reason in graph.failures.items()]
+    return list(map(printable, lines))
 
 
 def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:

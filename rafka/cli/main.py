@@ -66,6 +66,7 @@ GROUPS = {
     },
     "Monitoring and diagnostics": {
         "health": "rafka.cli.health:health",
+        "lineage": "rafka.cli.lineage:lineage",
         "metrics": "rafka.cli.broker.metrics:metrics",
         "slo": "rafka.cli.slo.commands:slo",
         "cost": "rafka.cli.cost.command:cost",

@@ -72,6 +72,7 @@ def groups(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[
     from rafka.cli.network.connection import BrokerConnection
     from rafka.core.api.list_groups_request import ListGroupsRequest
     from rafka.core.api.list_groups_response import ListGroupsResponse
+    from rafka.core.types import LINEAGE_SUFFIX
     from rafka.formats.address import join_address
 
     del param
@@ -84,6 +85,7 @@ def groups(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[
                     names += [
                         group.group_id
                         for group in connection.call(ListGroupsRequest(), ListGroupsResponse).groups
+                        if not group.group_id.endswith(LINEAGE_SUFFIX)
                     ]
     except (RafkaError, click.ClickException):
         pass  # keep the groups of the brokers that answered

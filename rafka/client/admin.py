@@ -55,7 +55,7 @@ from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.security.acl.model import Acl, AclFilter
-from rafka.core.types import Now
+from rafka.core.types import LINEAGE_SUFFIX, Now
 
 if TYPE_CHECKING:
     from rafka.client.reports.brokers import BrokerStatus
@@ -318,7 +318,7 @@ class AdminMachine(ClientMachine):
     # ---- groups --------------------------------------------------------------------------------------
 
     def list_groups(self, now: Now) -> Pending[list[GroupListing]]:
-        """Return all groups of all brokers."""
+        """Return all groups of all brokers, without those that only hold lineage records."""
 
         def once() -> Steps[list[GroupListing]]:
             yield from fetch_metadata([], self.cluster.topology)
@@ -335,6 +335,7 @@ class AdminMachine(ClientMachine):
                 groups += [
                     GroupListing(group.group_id, group.protocol_type, group.group_state, group.group_type)
                     for group in reply.groups
+                    if not group.group_id.endswith(LINEAGE_SUFFIX)
                 ]
             return sorted(groups, key=lambda group: group.group_id)
 

@@ -1,7 +1,7 @@
 """Client settings. Names are Kafka's with underscores, and defaults are Kafka's unless noted."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, Protocol, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypedDict, TypeVar
 
 from rafka.client import offsets
 from rafka.core.config.security.secret import HIDDEN
@@ -362,6 +362,11 @@ def settings_from(
     common = {name: setting for name, setting in options.items() if name in general}
     specific = {name: setting for name, setting in options.items() if name not in general}
     return ClientSettings(bootstrap, **common), kind(**specific)  # type: ignore[arg-type]  # as the TypedDicts say
+
+
+def client_options(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return those of a client's keywords that every kind of client takes."""
+    return {name: setting for name, setting in options.items() if name in ClientOptions.__annotations__}
 
 
 def _with_security(options: Mapping[str, object]) -> Mapping[str, object]:

@@ -79,6 +79,8 @@ class SourceBatch:
     """Whether the source has ended."""
     written: int = attrs.field(default=0, kw_only=True)
     """The records that a source with `writes_topics` has written."""
+    written_topics: frozenset[str] = attrs.field(default=frozenset(), kw_only=True)
+    """The topics of those records."""
     rejected: list[tuple[ConnectRecord, str]] = attrs.field(factory=list)
 
     def reject(self, record: ConnectRecord, reason: str) -> None:

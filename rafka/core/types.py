@@ -6,7 +6,7 @@ batches.
 """
 
 from binascii import b2a_base64
-from typing import NewType
+from typing import Final, NewType
 
 from rafka.core.shape import value
 
@@ -35,6 +35,9 @@ TopicIdPartition = tuple[Uuid, int]
 
 ZERO_UUID = Uuid(bytes(16))
 NO_ANSWER = Token(0)
+
+LINEAGE_SUFFIX: Final = "@rafka-lineage"
+"""Ends the name of a group that has no consumers, and only holds a program's record for `rafka lineage`."""
 
 
 def uuid_text(uuid: Uuid) -> str:

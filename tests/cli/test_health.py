@@ -23,6 +23,7 @@ from rafka.core.api.describe_topic_partitions_response import (
     DescribeTopicPartitionsResponsePartition,
     DescribeTopicPartitionsResponseTopic,
 )
+from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.api.list_offsets_response import (
     ListOffsetsPartitionResponse,
     ListOffsetsResponse,
@@ -72,6 +73,7 @@ class Cluster:
             "DescribeConfigsRequest": self.settings,
             "DescribeTopicPartitionsRequest": self.elr,
             "DescribeLogDirsRequest": lambda _: DescribeLogDirsResponse(results=[self.directory]),
+            "ListGroupsRequest": ListGroupsResponse(),
             "ListOffsetsRequest": self.ends,
             "ListTransactionsRequest": ListTransactionsResponse(),
         }
@@ -158,7 +160,8 @@ def cluster(scripted):
 
 def test_one_line_and_few_requests_if_all_is_well(cluster):
     assert cluster.ask(code=0) == "healthy: 3 brokers, 3 voters, 1 topic, 2 partitions\n"
-    assert len(cluster.scripted.asked) == (few := 4 + 3 * len(cluster.addresses) + 2 * 2)
+    for_lineage = 1 + len(cluster.addresses)
+    assert len(cluster.scripted.asked) == (few := 4 + 3 * len(cluster.addresses) + 2 * 2 + for_lineage)
     cluster.partitions += [(f"t{n}", index, 1 + index, [1, 2, 3]) for n in range(500) for index in (0, 1)]
     cluster.ask(code=0)
     assert len(cluster.scripted.asked) == 2 * few
@@ -340,7 +343,9 @@ def test_voters_that_are_silent_or_late(cluster):
     voters[2].last_caught_up_timestamp -= 60_000
     cluster.scripted.answers["DescribeQuorumRequest"] = described(voters, [])
     silent, late = cluster.ask(code=1).splitlines()
-    assert silent.startswith("node 2 is silent; of the other voters none may fail: start stopped voters")
+    assert silent.startswith(
+        "node 2 is silent, and the quorum cannot survive the failure of another voter: start stopped voters"
+    )
     assert late == "voter 3 is behind with the metadata: wait before you stop another"
 
 
@@ -365,7 +370,7 @@ def test_waiting_ends_when_all_is_well_or_time_is_up(cluster):
     cluster.eligible = {("a", 0): []}
     cluster.scripted.answers["MetadataRequest"] = recovering
     assert cluster.ask("--wait", "30", code=0).startswith("healthy: ")
-    assert len(asked) == 3
+    assert len(asked) == 3 + 1  # the programs are looked up only once, at the end
     cluster.scripted.answers["MetadataRequest"] = None
     cluster.ask("--wait", "0.2", code=1)
 

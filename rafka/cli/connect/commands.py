@@ -100,7 +100,9 @@ def supervise(
     metrics_listen: tuple[str, int] | None,
     what: str,
 ) -> None:
-    """Run workers until they end, and publish their statuses."""
+    """Run workers until they end, and publish their statuses and their lineage."""
+    from rafka.client.blocking.registrar import ProgramRegistrar
+    from rafka.client.reports.pipelines import STATUS_TOPIC
     from rafka.connect.supervisor.publisher import StatusPublisher
 
     with ExitStack() as stack:
@@ -112,6 +114,9 @@ def supervise(
                 serving_metrics(metrics_listen, lambda: metrics_text(supervisor.statuses), log)
             )
         stack.enter_context(closing(StatusPublisher(cluster, supervisor.statuses, log)))
+        stack.enter_context(
+            closing(ProgramRegistrar(cluster.admin, supervisor.lineage_records, [STATUS_TOPIC]))
+        )
         stack.enter_context(supervisor.counting_signals())
         log(f"running {what}; Ctrl-C stops")
         _warn_of_absence(cluster.bootstrap)

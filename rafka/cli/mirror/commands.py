@@ -11,6 +11,7 @@ import click
 
 from rafka.cli.lazy import LazyGroup
 from rafka.cli.mirror.output import show_mirror, show_mirrors, show_rewound, show_stopped, warn
+from rafka.cli.mirror.programs import programs_at, programs_json, show_programs
 from rafka.cli.mirror.source import MirrorClusters, OtherCluster, clusters_of, source_settings, with_source
 from rafka.cli.options import F, Seconds, read_pairs, with_broker
 from rafka.cli.terminal.output import show_json, show_listing
@@ -353,10 +354,15 @@ def promote(  # noqa: PLR0913 – the options of a command
             omissions.need_whole_copy(name, topics, int(time.time() * 1000)),
             omissions.need_all_topics(name, topics),
         )
+        programs = programs_at(clusters, clusters.run(status_of(name)), topics, with_source=True)
+        if not as_json:
+            show_programs(programs)
         clusters.run(_checked(checks, force=force), timeout)
         procedure = moves.promote(name, topics, int(still_for * 1000), needs_all_groups=not listed_groups)
         done = clusters.run(procedure, timeout + still_for)
-    show_stopped(name, done.topics, {"source_is_read_only": done.is_fenced}, as_json=as_json)
+    show_stopped(
+        name, done.topics, {"source_is_read_only": done.is_fenced} | programs_json(programs), as_json=as_json
+    )
     if done.is_fenced and not as_json:
         click.echo(
             "they are read-only at the source; `rafka mirror reverse` there makes them follow this cluster"
@@ -383,6 +389,8 @@ def failover(*, name: str, topics: tuple[str, ...], timeout: float, bootstrap: s
     with clusters_of(bootstrap) as clusters:
         before = clusters.run(status_of(name))
         stopped = clusters.run(moves.fail_over(name, topics), timeout)
+        # The look-up comes second, because a failover must not wait for anything.
+        programs = programs_at(clusters, before, topics, with_source=False)
     source_ends = {
         (topic.name, partition.index): partition.source_end_offset for topic, partition in before.followed
     }
@@ -391,7 +399,9 @@ def failover(*, name: str, topics: tuple[str, ...], timeout: float, bootstrap: s
         for topic in stopped
         for partition in topic.partitions
     )
-    show_stopped(name, stopped, {"known_lag": lag}, as_json=as_json)
+    show_stopped(name, stopped, {"known_lag": lag} | programs_json(programs), as_json=as_json)
+    if not as_json:
+        show_programs(programs)
     if lag:
         warn([f"the source had at least {lag} offsets more"])
 

@@ -249,8 +249,12 @@ def delete(
 ) -> None:
     """Delete topics and all their records. If the broker refuses one topic, the others are still deleted.
 
-    With a pattern such as 'test-*', the command only shows the topics, unless --execute is given.
+    With a pattern such as 'test-*', the command only shows the topics, unless --execute is given. What reads or
+    writes the topics is named on standard error.
     """
+    from rafka.cli.lineage import known_lineage, warn_of_users
+    from rafka.client.reports.lineage.graph import LineageGraph
+
     wanted = TopicPatterns(names, is_regex=regex)
     for name in wanted.names:
         if is_internal(name) and not force:
@@ -258,11 +262,14 @@ def delete(
             raise RafkaError(f"{name} is an internal topic that holds {lost}: add --force to delete it")
     with BrokerConnection(bootstrap) as connection:
         topics = expanded(connection, wanted, may_be_empty=if_exists)
+        # Under --json, standard error is kept for the one line of an error.
+        lineage = known_lineage(bootstrap) if topics and not as_json else LineageGraph()
         if wanted.patterns and topics and not execute:
             if as_json:
                 show_json({"deleted": [], "matched": topics})
             else:
                 click.echo(f"would delete {', '.join(topics)}")
+                warn_of_users(lineage, topics)
                 click.echo("nothing was changed: add --execute to delete these topics", err=True)
             return
         results = delete_topics(connection, topics) if topics else []
@@ -270,6 +277,7 @@ def delete(
         if as_json:
             show_json({"deleted": gone})
         elif gone:
+            warn_of_users(lineage, filter(None, gone))
             click.echo(f"deleted {', '.join(name or '' for name in gone)}")
         for result in results:
             if not (if_exists and result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):

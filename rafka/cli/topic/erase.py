@@ -10,10 +10,12 @@ import click
 
 from rafka.cli.backup.erasures import read_list
 from rafka.cli.command import Command
+from rafka.cli.lineage import known_lineage, warn_of_failed_lookups
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import perform
 from rafka.cli.options import suggested, with_broker
 from rafka.cli.terminal.output import json_of, show_json, show_rows
+from rafka.cli.terminal.text import printable
 from rafka.client.erasure import (
     ErasedCopy,
     adopt_erasures,
@@ -22,6 +24,7 @@ from rafka.client.erasure import (
     keys_found,
     list_erasures,
 )
+from rafka.client.reports.lineage.graph import LineageGraph
 from rafka.formats.timestamps import duration_ms
 
 PENDING = 3
@@ -84,7 +87,8 @@ def erase(  # noqa: PLR0913 – one parameter for each option
 
     Offsets do not change, and records that are written later with the key are kept. A key that matches no record is
     reported on standard error. The brokers continue erasing if the command ends. The exit code is 0 if every copy is
-    done, and 3 while one is pending.
+    done, and 3 while one is pending. The command also lists the known topics, outside systems and groups that got
+    records from TOPIC, because the erasure does not reach them.
     """
     chosen_modes = [bool(keys), is_status, is_export, saved is not None]
     if chosen_modes.count(True) != 1:
@@ -108,7 +112,8 @@ def erase(  # noqa: PLR0913 – one parameter for each option
         count, copies = _await_copies(cluster, topic, count, wait_ms)
         matches = {} if accepted is None else perform(cluster, keys_found, accepted)
     verdicts = [(text, matches[key]) for text, key in zip(keys, wanted, strict=True)]
-    _report(topic, count, copies, verdicts, as_json=as_json)
+    graph = known_lineage(bootstrap) if count else LineageGraph()
+    _report(topic, count, copies, verdicts, graph, as_json=as_json)
 
 
 def _decoded(key: str) -> bytes:
@@ -132,20 +137,39 @@ def _await_copies(
 
 
 def _report(
-    topic: str, count: int, copies: list[ErasedCopy], keys: list[tuple[str, bool | None]], *, as_json: bool
+    topic: str,
+    count: int,
+    copies: list[ErasedCopy],
+    keys: list[tuple[str, bool | None]],
+    graph: LineageGraph,
+    *,
+    as_json: bool,
 ) -> None:
     rows = [
         {"copy": copy.name, "state": "pending" if copy.pending else "done", "why": copy.pending or None}
         for copy in copies
     ]
     pending = sum(bool(copy.pending) for copy in copies)
+    derived = graph.derived_copies(topic)
     if as_json:
         found = {"found": [is_found for _, is_found in keys]} if keys else {}
-        show_json({"topic": topic, "erasures": count, "done": not pending, "copies": rows, **found})
+        unreached = [{"kind": copy.kind, "name": copy.name, "through": part.title} for copy, part in derived]
+        report = {"topic": topic, "erasures": count, "done": not pending, "copies": rows, **found}
+        show_json(report | ({"not_reached": unreached} if unreached else {}))
     elif not rows:
         click.echo(f"{topic} has no erasures")
     else:
         show_rows(rows, rare=["why"])
+        if derived:
+            click.echo(f"the erasure does not reach these copies of records from {topic}:", err=True)
+        for copy, part in derived:
+            line = (
+                f"whatever {part.title} has stored"
+                if copy is part
+                else f"{copy.title}, written by {part.title}"
+            )
+            click.echo(f"  {printable(line)}", err=True)
+        warn_of_failed_lookups(graph)
     for key, is_found in keys:
         if is_found is None:
             why = "the search has not ended" if pending else "a leader epoch has changed meanwhile"

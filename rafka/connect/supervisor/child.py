@@ -54,6 +54,10 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         super().__init__()
         self.pipeline, self.task = pipeline, pipeline.tasks[index]
         self.status = ConnectorStatus(pipeline.name, self.task.role, self.task.type_name, settings.instance)
+        self.written_topics: tuple[str, ...] = ()
+        """The topics that the task's processes have written records to."""
+        self.turned_at = time.monotonic()
+        """When the task was last seen to complete a pass of its loop."""
         self._index, self._settings, self._selector = index, settings, selector
         self._pipes: dict[int, tuple[bytearray, Callable[[str], None]]] = {}
         """For each open pipe from the process: its incomplete last line, and the handler of its lines."""
@@ -196,6 +200,7 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         self._settings.log(f"{self.pipeline.name} {self.task.role}: {self.task.scrub(line)}")
 
     def _take_report(self, line: str) -> None:
+        earlier_turns = self._last_report.get("turns")
         try:
             report = self._last_report = json.loads(line)
         except ValueError:  # cut short by a kill
@@ -203,6 +208,9 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         status = self.status
         for name in COUNTS:
             setattr(status, name, self._earlier[name] + report[name])
+        if report["turns"] != earlier_turns:
+            self.turned_at = time.monotonic()
+        self.written_topics = tuple(dict.fromkeys([*self.written_topics, *report["topics"]]))
         status.lag = report["lag"]
         status.last_record_ms = max(status.last_record_ms, report["last_record_ms"])
         if report["state"] in (*WORKING, "waiting"):

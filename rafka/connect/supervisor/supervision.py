@@ -3,9 +3,11 @@
 import selectors
 from collections.abc import Sequence
 
+from rafka.client.reports.lineage.record import ProgramRecord
 from rafka.client.reports.pipelines import ConnectorStatus
 from rafka.connect.pipeline.file import ConnectPipeline
 from rafka.connect.supervisor.child import ConnectorProcess, RunSettings
+from rafka.connect.supervisor.lineage import pipeline_record
 from rafka.hosting.supervisor import TURN_S, Supervisor
 
 
@@ -32,6 +34,13 @@ class ConnectSupervisor(Supervisor):
     def statuses(self) -> list[ConnectorStatus]:
         """The objects that the supervisor keeps up to date. Other threads may read them."""
         return [child.status for pipeline in self._pipelines for child in pipeline]
+
+    def lineage_records(self) -> dict[str, ProgramRecord]:
+        """Return the pipelines' records by their consumer groups. Other threads may call this."""
+        return {
+            f"connect-{connectors[0].pipeline.name}": pipeline_record(connectors)
+            for connectors in self._pipelines
+        }
 
     def run(self) -> None:
         """Return when every connector has finished, failed or been stopped."""

@@ -19,7 +19,7 @@ import attrs
 from rafka.client.blocking import Admin
 from rafka.client.errors import NotAuthorized, NotThere
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
-from rafka.client.reports.pipelines import STATUS_TOPIC, ConnectorStatus, connector_statuses
+from rafka.client.reports.pipelines import STATUS_TOPIC, TRANSFORMS_TOPIC, ConnectorStatus, connector_statuses
 from rafka.client.views import LatestRecords
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 from rafka.connect.errors import SettingError
@@ -29,7 +29,7 @@ from rafka.core.errors import RafkaError
 from rafka.net.compression import Compression
 from rafka.wasm.settings import FUEL, MEMORY_BYTES, MODULE_BYTES_MAX
 
-TRANSFORMS_TOPIC, LOGS_TOPIC = "rafka-transforms", "rafka-transform-logs"
+LOGS_TOPIC = "rafka-transform-logs"
 CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
 LOOK_S = 0.5
 PIECE_BYTES = 500_000

@@ -15,11 +15,13 @@ from pathlib import Path
 import attrs
 
 from rafka.client.errors import AuthenticationFailed, ClientError, NotAuthorized
+from rafka.client.reports.lineage.record import RETIRED, TRANSFORM, ProgramRecord
 from rafka.client.reports.pipelines import ConnectorStatus
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 from rafka.connect.pipeline.file import ConnectPipeline
 from rafka.connect.pipeline.topics import TopicSourceSettings
 from rafka.connect.supervisor.child import ConnectorProcess, RunSettings
+from rafka.connect.supervisor.lineage import connector_state
 from rafka.connect.wasm.catalog import LOGS_TOPIC, LOOK_S, WORKER_BYTES, TransformCatalog, TransformDefinition
 from rafka.connect.worker.task import ConnectTask
 from rafka.core.errors import RafkaError
@@ -134,6 +136,8 @@ class TransformHost(Supervisor):
         self._follower = _Follower(settings.cluster, folder, settings.log)
         self._logs = _LogPublisher(settings.cluster, settings.log)
         self.statuses: list[ConnectorStatus] = []
+        self._deleted: list[TransformDefinition] = []
+        """The transforms that were deleted while this process ran them."""
 
     def run(self) -> None:
         """Return after a signal; with `once`, also when every transform has ended. Raises ClientError."""
@@ -148,6 +152,23 @@ class TransformHost(Supervisor):
             self._follower.closing.set()
             self._logs.closing.set()
             self._logs.thread.join(LAST_WORD_S)
+
+    def lineage_records(self) -> dict[str, ProgramRecord]:
+        """Return the transforms' records by their consumer groups. Other threads may call this."""
+        records = {
+            definition.group: ProgramRecord(kind=TRANSFORM, state=RETIRED, inputs=(definition.input,))
+            for definition in list(self._deleted)
+        }
+        for definition, worker in list(self._workers.values()):
+            records[definition.group] = ProgramRecord(
+                kind=TRANSFORM,
+                state=connector_state(worker),
+                inputs=(definition.input,),
+                outputs=definition.outputs,
+                dead_letters=(definition.dead_letters,),
+                error=worker.status.error,
+            )
+        return records
 
     def failed(self) -> list[str]:
         """Return the names of the transforms that wait for a person."""
@@ -170,6 +191,7 @@ class TransformHost(Supervisor):
                 if worker.has_ended and not self.stop_requests:
                     del self._workers[name]
                     if name not in wanted or wanted[name].pipeline != definition.pipeline:
+                        self._deleted.append(definition)
                         self.statuses[:] = [status for status in self.statuses if status is not worker.status]
                     if name not in wanted or wanted[name].version != definition.version:
                         self._follower.file_of(definition).unlink(missing_ok=True)

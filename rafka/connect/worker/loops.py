@@ -30,6 +30,8 @@ DECODE_RECORDS = 200
 CIRCLE = "the pipeline would write to a topic that it reads: name another topic"
 STEADY_TURNS = 50
 """A life with more turns than this counts as progress, even if it found no records."""
+OUTPUTS_MAX = 500
+"""More topics than this would not fit into a lineage record."""
 REJECTIONS_MIN = 5
 """With this many dead letters in a row, a task's state is "rejecting"."""
 
@@ -77,6 +79,7 @@ class TaskRun:
         """Note a turn that has ended well."""
         progress = self.progress
         self.turns += 1
+        progress.turns += 1
         if read:
             self._rejections = self._rejections + read if rejected >= read and not written else 0
         if self._rejections < REJECTIONS_MIN:
@@ -89,6 +92,12 @@ class TaskRun:
         progress.rejected += rejected
         if read:
             progress.last_record_ms = time.time_ns() // 1_000_000
+
+    def note_outputs(self, topics: set[str]) -> None:
+        """Note the topics that a batch was written to."""
+        known = self.progress.topics
+        if len(known) < OUTPUTS_MAX and (new := topics.difference(known)):
+            self.progress.topics = (*known, *sorted(new))
 
     def is_lag_due(self) -> bool:
         """Whether the lag should be measured now."""
@@ -127,6 +136,7 @@ def run_source(run: TaskRun, output: SourceOutput) -> None:
                 source.note_rejection(batch, record, task.scrub(str(error)))
         if records or dead_letters or batch.positions:
             output.commit(records + dead_letters, batch.positions)
+        run.note_outputs({record.topic for record in records} | batch.written_topics)
         read = len(batch.records) + len(batch.rejected) + batch.written
         run.count(read, len(records) + batch.written, len(dead_letters))
 
@@ -287,6 +297,7 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
                 dead_letters.append(task.dead_letter(consumed, str(error)))
         if polled:
             topics.forward(records + dead_letters)
+            run.note_outputs({record.topic for record in records})
         run.count(len(polled), len(records), len(dead_letters))
         if is_drained(run, topics, 0, has_read=bool(polled)):
             return
@@ -294,6 +305,7 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
 
 def is_drained(run: TaskRun, topics: SinkInput, waiting: int, *, has_read: bool) -> bool:
     """Measure the lag when that is due; return whether the task should end."""
+    run.progress.turns += 1
     may_end = run.draining.is_set() and not has_read
     if not (may_end or run.is_lag_due()) or (lag := topics.lag()) is None:
         return False

@@ -162,3 +162,7 @@ class TaskProgress:
     lag: dict[str, int] = attrs.field(factory=dict)
     error: str = ""
     last_record_ms: int = 0
+    turns: int = 0
+    """Grows with each pass of the task's loop, also an idle one. The supervisor tells a hanging task by it."""
+    topics: tuple[str, ...] = ()
+    """The topics that the task has written records to, for its lineage."""

@@ -13,6 +13,8 @@ from rafka.core.tenant.names import prefix_for
 STORAGE: Final = "storage.bytes"
 PARTITIONS: Final = "partitions"
 GROUPS: Final = "groups"
+LINEAGE_GROUPS: Final = "lineage.groups"
+"""The groups that only hold lineage records. They are counted apart from GROUPS, and are not reported."""
 CONNECTIONS: Final = "connections"
 REQUESTS: Final = "requests"
 PRODUCED: Final = "produced.bytes"

@@ -4,12 +4,17 @@ import logging
 import time
 from collections.abc import Collection
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from threading import Event
 from typing import Any, Final
 
+from rafka.client.blocking import Admin
+from rafka.client.blocking.registrar import ProgramRegistrar
 from rafka.client.errors import ClientError, NotAuthorized
-from rafka.client.views import APPLICATION_PREFIX, ViewDefinition
+from rafka.client.reports.lineage.record import APPLICATION, RETIRED, ProgramRecord
+from rafka.client.settings import client_options
+from rafka.client.views import APPLICATION_PREFIX, VIEWS_TOPIC, ViewDefinition
 from rafka.sql.records import SchemaReaders
 from rafka.sql.views.catalog import LOOK_S, ViewCatalog
 from rafka.sql.views.planner import ViewPlanner
@@ -41,9 +46,15 @@ class ViewRunner:
         self._retry_at: dict[str, float] = {}
         self._said: dict[str, str] = {}
         """The last message logged about each subject, so that it is not repeated."""
+        self._inputs: dict[str, tuple[str, ...]] = {}
+        """The source topics of each query that this process has seen, by its application."""
+        self._idle_records: dict[str, ProgramRecord] = {}
+        """The lineage records of the queries that are broken or dropped. A running application registers itself."""
 
     def run(self, until: Event) -> None:
         """Follow the catalog. A query that fails is started again later, and holds up no other."""
+        connect = partial(Admin, self._bootstrap, **client_options(self._options))
+        registrar = ProgramRegistrar(connect, self._idle_records.copy, [VIEWS_TOPIC])
         try:
             self._follow(self._catalog.definitions())
             while not until.wait(LOOK_S):
@@ -56,6 +67,7 @@ class ViewRunner:
         finally:
             for name in list(self._running):
                 self._stop(name)
+            registrar.close()
 
     def _follow(self, definitions: dict[str, ViewDefinition]) -> None:
         """Start and stop applications to match the definitions, and delete the local state of those that are gone."""
@@ -66,6 +78,7 @@ class ViewRunner:
         for name in self._running.keys() - runnable.keys():
             self._stop(name)
             LOG.info("%s: stopped", name)
+        self._note_idle_queries(definitions, broken)
         for folder in self._state_dir.glob(f"{APPLICATION_PREFIX}*"):
             if folder.name not in runnable:
                 remove_state(self._state_dir, folder.name)
@@ -75,11 +88,31 @@ class ViewRunner:
             if self._retry_at.get(name, 0) <= time.monotonic():
                 try:
                     self._keep_running(view)
+                    self._idle_records.pop(name, None)
                 except Exception as error:  # noqa: BLE001 – anybody who may write the catalog can store a bad query
                     self._say(view.name, f"failed, and starts again in {RETRY_S:g} s: {error}")
                     self._retry_at[name] = time.monotonic() + RETRY_S
                     with suppress(Exception):
                         self._running.pop(name).stop()
+                    self._register_idle(name, "failed", str(error))
+
+    def _note_idle_queries(self, definitions: dict[str, ViewDefinition], broken: dict[str, str]) -> None:
+        """Tell the cluster's lineage which queries are broken, and which have been dropped."""
+        current = {
+            view.application: tuple(source.topic for source in view.sources.values())
+            for view in definitions.values()
+        }
+        for application in self._inputs.keys() - current.keys():
+            self._register_idle(application, RETIRED)
+        self._inputs = current
+        for name, reason in broken.items():
+            self._register_idle(definitions[name].application, "failed", reason)
+
+    def _register_idle(self, application: str, state: str, error: str = "") -> None:
+        inputs = self._inputs[application]
+        self._idle_records[application] = ProgramRecord(
+            kind=APPLICATION, state=state, inputs=inputs, error=error
+        )
 
     def _keep_running(self, view: ViewDefinition) -> None:
         if view.application not in self._running:

@@ -7,10 +7,14 @@ import threading
 from collections.abc import Sequence
 from contextlib import ExitStack
 from datetime import datetime
+from functools import partial
 from typing import Any, Final, Self
 
+from rafka.client.blocking import Admin
+from rafka.client.blocking.registrar import ProgramRegistrar
 from rafka.client.drivers.system import ClientEntropy, now
-from rafka.client.settings import settings_from
+from rafka.client.reports.lineage.record import ProgramRecord
+from rafka.client.settings import client_options, settings_from
 from rafka.core.errors import RafkaError
 from rafka.formats.address import join_address
 from rafka.net.compression import Compression
@@ -22,6 +26,7 @@ from rafka.streams.query import StateRow
 from rafka.streams.runtime.engine.machine import EngineIdentity, StreamsEngine
 from rafka.streams.runtime.engine.settings import STREAMS_OPTIONS, StreamsSettings
 from rafka.streams.runtime.http_queries import QueryServer, listen_address
+from rafka.streams.runtime.lineage import application_record
 from rafka.streams.runtime.queries import QueryRouter
 from rafka.streams.runtime.state_directory import DEFAULT_STATE_DIR, claim_storage
 from rafka.streams.runtime.status import InstanceStatus, status_of
@@ -62,6 +67,9 @@ class Application:
         self._settings = settings_from(
             StreamsSettings, STREAMS_OPTIONS, bootstrap_servers, {"client_id": name} | options
         )
+        self._admin_factory = partial(
+            Admin, bootstrap_servers, **client_options({"client_id": name} | options)
+        )
         self._http = None if http is None else listen_address(http)
         self._http_host, self._http_token = http_host, http_token
         self._resources = ExitStack()
@@ -98,6 +106,7 @@ class Application:
             if server is not None:
                 server.serve(self._started[2], self.status)
                 self.url = f"http://{join_address(*server.endpoint)}"
+            stack.callback(ProgramRegistrar(self._admin_factory, self._lineage_records).close)
             self._resources = stack.pop_all()
 
     def stop(self) -> None:
@@ -162,6 +171,10 @@ class Application:
         """
         end = END_OF_TIME if until is None else milliseconds(until)
         return self._parts()[2].rows(store, key, milliseconds(since), end, limit, timeout_s)
+
+    def _lineage_records(self) -> dict[str, ProgramRecord]:
+        engine, _, _ = self._parts()
+        return {self._plan.application: application_record(self._plan, self.status(), engine.failure)}
 
     def _parts(self) -> tuple[StreamsEngine, EngineDriver, QueryRouter]:
         if self._started is None:

@@ -12,7 +12,7 @@ from rafka.core.api.create_partitions_request import CreatePartitionsRequest, Cr
 from rafka.core.api.create_partitions_response import CreatePartitionsResponse, CreatePartitionsTopicResult
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreatableTopicResult, CreateTopicsResponse
-from rafka.core.api.delete_topics_request import DeleteTopicState
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.delete_topics_response import DeletableTopicResult, DeleteTopicsResponse
 from rafka.core.api.describe_configs_response import (
     DescribeConfigsResourceResult,
@@ -262,6 +262,9 @@ def test_delete_deletes_what_it_can_and_fails_for_the_rest(scripted, ask):
         DeletableTopicResult(name="c"),
     ]
     scripted.answers["DeleteTopicsRequest"] = DeleteTopicsResponse(responses=results)
+    # The broker does not answer the look-up of dependents, which must not prevent the deletion.
+    assert ask("delete", "a", "b", "c").stderr.startswith("warning: some dependents may be unknown")
+    scripted.answers["MetadataRequest"] = MetadataResponse()
     answer = ask("delete", "a", "b", "c")
     assert answer.exit_code == 1
     assert (answer.stdout, answer.stderr) == (
@@ -269,7 +272,8 @@ def test_delete_deletes_what_it_can_and_fails_for_the_rest(scripted, ask):
         "Error: b: there is no such topic or partition\n",
     )
     assert json.loads(ask("delete", "a", "b", "c", "--json").stdout) == {"deleted": ["a", "c"]}
-    assert scripted.asked[0].topics == [DeleteTopicState(name=name) for name in "abc"]
+    deletions = [request.topics for request in scripted.asked if isinstance(request, DeleteTopicsRequest)]
+    assert deletions == 3 * [[DeleteTopicState(name=name) for name in "abc"]]
 
 
 def test_a_broker_that_hangs_up_is_named(scripted, ask):

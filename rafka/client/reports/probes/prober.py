@@ -55,6 +55,8 @@ def impatient(script: Steps[T]) -> Steps[T]:
             return result
         if isinstance(step, RequestStep) and step.node is not None:
             step = evolve(step, timeout_ms=PROBE_MS)
+        elif isinstance(step, list):
+            step = [evolve(request, timeout_ms=request.timeout_ms or PROBE_MS) for request in step]
         try:
             reply = yield step
         except ClientError as error:

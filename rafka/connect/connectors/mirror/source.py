@@ -236,7 +236,8 @@ class MirrorSource(SourceConnector):
                 "end": copy.end,
             }
         self._positions |= moved
-        return SourceBatch(positions=moved, written=len(records))
+        copies = frozenset(self.settings.prefix + partition.topic for partition in reads)
+        return SourceBatch(positions=moved, written=len(records), written_topics=copies)
 
     def _read_topics(self) -> None:
         self._topics = {}

@@ -18,8 +18,8 @@ from rafka.core.plain_produce import PlainProduce
 from rafka.core.quota.cost import produce_cost
 from rafka.core.shape import mutable
 from rafka.core.tenant.image import TENANT
-from rafka.core.tenant.usage import GROUPS, REQUESTS, STORAGE, usage_entries
-from rafka.core.types import ConnId, Now
+from rafka.core.tenant.usage import GROUPS, LINEAGE_GROUPS, REQUESTS, STORAGE, usage_entries
+from rafka.core.types import LINEAGE_SUFFIX, ConnId, Now
 
 _CREATE_GROUPS: Final = frozenset(
     API_KEYS[name]
@@ -88,16 +88,20 @@ class LimitStage:
         """Do nothing: the stage keeps no state of connections."""
 
     def _admits_group(self, account: TenantAccount, group_id: str) -> bool:
-        if (
-            account.limit(GROUPS) is None
-            or group_id in account.new_groups
-            or not self._would_create(group_id)
-        ):
+        limit = account.limit(GROUPS)
+        if limit is None or group_id in account.new_groups or not self._would_create(group_id):
             return True
-        if account.is_full(GROUPS):
+        if group_id.endswith(LINEAGE_SUFFIX):
+            # A program's record must not take the place of its consumer group, so records have a limit of their own.
+            measure = LINEAGE_GROUPS
+            is_full = account.held[LINEAGE_GROUPS] >= limit
+        else:
+            measure = GROUPS
+            is_full = account.is_full(GROUPS)
+        if is_full:
             return False
         account.new_groups.add(group_id)
-        account.held[GROUPS] += 1
+        account.held[measure] += 1
         return True
 
     def _would_create(self, group_id: str) -> bool:

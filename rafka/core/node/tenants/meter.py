@@ -15,8 +15,17 @@ from rafka.core.quota.cost import fetched_bytes
 from rafka.core.shape import field, mutable
 from rafka.core.tenant.image import Tenant
 from rafka.core.tenant.names import prefix_of
-from rafka.core.tenant.usage import FETCHED, GROUPS, PARTITIONS, PRODUCED, STORAGE, describe_request, usage_in
-from rafka.core.types import Now, TopicIdPartition, Uuid
+from rafka.core.tenant.usage import (
+    FETCHED,
+    GROUPS,
+    LINEAGE_GROUPS,
+    PARTITIONS,
+    PRODUCED,
+    STORAGE,
+    describe_request,
+    usage_in,
+)
+from rafka.core.types import LINEAGE_SUFFIX, Now, TopicIdPartition, Uuid
 
 SEGMENT_BYTES_LEAST: Final = 16 << 10
 """The least that a closed segment counts as: it has four files, and each takes a block of the disk."""
@@ -98,7 +107,7 @@ class UsageMeter:
                 usage[STORAGE] += _stored_bytes(partition.log)
         for group_id in group_ids(self.coordinators):
             if (usage := usage_by_prefix.get(prefix_of(group_id))) is not None:
-                usage[GROUPS] += 1
+                usage[LINEAGE_GROUPS if group_id.endswith(LINEAGE_SUFFIX) else GROUPS] += 1
         return usage_by_prefix
 
     def measure(self) -> None:

@@ -1,0 +1,138 @@
+"""`rafka lineage`, and the look-ups with which other commands name what depends on a topic."""
+
+import time
+from collections.abc import Collection, Iterable
+
+import attrs
+import click
+
+from rafka.cli.command import Command
+from rafka.cli.network.connection import BrokerConnection
+from rafka.cli.network.errors import error_of
+from rafka.cli.network.scripts import explained_errors, run
+from rafka.cli.options import suggested, with_broker
+from rafka.cli.terminal.output import show_json
+from rafka.cli.terminal.text import printable
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.reports.lineage.graph import GROUP, SHARE_GROUP, LineageGraph, LineageNode, topic_node_id
+from rafka.client.reports.lineage.record import APPLICATION, PIPELINE, record_group
+from rafka.client.reports.lineage.report import describe_lineage
+from rafka.client.reports.lineage.survey import LineageDetail
+from rafka.client.reports.lineage.text import cluster_tree, topic_tree, usage_text
+from rafka.client.reports.pipelines import ENDED
+from rafka.core.errors import ErrorCode, RafkaError
+from rafka.net.compression import Compression
+
+ANSWER_S = 5.0
+"""How long a look-up for another command waits for an answer."""
+
+
+@click.command(
+    cls=Command,
+    short_help="Show what reads and writes each topic.",
+    examples=["rafka lineage", "rafka lineage orders --json", "rafka lineage --forget old-export"],
+)
+@click.argument("topic", required=False, shell_complete=suggested("topics"))
+@click.option(
+    "--forget", "retired", metavar="NAME", help="Remove a pipeline or application that will not run again."
+)
+@with_broker
+def lineage(*, topic: str | None, retired: str | None, bootstrap: str, as_json: bool) -> None:
+    """Show the pipelines, views, transforms, applications, mirrors, forks and groups that read and write topics.
+
+    With TOPIC, show where its records come from and where they go. Each part has its state, its lag and its last
+    error. Only the topics and groups that you may describe are shown.
+    """
+    if retired is not None and topic is not None:
+        raise click.UsageError("give either TOPIC or --forget")
+    with BrokerConnection(bootstrap) as connection:
+        graph = _describe(connection, LineageDetail.LAG if retired is None else LineageDetail.EDGES)
+        if topic is not None and topic_node_id(topic) not in graph.nodes:
+            (metadata,) = run(connection, lambda _: fetch_metadata([topic])).topics
+            raise error_of(metadata.error_code or ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, topic, None)
+    if retired is not None:
+        _forget(bootstrap, graph, retired, as_json=as_json)
+        return
+    if topic is not None:
+        graph = graph.around(topic_node_id(topic))
+    if as_json:
+        nodes = [attrs.asdict(node) for _, node in sorted(graph.nodes.items())]
+        show_json(
+            {"nodes": nodes, "edges": list(map(attrs.asdict, graph.edges)), "unchecked": graph.unchecked}
+        )
+        return
+    lines = list(cluster_tree(graph) if topic is None else topic_tree(graph, topic))
+    for line in lines or ["nothing is known to read or write a topic"]:
+        click.echo(printable(line))
+    for subject, reason in graph.unchecked.items():
+        click.echo(printable(f"{subject} may be missing: {reason}"), err=True)
+
+
+def _describe(
+    connection: BrokerConnection, detail: LineageDetail, silent: Collection[int] = ()
+) -> LineageGraph:
+    now_ms = time.time_ns() // 1_000_000
+    return run(connection, lambda topology: describe_lineage(topology, Compression(), now_ms, detail, silent))
+
+
+def _forget(bootstrap: str, graph: LineageGraph, name: str, *, as_json: bool) -> None:
+    from rafka.cli.network.admin import admin_of
+
+    named = [part for part in graph.parts() if name in (part.name, part.id)]
+    programs = [part for part in named if part.kind in (PIPELINE, APPLICATION)]
+    if not programs:
+        raise RafkaError(_why_not_forgotten(name, named))
+    if len(programs) > 1:
+        raise RafkaError(f"two programs are named {name}: give {' or '.join(part.id for part in programs)}")
+    (program,) = programs
+    if program.state not in (*ENDED, "silent"):
+        raise RafkaError(f"{program.title} is {program.state}, and would register again: stop it first")
+    with explained_errors(), admin_of(bootstrap) as admin:
+        admin.delete_group(record_group(program.id.removeprefix("program:")))
+    if as_json:
+        show_json({"forgotten": program.id})
+        return
+    click.echo(printable(f"forgot {program.title}"))
+    if program.group:
+        click.echo(
+            printable(f"its offsets remain: `rafka group delete {program.group}` removes them"), err=True
+        )
+
+
+def _why_not_forgotten(name: str, named: list[LineageNode]) -> str:
+    if not named:
+        return f"no pipeline or application named {name} is registered: `rafka lineage` lists them"
+    if named[0].kind in (GROUP, SHARE_GROUP):
+        return f"{name} is a plain group: `rafka group delete {name}` removes it"
+    return (
+        f"{named[0].title} is defined in the cluster: remove it with DROP in `rafka sql`, "
+        "`rafka transform delete` or `rafka mirror delete`"
+    )
+
+
+def known_lineage(
+    bootstrap: str, detail: LineageDetail = LineageDetail.EDGES, silent: Collection[int] = ()
+) -> LineageGraph:
+    """Return the lineage for a command that has another job. A failure is noted in the graph, and never raised."""
+    try:
+        with BrokerConnection(bootstrap, ANSWER_S) as connection:
+            return _describe(connection, detail, silent)
+    except RafkaError as error:
+        graph = LineageGraph()
+        graph.unchecked = graph.failures = {"programs and groups": str(error)}
+        return graph
+
+
+def warn_of_users(graph: LineageGraph, topics: Iterable[str]) -> None:
+    """Print on standard error what uses each topic, and whether the list may be incomplete."""
+    for topic in topics:
+        if sentence := usage_text(graph, topic):
+            click.echo(printable(f"warning: {sentence}"), err=True)
+    warn_of_failed_lookups(graph)
+
+
+def warn_of_failed_lookups(graph: LineageGraph) -> None:
+    """Print on standard error why a list of dependents may be incomplete, unless permissions are the only reason."""
+    if graph.failures:
+        reasons = (f"{subject}: {reason}" for subject, reason in graph.failures.items())
+        click.echo(printable(f"warning: some dependents may be unknown ({'; '.join(reasons)})"), err=True)

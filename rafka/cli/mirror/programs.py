@@ -1,0 +1,72 @@
+"""Names the programs and groups that use a mirror's topics, for a promotion or a failover."""
+
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+import click
+
+from rafka.cli.lineage import known_lineage
+from rafka.cli.mirror.source import MirrorClusters
+from rafka.cli.network import credentials
+from rafka.cli.terminal.text import printable
+from rafka.client.mirrors.status import MirrorStatus
+from rafka.client.reports.lineage.graph import MIRROR, LineageGraph, LineageNode
+from rafka.client.reports.lineage.text import usage_text
+from rafka.core.config.remote.mirror import TOPIC_PREFIX
+from rafka.core.config.topic import MIRRORING
+
+
+class ClusterUsers(NamedTuple):
+    """The lineage of one of a mirror's two clusters, and the mirrored topics by their names in that cluster."""
+
+    side: str
+    """Either "source" or "target"."""
+    graph: LineageGraph
+    topics: Sequence[str]
+
+
+def programs_at(
+    clusters: MirrorClusters, mirror: MirrorStatus, chosen: Collection[str], *, with_source: bool
+) -> list[ClusterUsers]:
+    """Look up who uses the `chosen` topics, or all of the mirror's topics. A failed look-up raises nothing."""
+    topics = [
+        topic.name
+        for topic in mirror.topics
+        if topic.state == MIRRORING and (not chosen or topic.name in chosen)
+    ]
+
+    def is_shown(node: LineageNode) -> bool:
+        return (node.kind, node.name) != (MIRROR, mirror.name)
+
+    def users(side: str, servers: str, names: Sequence[str]) -> ClusterUsers:
+        graph = known_lineage(servers)
+        shown = graph.subgraph([node.id for node in graph.nodes.values() if is_shown(node)])
+        return ClusterUsers(side, shown, names)
+
+    sides = [users("target", clusters.target.bootstrap_servers, topics)]
+    if with_source:
+        prefix = mirror.settings.get(TOPIC_PREFIX, "")
+        with credentials.using(clusters.source.security):
+            originals = [topic.removeprefix(prefix) for topic in topics]
+            sides.insert(0, users("source", clusters.source.servers, originals))
+    return sides
+
+
+def show_programs(sides: Sequence[ClusterUsers]) -> None:
+    """Print on standard error what uses each topic."""
+    for side, graph, topics in sides:
+        lines = [sentence for topic in topics if (sentence := usage_text(graph, topic))]
+        lines += [f"the {subject} could not be listed: {why}" for subject, why in graph.failures.items()]
+        for line in lines:
+            click.echo(printable(f"at the {side}, {line}"), err=True)
+
+
+def programs_json(sides: Sequence[ClusterUsers]) -> dict[str, object]:
+    """Return the field `programs` of a command's JSON result, or no field if nothing is known to use the topics."""
+    rows = [
+        {"cluster": side, "topic": topic, "kind": part.kind, "name": part.name, "role": role}
+        for side, graph, topics in sides
+        for topic in topics
+        for part, role in graph.users(topic)
+    ]
+    return {"programs": rows} if rows else {}

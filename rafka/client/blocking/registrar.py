@@ -1,0 +1,110 @@
+"""The thread that keeps the lineage records of a process's programs up to date. Its failures affect no program."""
+
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+import attrs
+
+from rafka.client.blocking.admin import Admin
+from rafka.client.drivers.system import now
+from rafka.client.errors import BrokerError
+from rafka.client.reports.lineage.record import RETIRED, ProgramRecord, register_program
+from rafka.client.reports.pipelines import ENDED, REPEAT_MS
+from rafka.core.time_units import MS
+
+LOOK_S: Final = 1.0
+LAST_REPORT_S: Final = 2.0
+"""The longest that `close` waits for the final records."""
+RETRY_MS: Final = 3_000
+DENIED_RETRY_MS: Final = 600_000
+"""The pause after a denial. It is long, because each denial is an entry in the audit log."""
+
+
+@attrs.define
+class _Registration:
+    """How far the registration of one program has come. Times are on the monotonic clock."""
+
+    stored: ProgramRecord | None = None
+    stored_ms: int = 0
+    retry_ms: int | None = None
+    """The time of the next attempt, if the last attempt has failed."""
+    is_denied: bool = False
+
+    def is_due(self, record: ProgramRecord, mono_ms: int, *, is_last: bool) -> bool:
+        """Whether the record should be stored now. `is_last` says that there will be no later chance."""
+        if self.retry_ms is not None:
+            return mono_ms >= self.retry_ms or (is_last and not self.is_denied)
+        if record != self.stored:
+            return True
+        # A final state is not repeated, so that it does not hide another instance that still runs.
+        return record.state not in (*ENDED, RETIRED) and mono_ms - self.stored_ms >= REPEAT_MS
+
+
+class ProgramRegistrar:
+    """Stores each program's record when it changes, and repeats the record while the program runs.
+
+    `records` returns the current records by consumer group, and `connect` makes a client. Both are called in the
+    registrar's own thread. `spare_topics` is explained at `register_program`.
+    """
+
+    def __init__(
+        self,
+        connect: Callable[[], Admin],
+        records: Callable[[], Mapping[str, ProgramRecord]],
+        spare_topics: Sequence[str] = (),
+    ) -> None:
+        self._connect = connect
+        self._records = records
+        self._spare_topics = spare_topics
+        self._registrations: dict[str, _Registration] = {}
+        self._admin: Admin | None = None
+        self._admin_lock = threading.Lock()
+        self._is_closed = False
+        self._closing = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="rafka-lineage", daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        """Store the final records if the cluster takes them promptly, and end the thread."""
+        self._closing.set()
+        self._thread.join(LAST_REPORT_S)
+        with self._admin_lock:
+            self._is_closed = True
+        if self._admin is not None:
+            # This also ends a request that is still waiting for an answer.
+            with suppress(Exception):
+                self._admin.close()
+
+    def _run(self) -> None:
+        is_last = False
+        while not is_last:
+            is_last = self._closing.wait(LOOK_S)
+            # Whatever goes wrong here, the program must not notice it, and the next round tries again.
+            with suppress(Exception):
+                for group_id, record in self._records().items():
+                    self._keep_registered(group_id, record, is_last=is_last)
+
+    def _keep_registered(self, group_id: str, record: ProgramRecord, *, is_last: bool) -> None:
+        registration = self._registrations.setdefault(group_id, _Registration())
+        started = now()
+        mono_ms = started.mono // MS
+        if not registration.is_due(record, mono_ms, is_last=is_last):
+            return
+        with self._admin_lock:
+            if self._is_closed:
+                return
+            admin = self._admin = self._admin or self._connect()
+        dated = attrs.evolve(record, reported_ms=started.wall)
+        try:
+            admin.perform(
+                lambda cluster: register_program(cluster.topology, group_id, dated, self._spare_topics),
+                "registering for lineage",
+            )
+        except Exception as error:  # noqa: BLE001 – the other programs of the process must still be registered
+            # Retriable errors end as timeouts, so a BrokerError is a refusal that will be repeated.
+            registration.is_denied = isinstance(error, BrokerError)
+            registration.retry_ms = mono_ms + (DENIED_RETRY_MS if registration.is_denied else RETRY_MS)
+        else:
+            self._registrations[group_id] = _Registration(record, mono_ms)

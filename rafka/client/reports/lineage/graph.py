@@ -1,0 +1,191 @@
+"""The lineage graph: topics, the parts that read and write them, and outside systems. Edges follow the records."""
+
+from collections import deque
+from collections.abc import Callable, Collection, Iterable
+from typing import Final
+
+import attrs
+
+TOPIC, SYSTEM, MIRROR, VIEW, INSERT, GROUP, SHARE_GROUP = (
+    "topic",
+    "system",
+    "mirror",
+    "view",
+    "insert",
+    "group",
+    "share group",
+)
+"""The kinds of nodes, beside those that programs register (`record.py`)."""
+READS, WRITES, INTERNAL, DEAD_LETTERS, FORK = "reads", "writes", "internal", "dead letters", "fork"
+"""The roles of edges. A fork is an edge from one topic to another."""
+TROUBLES: Final = {
+    "failed": "has failed",
+    "stopped": "is stopped",
+    "paused": "is paused",
+    "silent": "has stopped reporting, so it was killed, hangs or cannot reach the cluster",
+    "stuck": "is stuck",
+    "waiting": "is waiting",
+    "restarting": "keeps restarting",
+    "rejecting": "rejects all its records",
+}
+"""The states in which a part does not do its work, each with the phrase that reports it."""
+
+
+@attrs.frozen
+class LineageNode:
+    """A topic, an outside system, or a *part*, which is anything that reads or writes topics."""
+
+    id: str
+    kind: str
+    name: str
+    state: str = ""
+    """Empty for topics and outside systems."""
+    lag: int | None = None
+    """The offsets that the part has yet to read, if that is known."""
+    error: str = ""
+    """The part's last error. A part that is running may have recovered from it."""
+    group: str = ""
+    """The part's consumer group, if it has one."""
+    reported_ms: int | None = None
+    """The time of the last report, if the part has registered itself."""
+
+    @property
+    def is_part(self) -> bool:
+        return self.kind not in (TOPIC, SYSTEM)
+
+    @property
+    def is_troubled(self) -> bool:
+        """Whether the part has stopped or is stuck. Nothing says whether a plain group should be running."""
+        return self.state in TROUBLES and self.kind not in (GROUP, SHARE_GROUP)
+
+    @property
+    def title(self) -> str:
+        """The kind and the name, such as "pipeline orders"."""
+        if self.kind == INSERT:
+            return f"insert into {self.name}"
+        return self.name if self.kind == SYSTEM else f"{self.kind} {self.name}"
+
+
+@attrs.frozen
+class LineageEdge:
+    """A flow of records between two nodes, which are named by their ids."""
+
+    source: str
+    target: str
+    role: str
+    lag: int | None = None
+    """Where a part reads a topic: the part's lag in that topic, if it is known."""
+
+
+def topic_node_id(name: str) -> str:
+    """Return the id of a topic's node."""
+    return f"{TOPIC}:{name}"
+
+
+class LineageGraph:
+    """The lineage of a cluster, as far as one user may see it. The graph may have cycles."""
+
+    def __init__(self) -> None:
+        self.nodes: dict[str, LineageNode] = {}
+        self.unchecked: dict[str, str] = {}
+        """Each thing that may be missing from the graph, with the reason."""
+        self.failures: dict[str, str] = {}
+        """The entries of `unchecked` whose look-ups have failed, so that another attempt may find more."""
+        self._outgoing: dict[str, dict[str, LineageEdge]] = {}
+        self._incoming: dict[str, dict[str, LineageEdge]] = {}
+
+    def add(self, node: LineageNode) -> str:
+        """Add a node, and return its id."""
+        self.nodes[node.id] = node
+        return node.id
+
+    def connect(self, edge: LineageEdge) -> None:
+        """Add an edge, unless one of its nodes is missing, as a hidden topic is, or the nodes are connected already."""
+        if edge.source in self.nodes and edge.target in self.nodes:
+            self._outgoing.setdefault(edge.source, {}).setdefault(edge.target, edge)
+            self._incoming.setdefault(edge.target, {}).setdefault(edge.source, edge)
+
+    @property
+    def edges(self) -> list[LineageEdge]:
+        return [edge for node_id in sorted(self._outgoing) for edge in self.outgoing(node_id)]
+
+    def outgoing(self, node_id: str) -> list[LineageEdge]:
+        return [edge for _, edge in sorted(self._outgoing.get(node_id, {}).items())]
+
+    def incoming(self, node_id: str) -> list[LineageEdge]:
+        return [edge for _, edge in sorted(self._incoming.get(node_id, {}).items())]
+
+    def is_connected(self, node_id: str) -> bool:
+        return node_id in self._outgoing or node_id in self._incoming
+
+    def parts(self) -> list[LineageNode]:
+        return sorted((node for node in self.nodes.values() if node.is_part), key=lambda node: node.title)
+
+    def subgraph(self, node_ids: Collection[str]) -> "LineageGraph":
+        """Return the graph of these nodes, with the edges between them."""
+        graph = LineageGraph()
+        graph.unchecked = self.unchecked
+        graph.failures = self.failures
+        graph.nodes = {node_id: self.nodes[node_id] for node_id in sorted(node_ids)}
+        for node_id in graph.nodes:
+            for edge in self.outgoing(node_id):
+                graph.connect(edge)
+        return graph
+
+    def around(self, *node_ids: str) -> "LineageGraph":
+        """Return the graph of some nodes, all that they get records from, and all that gets records from them."""
+        downstream = reachable(node_ids, lambda current: self._outgoing.get(current, ()))
+        upstream = reachable(node_ids, lambda current: self._incoming.get(current, ()))
+        return self.subgraph({*downstream, *upstream})
+
+    def flows(self) -> list["LineageGraph"]:
+        """Return the connected subgraphs that have a part or a fork. Topics that nothing uses are in none."""
+
+        def neighbours(node_id: str) -> list[str]:
+            return [*self._outgoing.get(node_id, ()), *self._incoming.get(node_id, ())]
+
+        flows, seen = [], set[str]()
+        for node_id, node in sorted(self.nodes.items()):
+            if node_id not in seen and (node.is_part or self.is_connected(node_id)):
+                members = reachable([node_id], neighbours)
+                seen.update(members)
+                flows.append(self.subgraph(members))
+        return flows
+
+    def users(self, topic: str) -> list[tuple[LineageNode, str]]:
+        """Return the parts that read or write a topic, each with the role of its edge."""
+        node_id = topic_node_id(topic)
+        readers = [(self.nodes[edge.target], edge.role) for edge in self.outgoing(node_id)]
+        writers = [(self.nodes[edge.source], edge.role) for edge in self.incoming(node_id)]
+        return [(node, role) for node, role in readers + writers if node.is_part]
+
+    def derived_copies(self, topic: str) -> list[tuple[LineageNode, LineageNode]]:
+        """Return where a topic's records may have been copied to, each with the part that wrote the copy.
+
+        A copy is a topic, an outside system, or a plain group, of which it is unknown where it puts the records.
+        Forks are passed through but not returned, because an erasure reaches them.
+        """
+        origin = topic_node_id(topic)
+        copies: dict[str, tuple[LineageNode, LineageNode]] = {}
+        for node_id in reachable([origin], lambda current: sorted(self._outgoing.get(current, ()))):
+            node = self.nodes.get(node_id)
+            if node is None or not node.is_part:
+                continue
+            if node.kind in (GROUP, SHARE_GROUP):
+                copies[node_id] = node, node
+            for edge in self.outgoing(node_id):
+                # A copy that a cycle writes back into the topic may have another key, so the topic counts too.
+                copies.setdefault(edge.target, (self.nodes[edge.target], node))
+        return list(copies.values())
+
+
+def reachable(starts: Iterable[str], neighbours: Callable[[str], Iterable[str]]) -> list[str]:
+    """Return the start nodes and all nodes that can be reached from them, nearest first."""
+    seen = dict.fromkeys(starts)
+    queue = deque(seen)
+    while queue:
+        for neighbour in neighbours(queue.popleft()):
+            if neighbour not in seen:
+                seen[neighbour] = None
+                queue.append(neighbour)
+    return list(seen)

@@ -1,0 +1,220 @@
+"""The record with which a program registers itself, and the scripts that write and read it.
+
+A *program* is a pipeline, a transform, a continuous query or a stream application. A program whose consumer group
+is G stores its record in the group `G@rafka-lineage`, as the metadata of the committed offset -1. The broker's
+existing checks on offsets then protect the record (docs/decisions/0120-keep-lineage-in-offset-metadata.md):
+
+- Only a user with Read on that group can write the record, and only a user with Describe on it can read the record.
+- The record names no program and no group. The reader derives both from the name of the group that holds it.
+- The record names topics by *tags*, which are parts of their ids. A broker gives a topic's id only to users who
+  may describe the topic, so nobody else can turn a tag into a name.
+"""
+
+import json
+import re
+from base64 import urlsafe_b64encode
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import Final
+
+import attrs
+
+from rafka.client.errors import ClientError, check
+from rafka.client.group.requests import commit_request, find_coordinator, offset_fetch_request
+from rafka.client.network.topology import Topology, metadata_request
+from rafka.client.offsets import Position, TopicPartition
+from rafka.client.script import Steps, call
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.api.offset_commit_response import OffsetCommitResponse
+from rafka.core.api.offset_fetch_response import OffsetFetchResponse, OffsetFetchResponseGroup
+from rafka.core.security.acl.model import AclOperation
+from rafka.core.types import LINEAGE_SUFFIX
+
+PIPELINE, TRANSFORM, APPLICATION = "pipeline", "transform", "application"
+RETIRED: Final = "retired"
+"""The state of a program that was deleted. Readers ignore its record."""
+NO_OFFSET: Final = -1
+"""Kafka's value for "nothing is committed", so that no tool computes a lag for a record's group."""
+RECORD_CHARS_MAX: Final = 4096
+"""The default of `offset.metadata.max.bytes`."""
+ERROR_CHARS_MAX: Final = 300
+SYSTEM_CHARS_MAX: Final = 160
+COPIES_MAX: Final = 8
+"""The most topics with which a record is stored. A reader needs Describe on one of them."""
+TOPIC_FIELDS: Final = ("inputs", "dead_letters", "outputs", "internal")
+HIDDEN_TOPIC: Final = "(hidden or deleted topic)"
+_TAG_IN_TEXT: Final = re.compile(r"<topic ([\w-]{8})>")
+_QUOTED: Final = re.compile(r"""(?<!\w)(b?)(['"]).*?(?:(?<!\\)\2(?!\w)|$)""")
+
+
+@attrs.frozen(kw_only=True)
+class ProgramRecord:
+    """What a program reports about itself. In the stored form, tags stand in place of the topics' names."""
+
+    kind: str
+    """PIPELINE, TRANSFORM or APPLICATION. A continuous query runs as an application."""
+    state: str
+    inputs: tuple[str, ...] = ()
+    outputs: tuple[str, ...] = ()
+    internal: tuple[str, ...] = ()
+    dead_letters: tuple[str, ...] = ()
+    source: str = ""
+    """The outside system that the program reads, if any."""
+    sink: str = ""
+    """The outside system that the program writes, if any."""
+    error: str = ""
+    """The last error. It stays in the stored record after the program has recovered."""
+    lag: int = attrs.field(default=-1, eq=False)
+    """The records that wait in the outside source, or -1 if that is unknown."""
+    has_open_outputs: bool = False
+    """Whether the records decide which topics are written. The stored outputs of earlier runs are then kept."""
+    omitted: int = 0
+    """The number of topics for which the stored record had no room."""
+    reported_ms: int = attrs.field(default=0, eq=False)
+
+    @property
+    def topics(self) -> list[str]:
+        """All topics of the program, inputs first."""
+        return list(dict.fromkeys(topic for field in TOPIC_FIELDS for topic in getattr(self, field)))
+
+
+def record_group(group_id: str) -> str:
+    """Return the name of the group that holds the record of the program with this consumer group."""
+    return group_id + LINEAGE_SUFFIX
+
+
+def topic_tag(topic_id: bytes) -> str:
+    """Return the 48 bits of a topic's id by which records refer to the topic."""
+    # The last bytes are random in every id. The first ones are the same for all topics of a tenant.
+    return urlsafe_b64encode(topic_id[-6:]).decode()
+
+
+def is_allowed(operation: AclOperation, authorized_operations: int) -> bool:
+    """Test a bit field of authorized operations. A negative field means that the broker has not reported any."""
+    return authorized_operations < 0 or bool(authorized_operations >> operation & 1)
+
+
+def with_tags(record: ProgramRecord, tags: Mapping[str, str]) -> ProgramRecord:
+    """Return the stored form of a record. `tags` has the tags of the topics that exist, by name."""
+    # Users who may not read the topics can see the error, so it loses the parts that may quote a record.
+    error = _QUOTED.sub(r"\1\2…\2", record.error.partition("\n")[0][: 4 * ERROR_CHARS_MAX])
+    if tags:
+        names = "|".join(map(re.escape, sorted(tags, key=len, reverse=True)))
+        error = re.sub(rf"(?<![\w.-])(?:{names})(?!\w)", lambda match: f"<topic {tags[match[0]]}>", error)
+    return attrs.evolve(
+        _translated(record, tags),
+        error=_shortened(error, ERROR_CHARS_MAX),
+        source=_shortened(record.source, SYSTEM_CHARS_MAX),
+        sink=_shortened(record.sink, SYSTEM_CHARS_MAX),
+    )
+
+
+def with_names(stored: ProgramRecord, names: Mapping[str, str]) -> ProgramRecord:
+    """Return a stored record as its reader may see it. `names` has the reader's visible topics, by tag."""
+    error = _TAG_IN_TEXT.sub(lambda match: names.get(match[1], HIDDEN_TOPIC), stored.error)
+    return attrs.evolve(_translated(stored, names), error=error)
+
+
+def _translated(record: ProgramRecord, mapping: Mapping[str, str]) -> ProgramRecord:
+    """Replace each topic of a record through `mapping`, and drop the topics that `mapping` lacks."""
+
+    def translate(topics: Iterable[str]) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(mapping[topic] for topic in topics if topic in mapping))
+
+    return attrs.evolve(
+        record,
+        inputs=translate(record.inputs),
+        outputs=translate(record.outputs),
+        internal=translate(record.internal),
+        dead_letters=translate(record.dead_letters),
+    )
+
+
+def _shortened(text: str, chars_max: int) -> str:
+    """Cut a text, so that its JSON form has about `chars_max` characters at most."""
+    shown = text[:chars_max]
+    while len(json.dumps(shown)) - 2 > chars_max:
+        shown = shown[:-1]
+    return shown if shown == text else f"{shown}…"
+
+
+def encode_record(stored: ProgramRecord) -> str:
+    """Return a stored record as ASCII text. If the topics do not fit, the longest list loses its last ones."""
+    fields = attrs.asdict(stored)
+    topics = {field: list(getattr(stored, field)) for field in TOPIC_FIELDS}
+    while True:
+        fields |= {field: " ".join(tags) for field, tags in topics.items()}
+        text = json.dumps(fields, separators=(",", ":"))
+        if len(text) <= RECORD_CHARS_MAX:
+            return text
+        longest = max(topics.values(), key=len)
+        count = min(len(longest), 1 + (len(text) - RECORD_CHARS_MAX) // 18)
+        del longest[-count:]
+        fields["omitted"] += count
+
+
+def decode_record(text: str) -> ProgramRecord | None:
+    """Read a stored record, or return None if the text is none. Fields of later versions are ignored."""
+    model = attrs.asdict(ProgramRecord(kind="", state="")) | dict.fromkeys(TOPIC_FIELDS, "")
+    with suppress(ValueError, TypeError, AttributeError, RecursionError):
+        fields = {name: content for name, content in json.loads(text).items() if name in model}
+        is_typed = all(type(content) is type(model[name]) for name, content in fields.items())
+        numbers = [content for content in fields.values() if type(content) is int]
+        if is_typed and all(-1 <= number < 1 << 47 for number in numbers):
+            for name in TOPIC_FIELDS:
+                fields[name] = tuple(fields.get(name, "").split())
+            return ProgramRecord(**fields)
+    return None
+
+
+def newest_record(offsets: OffsetFetchResponseGroup) -> ProgramRecord | None:
+    """Return the newest of the copies in a record's group. Older ones remain with topics that are no longer used."""
+    texts = dict.fromkeys(partition.metadata for topic in offsets.topics for partition in topic.partitions)
+    records = [record for text in texts if text and (record := decode_record(text))]
+    return max(records, key=lambda record: record.reported_ms, default=None)
+
+
+def register_program(
+    topology: Topology, group_id: str, record: ProgramRecord, spare_topics: Iterable[str] = ()
+) -> Steps[None]:
+    """Store a program's record. Raises ClientError.
+
+    An offset can only be committed for a topic that exists and that the user may read. `spare_topics` are topics
+    that are not the program's, but can hold the record while the program's own topics are missing.
+    """
+    group = record_group(group_id)
+    request = metadata_request(dict.fromkeys([*record.topics, *spare_topics]))
+    request.include_topic_authorized_operations = True
+    metadata = yield from call(request, MetadataResponse)
+    topology.learn(metadata)
+    existing = {topic.name: topic for topic in metadata.topics if topic.name and not topic.error_code}
+    readable = [
+        name
+        for name in dict.fromkeys([*record.topics, *spare_topics])
+        if name in existing and is_allowed(AclOperation.READ, existing[name].topic_authorized_operations)
+    ]
+    if not readable:
+        raise ClientError("none of the program's topics exists and may be read")
+    stored = with_tags(record, {name: topic_tag(topic.topic_id) for name, topic in existing.items()})
+
+    node = yield from find_coordinator(topology, group)
+    fetched = yield from call(offset_fetch_request(topology, group, None), OffsetFetchResponse, node=node)
+    (offsets,) = fetched.groups
+    check(offsets.error_code, f"the offsets of group {group}", resource=group)
+    if (earlier := newest_record(offsets)) is not None:
+        kept_outputs = earlier.outputs if record.has_open_outputs and earlier.has_open_outputs else ()
+        stored = attrs.evolve(
+            stored,
+            error=stored.error or _shortened(earlier.error, ERROR_CHARS_MAX + 6),
+            outputs=tuple(dict.fromkeys([*stored.outputs, *kept_outputs])),
+        )
+
+    positions = {TopicPartition(name, 0): Position(NO_OFFSET) for name in readable[:COPIES_MAX]}
+    commit = commit_request(topology, group, positions, "", -1)
+    text = encode_record(stored)
+    for topic in commit.topics:
+        topic.partitions[0].committed_metadata = text
+    response = yield from call(commit, OffsetCommitResponse, node=node)
+    codes = [partition.error_code for topic in response.topics for partition in topic.partitions]
+    if codes and all(codes):
+        check(codes[0], f"the offsets of group {group}", resource=group)

@@ -1,0 +1,227 @@
+"""The lineage report: merges programs' records, catalogues, groups, mirrors and forks into one graph."""
+
+import re
+from collections.abc import Collection, Iterator
+from typing import Final
+
+import attrs
+
+from rafka.client.mirrors.status import MirrorStatus
+from rafka.client.network.topology import Topology
+from rafka.client.reports.lineage.graph import (
+    DEAD_LETTERS,
+    FORK,
+    GROUP,
+    INSERT,
+    INTERNAL,
+    MIRROR,
+    READS,
+    SHARE_GROUP,
+    SYSTEM,
+    TOPIC,
+    VIEW,
+    WRITES,
+    LineageEdge,
+    LineageGraph,
+    LineageNode,
+    topic_node_id,
+)
+from rafka.client.reports.lineage.record import (
+    APPLICATION,
+    PIPELINE,
+    RETIRED,
+    TRANSFORM,
+    ProgramRecord,
+    topic_tag,
+    with_names,
+)
+from rafka.client.reports.lineage.survey import LineageDetail, LineageSurvey, SurveyedGroup
+from rafka.client.reports.pipelines import ENDED, SILENT_MS
+from rafka.client.reports.probes.prober import BrokerProber, impatient
+from rafka.client.script import Steps
+from rafka.client.views import APPLICATION_PREFIX
+from rafka.core.config.remote.mirror import SERVERS
+from rafka.core.config.topic import MIRRORING
+from rafka.core.record.compression import Codecs
+
+_GROUP_NAMES: Final = (
+    (TRANSFORM, TRANSFORM, re.compile(r"connect-transform-(.+)-[0-9a-f]{8}")),
+    (PIPELINE, PIPELINE, re.compile(r"connect-(.+)")),
+    (APPLICATION, VIEW, re.compile(rf"{APPLICATION_PREFIX}(.+)-[0-9a-f]{{8}}")),
+)
+"""The kind that a record claims, the kind of its node, and the form of such a program's group, with its name."""
+
+
+def describe_lineage(
+    topology: Topology,
+    codecs: Codecs,
+    now_ms: int,
+    detail: LineageDetail = LineageDetail.LAG,
+    silent: Collection[int] = (),
+) -> Steps[LineageGraph]:
+    """Return the lineage that the user may see. `silent` are brokers that are known not to answer."""
+    prober = BrokerProber(topology)
+    prober.silent.update(silent)
+    survey = LineageSurvey(prober, codecs)
+    yield from impatient(survey.run(detail))
+    return lineage_graph(survey, now_ms)
+
+
+def lineage_graph(survey: LineageSurvey, now_ms: int) -> LineageGraph:
+    """Build the graph. It has a node for every visible topic, and no edge to any other topic."""
+    graph = LineageGraph()
+    graph.unchecked = dict(survey.unchecked)
+    graph.failures = survey.failures
+    for name in survey.topics:
+        graph.add(LineageNode(topic_node_id(name), TOPIC, name))
+    programs = dict(_programs(survey))
+    for group_id, record in programs.items():
+        _add_program(graph, survey, group_id, record, now_ms)
+    for group_id, group in survey.groups.items():
+        if group_id not in programs:
+            _add_group(graph, group_id, group)
+    for mirror in survey.mirrors:
+        _add_mirror(graph, mirror)
+    for fork, parent in survey.forks.items():
+        graph.connect(LineageEdge(topic_node_id(parent), topic_node_id(fork), FORK))
+    return graph
+
+
+def _identity(group_id: str, claimed_kind: str) -> tuple[str, str]:
+    """Return a program's kind and name. Both follow from its group, which is what the broker has authorized."""
+    for record_kind, kind, form in _GROUP_NAMES:
+        if record_kind == claimed_kind and (match := form.fullmatch(group_id)):
+            return kind, match[1]
+    return APPLICATION, group_id
+
+
+def _programs(survey: LineageSurvey) -> Iterator[tuple[str, ProgramRecord]]:
+    """Yield the group and the record of each program. A catalogue's entry overrides the topics of a record."""
+    names = {topic_tag(topic.topic_id): name for name, topic in survey.topics.items()}
+    records = {group_id: with_names(stored, names) for group_id, stored in survey.records.items()}
+
+    def defined(group_id: str, kind: str) -> ProgramRecord:
+        record = records.pop(group_id, None)
+        if record is not None and record.state != RETIRED:
+            return attrs.evolve(record, kind=kind)
+        group = survey.groups.get(group_id)
+        return ProgramRecord(kind=kind, state="running" if group and group.has_members else "stopped")
+
+    for view in survey.views or ():
+        prefix = f"{view.application}-"
+        yield (
+            view.application,
+            attrs.evolve(
+                defined(view.application, APPLICATION),
+                inputs=tuple(source.topic for source in view.sources.values()),
+                outputs=(view.name,),
+                dead_letters=(view.failed_topic,),
+                internal=tuple(name for name in survey.topics if name.startswith(prefix)),
+            ),
+        )
+    for transform in survey.transforms or ():
+        yield (
+            transform.group,
+            attrs.evolve(
+                defined(transform.group, TRANSFORM),
+                inputs=(transform.input,),
+                outputs=transform.outputs,
+                dead_letters=(transform.dead_letters,),
+            ),
+        )
+    catalogues = {VIEW: survey.views, TRANSFORM: survey.transforms}
+    for group_id, record in records.items():
+        kind, _ = _identity(group_id, record.kind)
+        was_dropped = catalogues.get(kind) is not None
+        if record.state != RETIRED and not was_dropped:
+            yield group_id, record
+
+
+def _topic_lags(group: SurveyedGroup | None) -> dict[str, int]:
+    lags: dict[str, int] = {}
+    for partition, lag in group.lags.items() if group else ():
+        lags[partition.topic] = lags.get(partition.topic, 0) + lag
+    return lags
+
+
+def _add_program(
+    graph: LineageGraph, survey: LineageSurvey, group_id: str, record: ProgramRecord, now_ms: int
+) -> None:
+    kind, name = _identity(group_id, record.kind)
+    if any(view.application == group_id and not view.is_view for view in survey.views or ()):
+        kind = INSERT
+    state = record.state
+    if record.reported_ms and state not in ENDED and now_ms - record.reported_ms > SILENT_MS:
+        state = "silent"
+    group = survey.groups.get(group_id)
+    # The group may still have offsets in topics that an earlier version of the program read.
+    lags = {topic: lag for topic, lag in _topic_lags(group).items() if topic in record.topics}
+    known_lags = [*lags.values(), *([record.lag] if record.lag >= 0 else [])]
+    node = LineageNode(
+        f"program:{group_id}",
+        kind,
+        name,
+        state,
+        lag=sum(known_lags) if known_lags else None,
+        error=record.error,
+        group=group_id if group else "",
+        reported_ms=record.reported_ms or None,
+    )
+    graph.add(node)
+    for topic in record.inputs:
+        graph.connect(LineageEdge(topic_node_id(topic), node.id, READS, lags.get(topic)))
+    written = ((DEAD_LETTERS, record.dead_letters), (WRITES, record.outputs), (INTERNAL, record.internal))
+    for role, topics in written:
+        for topic in topics:
+            graph.connect(LineageEdge(node.id, topic_node_id(topic), role))
+    if record.source:
+        graph.connect(LineageEdge(_add_system(graph, record.source), node.id, READS))
+    if record.sink:
+        graph.connect(LineageEdge(node.id, _add_system(graph, record.sink), WRITES))
+    if record.omitted:
+        graph.unchecked[f"topics of {node.title}"] = f"its record has no room for {record.omitted:,} of them"
+
+
+def _add_system(graph: LineageGraph, name: str) -> str:
+    return graph.add(LineageNode(f"{SYSTEM}:{name}", SYSTEM, name))
+
+
+def _add_group(graph: LineageGraph, group_id: str, group: SurveyedGroup) -> None:
+    topics = {partition.topic for partition in group.offsets} | group.assigned_topics
+    visible = [topic for topic in topics if topic_node_id(topic) in graph.nodes]
+    if not visible:
+        return
+    lags = _topic_lags(group)
+    kind = SHARE_GROUP if group.is_share else GROUP
+    total = sum(lags.values()) if lags else None
+    node_id = graph.add(
+        LineageNode(f"{GROUP}:{group_id}", kind, group_id, group.state, total, group=group_id)
+    )
+    for topic in visible:
+        graph.connect(LineageEdge(topic_node_id(topic), node_id, READS, lags.get(topic)))
+    graph.connect(LineageEdge(node_id, topic_node_id(group.dead_letters), DEAD_LETTERS))
+
+
+def _add_mirror(graph: LineageGraph, mirror: MirrorStatus) -> None:
+    """Add a mirror with the topics that still follow it. After a failover, a topic no longer depends on it."""
+    followed = [topic for topic in mirror.topics if topic.state == MIRRORING]
+    if mirror.revision < 0 or (mirror.topics and not followed):
+        return
+    visible = tuple(topic for topic in followed if topic_node_id(topic.name) in graph.nodes)
+    state = mirror.state
+    if state == MIRRORING:
+        state = "stuck" if mirror.problems else "running"
+    lags = [partition.lag for topic in visible for partition in topic.partitions if partition.lag >= 0]
+    node = LineageNode(
+        f"{MIRROR}:{mirror.name}",
+        MIRROR,
+        mirror.name,
+        state,
+        lag=sum(lags) if lags else None,
+        error=next(iter(mirror.problems), ""),
+    )
+    graph.add(node)
+    if servers := mirror.settings.get(SERVERS):
+        graph.connect(LineageEdge(_add_system(graph, f"cluster {servers}"), node.id, READS))
+    for topic in visible:
+        graph.connect(LineageEdge(node.id, topic_node_id(topic.name), WRITES))

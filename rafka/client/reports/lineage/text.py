@@ -1,0 +1,128 @@
+"""Words a lineage graph as trees and as sentences. Callers must escape the control characters of the lines."""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from rafka.client.reports.lineage.graph import (
+    DEAD_LETTERS,
+    FORK,
+    INSERT,
+    INTERNAL,
+    MIRROR,
+    READS,
+    TOPIC,
+    TROUBLES,
+    VIEW,
+    WRITES,
+    LineageEdge,
+    LineageGraph,
+    LineageNode,
+    topic_node_id,
+)
+from rafka.client.reports.lineage.record import TRANSFORM
+
+NAMES_MAX: Final = 10
+"""The most parts that one sentence names."""
+_USES: Final = {
+    READS: "is read by",
+    WRITES: "is written by",
+    INTERNAL: "holds the state of",
+    DEAD_LETTERS: "takes the dead letters of",
+}
+_RUNNERS: Final = {VIEW: "rafka sql --run", INSERT: "rafka sql --run", TRANSFORM: "rafka transform run"}
+
+
+def cluster_tree(graph: LineageGraph) -> Iterator[str]:
+    """Yield a tree for each place where records enter. Topics that nothing reads or writes are left out."""
+    shown = [node for node in graph.nodes.values() if node.is_part or graph.is_connected(node.id)]
+    expanded: set[str] = set()
+    # A cycle has no node without an incoming edge, so each node that is left over becomes a root too.
+    for root in sorted(shown, key=lambda node: (bool(graph.incoming(node.id)), node.kind != TOPIC, node.id)):
+        if root.id not in expanded:
+            yield _label(root, None)
+            yield from _branches(graph, root.id, expanded, is_upstream=False)
+
+
+def topic_tree(graph: LineageGraph, topic: str) -> Iterator[str]:
+    """Yield the tree of where a topic's records come from, and the tree of where they go."""
+    node_id = topic_node_id(topic)
+    for is_upstream, heading, nothing in (
+        (True, "comes from", "has no known writer"),
+        (False, "goes to", "has no known reader"),
+    ):
+        lines = list(_branches(graph, node_id, set(), is_upstream=is_upstream))
+        yield f"{topic} {heading if lines else nothing}"
+        yield from lines
+
+
+def _branches(graph: LineageGraph, root: str, expanded: set[str], *, is_upstream: bool) -> Iterator[str]:
+    """Yield the lines below a root. Each node is expanded once, so cycles end and the size stays linear."""
+    edges_of = graph.incoming if is_upstream else graph.outgoing
+    expanded.add(root)
+    # An explicit stack, because a chain of programs can be deeper than Python's recursion limit.
+    stack = [(root, "", edges_of(root)[::-1])]
+    while stack:
+        _, indent, remaining = stack[-1]
+        if not remaining:
+            stack.pop()
+            continue
+        edge = remaining.pop()
+        node = graph.nodes[edge.source if is_upstream else edge.target]
+        line = f"{indent}{'├─' if remaining else '└─'} {_label(node, edge, is_upstream=is_upstream)}"
+        if any(node.id == ancestor for ancestor, _, _ in stack):
+            yield f"{line} (cycle)"
+        elif node.id in expanded:
+            yield f"{line} (see above)" if edges_of(node.id) else line
+        else:
+            yield line
+            expanded.add(node.id)
+            stack.append((node.id, indent + ("│  " if remaining else "   "), edges_of(node.id)[::-1]))
+
+
+def _label(node: LineageNode, edge: LineageEdge | None, *, is_upstream: bool = False) -> str:
+    label = node.name if node.kind == TOPIC else node.title
+    if edge is not None and edge.role == FORK:
+        label += " (forked)" if is_upstream else " (fork)"
+    elif edge is not None and edge.role in (INTERNAL, DEAD_LETTERS):
+        label += f" ({edge.role})"
+    if not node.is_part:
+        return label
+    facts = [node.state]
+    lag = node.lag if edge is None or edge.lag is None else edge.lag
+    if lag is not None:
+        facts.append(f"lag {lag:,}")
+    if node.error:
+        facts.append(f"last error: {node.error}")
+    return f"{label}: {', '.join(facts)}"
+
+
+def trouble_text(part: LineageNode) -> str:
+    """Return a line, with a remedy, about a part that has stopped or is stuck."""
+    line = f"{part.title} {TROUBLES[part.state]}"
+    if part.state not in ("stopped", "silent"):
+        return f"{line}: {part.error}" if part.error else line
+    if part.kind == MIRROR:
+        return line
+    if part.kind in _RUNNERS:
+        return f"{line}: start `{_RUNNERS[part.kind]}`"
+    return f"{line}: start it again, or retire it with `rafka lineage --forget {part.name}`"
+
+
+def usage_text(graph: LineageGraph, topic: str, subject: str = "") -> str:
+    """Return a sentence that names the parts that use a topic, or "" if none is known.
+
+    The sentence begins with `subject`, or else with the topic's name.
+    """
+    users = graph.users(topic)
+    clauses = [
+        f"{phrase} {_some(titles)}"
+        for role, phrase in _USES.items()
+        if (titles := [part.title for part, part_role in users if part_role == role])
+    ]
+    return f"{subject or topic} {', and '.join(clauses)}" if clauses else ""
+
+
+def _some(titles: Iterable[str]) -> str:
+    names = list(titles)
+    more = f" and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(names[:NAMES_MAX]) + more

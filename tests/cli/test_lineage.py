@@ -1,0 +1,229 @@
+"""Lineage with real brokers and programs: the command, the commands that use it, and what the broker enforces."""
+
+import json
+import re
+import threading
+
+import pytest
+
+from rafka import testing
+from rafka.client import Admin, ClientSecurity, Producer, TopicPartition
+from rafka.client.errors import BrokerError, NotAuthorized
+from rafka.client.group.requests import find_coordinator, offset_fetch_request
+from rafka.client.reports.lineage.record import ProgramRecord, register_program
+from rafka.client.script import call
+from rafka.core.api.offset_fetch_response import OffsetFetchResponse
+from rafka.sql.views.catalog import ViewCatalog
+from rafka.sql.views.runner import ViewRunner
+from rafka.streams import Application, stream
+from tests.cli import process
+from tests.cli.command import CommandLine, in_process
+from tests.cli.process import until
+from tests.web.console.support import reject_all
+
+
+def register(admin, group, **fields):
+    record = ProgramRecord(**{"kind": "application", "state": "stopped", "reported_ms": 1} | fields)
+    admin.perform(lambda cluster: register_program(cluster.topology, group, record), "registering")
+
+
+def parts(cli, topic=""):
+    nodes = cli.json(f"lineage {topic}")["nodes"]
+    return {f"{node['kind']} {node['name']}": node for node in nodes if node["state"]}
+
+
+def test_a_pipeline_registers_the_topics_that_its_records_choose(cli, tmp_path):
+    (tmp_path / "sales.jsonl").write_text('{"id": 1}\n')
+    (tmp_path / "load.toml").write_text(
+        'source = { type = "file", path = "sales.jsonl" }\nsink = { type = "topic", topic = "raw.{topic}" }'
+    )
+    # The second run writes nothing, and must not forget the first run's output.
+    for _ in range(2):
+        assert (
+            process.rafka("connect", "run", str(tmp_path / "load.toml"), "-b", cli.bootstrap).returncode == 0
+        )
+    (topic,) = [row[0] for row in cli.rows("topic list") if row[0].startswith("raw.")]
+    assert cli(f"lineage {topic}").stdout.splitlines()[1:] == [
+        "└─ pipeline load: finished",
+        f"   └─ file {tmp_path / 'sales.jsonl'}",
+        f"{topic} has no known reader",
+    ]
+    assert "lineage" not in cli("topic list").stdout + cli("group list").stdout
+    assert cli("health --programs").stdout.count("\n") == 1
+    assert "no such topic" in cli("lineage nothing", 1).stderr
+
+
+def test_a_failed_application_is_named_by_health_erase_and_delete_until_it_is_forgotten(cli, tmp_path):
+    cli("topic create visits daily")
+    with Admin(cli.bootstrap) as admin:
+        admin.alter_group_offsets("audit", {TopicPartition("visits", 0): 0})
+    topology = stream("visits").map(lambda visit: 1 / visit["count"]).to("daily")
+    application = Application(topology, cli.bootstrap, name="rates", state_dir=tmp_path)
+    application.start()
+    until(lambda: parts(cli).get("application rates", {}).get("state") == "running", "it has registered")
+    assert "stop it first" in cli("lineage --forget rates", 1).stderr
+    with Producer(cli.bootstrap) as producer:
+        producer.send("visits", b'{"count": 0}', key=b"p-17")
+    until(lambda: parts(cli)["application rates"]["state"] == "failed", "it has failed")
+    with pytest.raises(Exception, match="ZeroDivisionError"):
+        application.stop()
+
+    assert parts(cli, "visits")["group audit"]["lag"] == 1
+    healthy, named = cli("health").stdout.splitlines()
+    assert healthy.startswith("healthy")
+    assert named.startswith("application rates has failed: ")
+    assert "ZeroDivisionError" in named
+    report = json.loads(cli("health --programs --json", 1).stdout)
+    assert (report["healthy"], report["problems"]) == (False, [named])
+
+    assert cli("erase visits --key p-17").stderr.splitlines()[1:] == [
+        "  whatever group audit has stored",
+        "  topic daily, written by application rates",
+    ]
+    assert len(cli.json("erase visits --status")["not_reached"]) == 2
+    deletion = cli("topic delete daily")
+    assert (deletion.stdout, deletion.stderr) == (
+        "deleted daily\n",
+        "warning: daily is written by application rates\n",
+    )
+
+    assert "is a plain group" in cli("lineage --forget audit", 1).stderr
+    assert cli("lineage --forget rates").stdout == "forgot application rates\n"
+    assert "application rates" not in parts(cli)
+    cli("health --programs")
+
+
+@pytest.fixture(scope="module")
+def secure():
+    with testing.broker(secure=True) as broker:
+        yield broker
+
+
+@pytest.fixture
+def act_as(secure, tmp_path, monkeypatch):
+    """Let the command line log in as a user, and return it with that user's security settings."""
+
+    def log_in(*user):
+        settings = secure.client_settings(*user)
+        login = tmp_path / "login.properties"
+        login.write_text("".join(f"{key}={text}\n" for key, text in settings.items()))
+        monkeypatch.setenv("RAFKA_COMMAND_CONFIG", str(login))
+        kept = {key: text for key, text in settings.items() if key != "bootstrap.servers"}
+        return CommandLine(secure.bootstrap), ClientSecurity(kept)
+
+    return log_in
+
+
+def raw_offsets(topology, group):
+    node = yield from find_coordinator(topology, group)
+    return (yield from call(offset_fetch_request(topology, group, None), OffsetFetchResponse, node=node))
+
+
+def test_the_broker_guards_records_and_names(secure, act_as, tmp_path):
+    cli, security = act_as()
+    cli("topic create orders payroll copies")
+    secure.create_user("eve")
+    cli("acl add --for eve consume orders --group eves")
+    cli("acl add --for eve produce copies")
+    cli("acl add --for eve all transactional-id:eves- --prefix")
+    cli("acl add --for eve describe group:pay@rafka-lineage")
+    with Admin(secure.bootstrap, security=security) as admin:
+        register(admin, "pay", inputs=("orders",), outputs=("payroll",), error="payroll is full")
+        register(admin, "private", inputs=("orders",))
+    cli("produce orders {}")
+
+    cli, security = act_as("eve")
+    with Admin(secure.bootstrap, security=security) as admin:
+        response = admin.perform(
+            lambda cluster: raw_offsets(cluster.topology, "pay@rafka-lineage"), "offsets"
+        )
+        assert "is full" in repr(response)
+        assert "payroll" not in repr(response)
+        with pytest.raises(NotAuthorized):
+            register(admin, "pay", inputs=("orders",))
+    cli("lineage --forget pay", 1)
+    # Eve may not register her own application, which runs nevertheless.
+    topology = stream("orders").to("copies")
+    with Application(topology, secure.bootstrap, name="eves", state_dir=tmp_path, security=security):
+        secure.wait_for("copies", 1, timeout_s=60)
+    assert set(parts(cli)) == {"application pay", "group eves"}
+    assert "payroll" not in cli("lineage --json").stdout
+
+
+def test_tenants_see_only_their_own_programs_which_use_up_none_of_their_groups(secure, act_as):
+    for user in ("ann", "bob"):
+        cli, _ = act_as()
+        cli(f"tenant create of-{user} --admin {user} --set max.groups=1")
+        secure.create_user(user)
+        cli, security = act_as(user)
+        cli(f"topic create in out-of-{user}")
+        with Admin(secure.bootstrap, security=security) as admin:
+            register(admin, "app", inputs=("in",), outputs=(f"out-of-{user}",))
+            admin.alter_group_offsets("app", {TopicPartition("in", 0): 0})
+            with pytest.raises(BrokerError):
+                register(admin, "second", inputs=("in",))
+    for user in ("ann", "bob"):
+        cli, _ = act_as(user)
+        assert cli("lineage").stdout == f"in\n└─ application app: stopped, lag 0\n   └─ out-of-{user}\n"
+        assert "could not be checked" not in cli("health --programs", 1).stdout
+
+
+def test_a_promotion_and_a_failover_name_the_users_of_the_topics(cli):
+    with testing.broker(topics={"a": 1, "b": 1}) as source, Admin(source.bootstrap) as admin:
+        register(admin, "reader", inputs=("a", "b"))
+        admin.alter_group_offsets("reader", {TopicPartition("b", 0): 0})
+        cli(f"mirror create east --from {source.bootstrap}")
+        until(lambda: "group reader" in parts(cli), "the group's offsets are mirrored")
+        assert f"cluster {source.bootstrap}\n└─ mirror east: running" in cli("lineage").stdout
+        promotion = cli("mirror promote east --topic a")
+        assert "at the source, a is read by application reader\n" in promotion.stderr
+        cli("mirror pause east")
+        assert "mirror east is paused" in cli("health --programs", 1).stdout
+        cli("health")
+    assert cli.json("mirror failover east")["programs"] == [
+        {"cluster": "target", "topic": "b", "kind": "group", "name": "reader", "role": "reads"}
+    ]
+    assert "mirror east" not in parts(cli)
+
+
+@pytest.mark.long
+def test_views_are_stopped_running_broken_and_gone(cli, tmp_path):
+    def sql(statement):
+        assert in_process("sql", statement, "-b", cli.bootstrap).returncode == 0
+
+    def view():
+        return parts(cli).get("view counts", {})
+
+    cli("topic create clicks")
+    cli('produce clicks {"page":"a"}')
+    sql("CREATE MATERIALIZED VIEW counts AS SELECT page, count(*) AS n FROM clicks GROUP BY page")
+    sql("INSERT INTO pages SELECT page FROM clicks")
+    assert "view counts is stopped: start `rafka sql --run`" in cli("health").stdout
+    assert "└─ insert into pages: stopped\n   └─ clicks" in cli("lineage pages").stdout
+    stopping = threading.Event()
+    with Admin(cli.bootstrap) as admin:
+        runner = ViewRunner(ViewCatalog(admin, cli.bootstrap), cli.bootstrap, None, tmp_path)
+        thread = threading.Thread(target=runner.run, args=[stopping])
+        thread.start()
+        try:
+            until(lambda: view()["state"] == "running" and view()["reported_ms"], "the view has registered")
+            assert "is read by view counts, insert into pages" in cli("topic delete clicks").stderr
+            cli("topic create clicks")
+            until(lambda: "deleted and created again" in view()["error"], "the view is broken")
+            assert view()["state"] == "failed"
+            sql("DROP VIEW counts")
+            assert not view()
+        finally:
+            stopping.set()
+            thread.join()
+
+
+def test_forks_and_share_groups_appear(tmp_path):
+    with testing.broker(settings={"remote.storage.url": str(tmp_path)}) as broker:
+        cli = CommandLine(broker.bootstrap)
+        cli("topic create jobs --config remote.storage.enable=true")
+        cli("produce jobs first")
+        cli("topic fork jobs trial")
+        reject_all(broker, "jobs", "workers", copies=False)
+        tree = re.sub(r"workers: .*", "workers", cli("lineage").stdout)
+    assert tree == "jobs\n├─ share group workers\n│  └─ dlq.jobs (dead letters)\n└─ trial (fork)\n"
