@@ -20,7 +20,7 @@ from rafka.web.console.records import query
 from rafka.web.registry.app import registry_app
 from tests.chromium import chromium
 from tests.cli.process import ROOT, until
-from tests.web.console import shop
+from tests.web.console import flows, shop
 from tests.web.console.support import MARKUP, connect_app, console_of
 from tests.web.support import served
 
@@ -318,3 +318,13 @@ def test_a_secure_cluster_from_the_login_to_its_outage(person):
         person.sees("The console does not answer")
     person.tab.close()
     person.problems[:] = [one for one in person.problems if not one.startswith("Failed to load resource")]
+
+
+def test_a_person_follows_the_lineage_to_a_group(person):
+    with rafka.testing.broker() as broker, console_of(broker) as console:
+        flows.register(broker, flows.SHOP, {"billing": ["sales"]})
+        person.open(console, "/lineage")
+        person.inspect("lineage")
+        person.picture("lineage", 560)
+        person.tab.locator(".flow a", has_text="group billing").first.click()
+        person.tab.wait_for_url("**/group?id=billing")

@@ -98,7 +98,7 @@ def test_a_topic_names_its_groups_on_a_page_and_before_it_is_deleted(broker, con
     commit(broker, "other", {("beside", 0): 0})
     page = console.go(f"/topics/{topic}/groups")
     assert [row[:2] for row in page.rows] == [["both", "2"]]
-    assert "It is read by both." in page.click("Settings").press("Delete topic").text
+    assert "It is read by group both." in page.click("Settings").press("Delete topic").text
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])

@@ -8,6 +8,8 @@ from rafka.client.errors import ClientError
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.reports.lineage.survey import LineageDetail
+from rafka.client.reports.lineage.text import usage_text
 from rafka.client.reports.records import offsets_at
 from rafka.client.reports.usage import TopicUsage, topic_usage
 from rafka.client.script import Steps
@@ -16,7 +18,7 @@ from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.formats.timestamps import duration_ms
 from rafka.formats.units import counted, size_text, without_unit
 from rafka.web.console.page import INT32_MAX, PageError, PageRequest, SortKeys
-from rafka.web.console.pages.groups import readers
+from rafka.web.console.pages.lineage import lineage_of
 from rafka.web.console.rates import known_rates, past_growth
 from rafka.web.console.records.query import ranges_of, ranges_text
 from rafka.web.console.rendering import url
@@ -29,7 +31,6 @@ POLICIES = {
     "compact": "Compact: keep each key's last",
     "compact,delete": "Compact and delete",
 }
-NAMED_GROUPS = 5
 
 
 async def listing(page: PageRequest) -> Response:
@@ -180,9 +181,8 @@ async def _affected(page: PageRequest) -> str:
     if page.text("topic") == SCHEMAS_TOPIC:
         return " This topic holds the schema registry: without it, no record with a schema id can be decoded."
     with suppress(ClientError):
-        if names := [group.group_id for group in await readers(page)]:
-            more = f" and {len(names) - NAMED_GROUPS:,} more" if names[NAMED_GROUPS:] else ""
-            return f" It is read by {', '.join(names[:NAMED_GROUPS])}{more}."
+        if sentence := usage_text(await lineage_of(page, LineageDetail.EDGES), page.text("topic"), "It"):
+            return f" {sentence}."
     return ""
 
 
