@@ -67,7 +67,10 @@ _ZSTD_HEADER_BYTES = bytes(
     5 + (0, 1, 2, 4)[flags & 3] + ((1, 2, 4, 8) if flags & 0x20 else (1, 3, 5, 9))[flags >> 6]
     for flags in range(256)
 )
-"""By a frame's fifth byte: its magic and that byte, the dictionary id, and the sizes of window and content."""
+"""The size of a zstd frame's header, by the frame's fifth byte (the Frame_Header_Descriptor of RFC 8878).
+
+The header has the magic and that byte, the dictionary id, and the sizes of window and content.
+"""
 
 _int32 = Struct(">i")
 _zstd_start = Struct("4sB").unpack_from

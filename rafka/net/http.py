@@ -117,6 +117,7 @@ class HttpSession:
         """Answer the request that `next_request` returned last."""
         assert self._request is not None, "each request is answered once"
         request, self._request = self._request, None
+        # Bytes that have arrived already belong to a pipelined request, which ends the connection.
         did_wait = not self._connection.trailing_data[0]
         self._respond(answer, with_body=request.method != "HEAD", ends=not did_wait)
         if self._connection.our_state is h11.DONE and self._connection.their_state is h11.DONE:

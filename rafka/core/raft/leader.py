@@ -97,8 +97,12 @@ def take_back(raft: Replica, end_offset: int, error: ErrorCode) -> int | None:
     role = raft.role
     if not isinstance(role, Leader) or role.voters or role.observers:
         return None
-    kept = [batch.end_offset for batch in raft.log.batches if batch.kind in (LEADER_CHANGE, VOTERS)]
-    end_offset = max(end_offset, role.shown_offset, kept[-1] if kept else raft.log.start_offset)
+    control_batch_ends = [
+        batch.end_offset for batch in raft.log.batches if batch.kind in (LEADER_CHANGE, VOTERS)
+    ]
+    end_offset = max(
+        end_offset, role.shown_offset, control_batch_ends[-1] if control_batch_ends else raft.log.start_offset
+    )
     for ticket in role.waiters.abandon(end_offset):
         raft.answer(ticket, error)
     raft.log.truncate(end_offset)
@@ -176,6 +180,7 @@ def record_fetch(raft: Replica, role: Leader, progress: Progress, now: int) -> N
     if role.voters.get(voter_id) is not progress:
         return
     role.fetched[voter_id] = True
+    # A leader that is a voter is part of the majority itself, and needs one fetch less.
     if len(role.fetched) >= raft.voters.majority - role.is_voter:
         role.fetched.clear()
         role.deadline = now + check_quorum_ns(raft)
@@ -254,6 +259,7 @@ def _record_caught_up(progress: Progress, offset: int, end_offset: int, now: int
     """Record when a replica last had the whole log. `fetched_at` must still be the time of its previous fetch."""
     if offset >= end_offset:
         progress.caught_up_at = now
+    # The replica has reached the log end of its previous fetch, so it was caught up at that time.
     elif progress.end_when_fetched and offset >= progress.end_when_fetched:
         progress.caught_up_at = max(progress.caught_up_at, progress.fetched_at)
     progress.end_when_fetched = end_offset

@@ -1,7 +1,8 @@
-"""The server side of a WebSocket (RFC 6455) as a stream of bytes: the bounds of messages mean nothing.
+"""The server side of a WebSocket (RFC 6455) as a stream of bytes, in which message boundaries mean nothing.
 
-h11 reads the handshake. The frames are read here, because a library's parser could not be part of a machine's snapshot,
-and a frame's payload must be passed on as it arrives. No extension is accepted.
+It carries Rafka's native text protocol for browsers. h11 reads the handshake. The frames are read here, because a
+library's parser could not be pickled with the broker's state for a flight recording, and a frame's payload must be
+passed on as it arrives. No extension is accepted.
 """
 
 import re
@@ -16,13 +17,17 @@ from rafka.core.types import Buffer
 
 HEAD_BYTES_MAX: Final = 16 << 10
 FRAMES_A_STEP: Final = 64
+"""The most frame headers and payload pieces that one call of `pull` reads."""
 SUBPROTOCOL: Final = b"rafka"
 _KEY_SUFFIX: Final = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
+"""The constant that RFC 6455 appends to the client's key for Sec-WebSocket-Accept."""
 _LOCAL_ORIGIN: Final = re.compile(r"https?://(localhost|127\.0\.0\.1|\[::1\])(:\d+)?")
 _CONTINUATION, _TEXT, _BINARY, _CLOSE, _PING, _PONG = 0, 1, 2, 8, 9, 10
 _FINAL: Final = 0x80
 _NORMAL: Final = (1000).to_bytes(2)
+"""The status code of a normal closure."""
 _VIOLATION: Final = (1002).to_bytes(2)
+"""The status code of a protocol error."""
 
 
 class WebSocket:
@@ -119,11 +124,14 @@ class WebSocket:
         buffer = self._buffer
         if len(buffer) < 2:
             return False
+        # The first byte has the final bit and the opcode. The second has the mask bit, which a client must set, and
+        # the size.
         opcode, is_final, size = buffer[0] & 0x7F, bool(buffer[0] & _FINAL), buffer[1] & 0x7F
         is_control = opcode in (_CLOSE, _PING, _PONG) and is_final and size < 126
         if not (buffer[1] & 0x80 and (is_control or opcode in _data_kinds(self._is_fragmented))):
             self.close(_VIOLATION)
             raise RemoteProtocolError("a WebSocket frame is unmasked, out of order or of an unknown kind")
+        # The sizes 126 and 127 say that the real size follows in 2 or 8 bytes. The mask of 4 bytes comes after it.
         mask_at = 2 + {126: 2, 127: 8}.get(size, 0)
         if len(buffer) < mask_at + 4 + (size if is_control else 0):
             return False
@@ -142,6 +150,9 @@ class WebSocket:
         return True
 
     def _unmasked(self, size: int) -> bytes:
+        """Take `size` payload bytes from the buffer and unmask them. The mask is rotated to continue with the next
+        byte.
+        """
         key = (self._mask * (size // 4 + 2))[: size + 4]
         payload = (int.from_bytes(self._buffer[:size]) ^ int.from_bytes(key[:size])).to_bytes(size)
         del self._buffer[:size]
