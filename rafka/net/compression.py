@@ -339,17 +339,15 @@ def _zstd_pieces(view: memoryview) -> Iterator[bytes]:
             if view[:4] != ZSTD_MAGIC:
                 raise CorruptRecord(0, "not a zstd frame")
             frame = context.decompressobj()
-            checksum_bytes = 4 * zstandard.get_frame_parameters(view).has_checksum
+            checksum_bytes = 4 if zstandard.get_frame_parameters(view).has_checksum else 0
             end = zstandard.frame_header_size(view)
             while not frame.eof:
-                block_header = int.from_bytes(
-                    view[end : end + 3], "little"
-                )  # bit 0: last; 1-2: type; then the size
-                end += (
-                    3
-                    + (1 if block_header >> 1 & 3 == ZSTD_RLE else block_header >> 3)
-                    + (block_header & 1) * checksum_bytes
-                )
+                # Bit 0 of a block's header marks the last block, bits 1 and 2 are its type, and the rest is its size.
+                block_header = int.from_bytes(view[end : end + 3], "little")
+                is_run_of_one_byte = (block_header >> 1) & 3 == ZSTD_RLE
+                end += 3 + (1 if is_run_of_one_byte else block_header >> 3)
+                if block_header & 1:
+                    end += checksum_bytes
                 if end > len(view):
                     raise CorruptRecord(0, "the data ends inside a zstd frame")
                 yield frame.decompress(view[:end])

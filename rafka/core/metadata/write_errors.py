@@ -45,7 +45,7 @@ def refused(body: object, records: Sequence[Message], code: ErrorCode) -> object
         case FindCoordinatorResponse():
             return _no_coordinator(body)
         case InitProducerIdResponse():
-            # Producers without transactions take any other code but this one as the end.
+            # A producer without transactions treats every other error code as fatal.
             return InitProducerIdResponse(
                 error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, producer_epoch=-1
             )
