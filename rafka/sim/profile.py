@@ -26,7 +26,7 @@ from rafka.sim.knob_ranges import knob_defaults, knob_error
 from rafka.sim.knobs import Knobs
 from rafka.sim.knobs import drawn as drawn_knobs
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.workloads.table import TABLE, fault_kinds, workload_named
+from rafka.sim.workloads.table import TABLE, fault_kinds, switched_on, workload_named
 
 __all__ = [
     "PROFILES",
@@ -135,6 +135,9 @@ def knobs_of(profile: Profile, chance: RandomStream) -> Knobs:
     unknown = sorted(profile.knobs.keys() - knob_defaults().keys())
     if unknown:
         raise ProfileError(knob_error(unknown[0], None))
+    for workload in switched_on(knobs.changed(profile.knobs)):
+        if workload.draw_knobs is not None:
+            knobs = knobs.changed(workload.draw_knobs(chance.fork(workload.profile.name)))
     return knobs.changed(profile.knobs)
 
 

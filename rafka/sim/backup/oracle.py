@@ -68,6 +68,21 @@ def committed_records(files: DiskCopy, directory: str) -> list[Record]:
     return sorted(committed, key=lambda record: record.offset)
 
 
+def perform_at_once(script: Script[T], store: SimStore, disk: SimDisk | None = None) -> T:
+    """Run a script of the backup against a store and a disk, without delays or faults. Raises BackupError."""
+    try:
+        effect = next(script)
+        while True:
+            if isinstance(effect, StoreEffect):
+                effect = script.send(store.answer_at_once(effect))
+            else:
+                assert disk is not None
+                effect = script.send(disk.perform(effect))
+    except StopIteration as stop:
+        result: T = stop.value
+        return result
+
+
 @attrs.define(eq=False)
 class BackupOracle:
     """Watches the puts and deletions in a run's object store. Its methods raise Violation."""
@@ -110,17 +125,7 @@ class BackupOracle:
 
     def perform(self, script: Script[T], disk: SimDisk | None = None) -> T:
         """Run a script at once and without faults. Raises BackupError."""
-        try:
-            effect = next(script)
-            while True:
-                if isinstance(effect, StoreEffect):
-                    effect = script.send(self.store.answer_at_once(effect))
-                else:
-                    assert disk is not None
-                    effect = script.send(disk.perform(effect))
-        except StopIteration as stop:
-            result: T = stop.value
-            return result
+        return perform_at_once(script, self.store, disk)
 
     def catalogue(self, source: str = "") -> Catalogue:
         """List the backup of a cluster; by default the origin's."""

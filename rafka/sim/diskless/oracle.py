@@ -154,7 +154,7 @@ class DisklessOracle:
                     "DL7", f"{host.name} still lists bundles, or the producers of a deleted topic"
                 )
         store = self._world.store
-        for name in sorted(named.symmetric_difference(store.names)):
+        for name in sorted(named.symmetric_difference(store.outside_backups())):
             yield Violation("DL7", f"{name} is missing" if name in named else f"no list names {name}")
         if store.in_flight:
             yield Violation("DL7", "the store's requests do not end")

@@ -73,7 +73,7 @@ class ErasureOracle:
         """Return a violation if an object that landed after an erasure still has an erased value, else None."""
         erased = {value for erasure in self.asked if erasure.is_done for value in erasure.values}
         store = self.world.store
-        for name in sorted(self._late.intersection(store.objects)):
+        for name in sorted(self._late.intersection(store.outside_backups())):
             if remaining := sorted(erased.intersection(_VALUE.findall(store.objects[name]))):
                 return Violation("ER1", f"{name} has the erased {remaining[0]!r}")
         return None
@@ -148,6 +148,6 @@ class ErasureOracle:
                     yield f"{name} on {host.name}", bytes(inode.data + inode.synced)
         yield from (
             name_and_content
-            for name_and_content in self.world.store.objects.items()
+            for name_and_content in self.world.store.outside_backups().items()
             if name_and_content[0] not in self._late
         )

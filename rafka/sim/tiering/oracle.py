@@ -125,7 +125,7 @@ class TieringOracle:
             if (count := sum(name.endswith(".log") for name in files)) > LOCAL_SEGMENTS_MAX:
                 yield Violation("TI6", f"{host.name} keeps {count} segments of {KEPT}")
         store = self._world.store
-        for name in sorted(named.symmetric_difference(store.names)):
+        for name in sorted(named.symmetric_difference(store.outside_backups())):
             yield Violation("TI3", f"{name} is missing" if name in named else f"no list names {name}")
         if store.in_flight:
             yield Violation("TI3", "the store's requests do not end")

@@ -67,6 +67,8 @@ class Workload:
     """A sentence for each invariant, by the code with which a `Violation` names it."""
     clients: Callable[[World, SharedState, RandomStream], WorkloadClients] | None = None
     """Builds the workload's clients for a run."""
+    draw_knobs: Callable[[RandomStream], Mapping[str, object]] | None = None
+    """Draws further knobs for a seed, such as those that switch other workloads on. A profile's own knobs win."""
     stream: str = ""
     """The name of the clients' random stream, if it is not the profile's."""
     settings: Mapping[str, str] = attrs.field(factory=dict)

@@ -47,6 +47,10 @@ TABLE: dict[str, tuple[str, str]] = {
     "mirrors": ("rafka.sim.mirrors.workload", "three clusters with mirrors, failovers and failbacks"),
     "backup": ("rafka.sim.backup.workload", "a running cluster is backed up, lost, and restored"),
     "diskless": ("rafka.sim.diskless.workload", "diskless topics that move, with an object store that fails"),
+    "mixed": (
+        "rafka.sim.mixed.workload",
+        "several of the features above in one cluster, drawn for each seed",
+    ),
 }
 """The module and a line of help, by the name of the workload's profile."""
 

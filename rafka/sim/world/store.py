@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from operator import call
 
+from rafka.core.backup.names import ROOT
 from rafka.core.effects import (
     OBJECTS_MAX,
     DeleteObjects,
@@ -139,6 +140,10 @@ class SimStore:
             return _failed(effect, StoreFailure.NOT_FOUND)
         data = self.objects[effect.name][effect.position : effect.position + effect.length]
         return Loaded(File(effect.name), effect.token, data)
+
+    def outside_backups(self) -> dict[str, bytes]:
+        """Return the objects of the topics themselves. A backup keeps its copies after they are deleted or erased."""
+        return {name: content for name, content in self.objects.items() if not name.startswith(f"{ROOT}/")}
 
     def lose(self, name: str) -> None:
         """Remove an object at once, without a request."""
