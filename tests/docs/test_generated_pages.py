@@ -2,10 +2,14 @@
 
 import pytest
 
-from tools import generate_configuration, generate_metrics
+from tools import generate_combinations, generate_configuration, generate_metrics
 
 
-@pytest.mark.parametrize("tool", [generate_configuration, generate_metrics], ids=["settings", "metrics"])
+@pytest.mark.parametrize(
+    "tool",
+    [generate_combinations, generate_configuration, generate_metrics],
+    ids=["combinations", "settings", "metrics"],
+)
 def test_a_generated_page_matches_the_source(tool):
     written = tool.PAGE.read_text("utf-8").splitlines()
     assert written == tool.page().splitlines(), f"run `python -m {tool.__name__}`"

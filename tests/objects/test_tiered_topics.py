@@ -91,8 +91,10 @@ def test_records_move_to_the_store_and_a_new_replica_copies_only_the_tail(tmp_pa
         assert read(cluster.bootstrap, len(committed)) == (committed, 50)
 
         assert len(objects()) >= 2
+        in_process("topic", "config", "t", "--set", "legal.hold=true", "-b", cluster.bootstrap)
         forked = in_process("topic", "fork", "t", "f", "-r", "3", "-b", cluster.bootstrap)
         assert forked.stdout.startswith("forked t to f with 1 partition(s)"), forked.stderr
+        assert "f does not get these settings of t: legal.hold" in forked.stderr
         only(admin.delete_topics(["t"]))
         assert not in_process("produce", "f", "-b", cluster.bootstrap, input="own\n").returncode
         assert read(cluster.bootstrap, len(committed) + 1, "f") == ([*committed, b"own"], 50)

@@ -30,12 +30,12 @@ from rafka.core.backup.names import PointId
 from rafka.core.backup.points import read_state
 from rafka.core.backup.replay import ReplayPlan, plan_replay, replay
 from rafka.core.backup.rows import LogKey
+from rafka.core.config.combinations import TopicOperation, conflicts_of
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, INT64_MAX
-from rafka.core.config.remote.tiering import DISKLESS, is_diskless, is_tiered
-from rafka.core.config.security.encryption import KEY_IDS
+from rafka.core.config.remote.tiering import is_diskless, is_tiered
 from rafka.core.config.setting import INT32_MAX, entries
-from rafka.core.config.throttled import FOLLOWER_REPLICAS, LEADER_REPLICAS
-from rafka.core.config.topic import MIRROR_MARKS, READ_ONLY, SCHEMA_VALIDATION
+from rafka.core.config.topic import SCHEMA_VALIDATION, kinds_in
+from rafka.core.config.transfers import TRANSFERS, SettingFate
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
@@ -46,8 +46,6 @@ from rafka.formats.timestamps import iso
 from rafka.formats.units import counted
 from rafka.net.compression import Compression
 
-_NOT_COPIED: Final = (READ_ONLY, LEADER_REPLICAS, FOLLOWER_REPLICAS, *MIRROR_MARKS)
-_OF_THE_STORE: Final = (DISKLESS, "remote.", "local.retention.")
 _POLICY: Final = "cleanup.policy"
 _WHILE_FILLED: Final = {
     _POLICY: "delete",
@@ -76,6 +74,7 @@ class NewTopic:
     """The earliest timestamp among the records written so far."""
     retention_ms: int = -1
     """The retention time that applied to the new topic before `suspend_retention`."""
+    is_retention_suspended: bool = False
     notes: list[str] = attrs.field(factory=list)
     """Messages for the user about how the new topic differs from the old one."""
 
@@ -93,7 +92,7 @@ class NewTopic:
             if error.code != ErrorCode.INVALID_CONFIG or not is_tiered(self.own):
                 raise
             replicas = DISKLESS_REPLICAS if is_diskless(self.own) else len(first.replicas)
-            self.own = {key: text for key, text in self.own.items() if not key.startswith(_OF_THE_STORE)}
+            self.own = _with_fate(self.own, SettingFate.FOLLOWS)
             self._create(admin, replicas)
             self.notes.append(
                 f"{self.name} is only on the disks, since its settings were refused: {error.message}"
@@ -103,7 +102,7 @@ class NewTopic:
         """Create the topic with as many of the wanted replicas as the cluster has brokers for."""
         for count in range(replicas, 0, -1):
             try:
-                admin.create_topic(self.name, len(self.old.partitions), count, self.own | _WHILE_FILLED)
+                self._create_within_bounds(admin, count)
                 break
             except BrokerError as error:
                 if error.code != ErrorCode.INVALID_REPLICATION_FACTOR or count == 1:
@@ -113,16 +112,44 @@ class NewTopic:
                 f"{self.name} has {counted(count, 'replica')}, not {replicas}: brokers are lacking"
             )
 
+    def _create_within_bounds(self, admin: Admin, replicas: int) -> None:
+        """Create the topic with those of the widest settings that the cluster's or the tenant's bounds allow."""
+        partitions = len(self.old.partitions)
+        try:
+            admin.create_topic(self.name, partitions, replicas, self.own | _WHILE_FILLED)
+        except BrokerError as error:
+            if error.code != ErrorCode.POLICY_VIOLATION:
+                raise
+            admin.create_topic(self.name, partitions, replicas, self.own | {_POLICY: _WHILE_FILLED[_POLICY]})
+            for name, text in _WHILE_FILLED.items():
+                self._widen(admin, name, text)
+
+    def _widen(self, admin: Admin, name: str, text: str) -> bool:
+        """Change a setting while the topic is filled. Return False if a bound forbids the value."""
+        try:
+            admin.alter_configs(self.name, {name: text})
+        except BrokerError as error:
+            if error.code != ErrorCode.POLICY_VIOLATION:
+                raise
+            return False
+        return True
+
     def suspend_retention(self, admin: Admin) -> None:
         """Remember the topic's retention time, which may be the cluster's default, and disable retention by time."""
         self.retention_ms = int(admin.describe_configs(self.name)[RETENTION].value or -1)
-        admin.alter_configs(self.name, {RETENTION: "-1"})
+        self.is_retention_suspended = self._widen(admin, RETENTION, "-1")
 
     def finish(self, admin: Admin) -> None:
         """Give it the old topic's settings, unless retention would then delete some of its records at once."""
         changes = {name: self.own.get(name) for name in (*_WHILE_FILLED, RETENTION)}
         deletes = "delete" in entries(self.own.get(_POLICY, "delete"))
-        if deletes and 0 <= self.retention_ms < time.time() * 1000 - self.oldest_ms:
+        has_expired_records = deletes and 0 <= self.retention_ms < time.time() * 1000 - self.oldest_ms
+        if has_expired_records and not self.is_retention_suspended:
+            self.notes.append(
+                f"{self.name} has expired records, which the brokers delete because a bound forbids {RETENTION}=-1: "
+                "to keep them, lift the bound and restore the topic again"
+            )
+        elif has_expired_records:
             del changes[RETENTION]
             self.notes.append(
                 f"{self.name} has expired records, so its retention is off: to delete them, run "
@@ -186,10 +213,20 @@ def _new_topic(image: Image, old: str, name: str, point: PointId) -> NewTopic:
     overrides = image.own_config(old)
     if topic is None:
         raise RafkaError(f"the restore point of {iso(point.time_ms)} has no topic {old}: try another --at")
-    if old in INTERNAL_TOPICS or KEY_IDS in overrides:
-        what = "internal" if old in INTERNAL_TOPICS else "encrypted"
-        raise RafkaError(f"{old} is {what}, so it is restored only with its cluster: leave out --topic")
-    return NewTopic(name, topic, {key: text for key, text in overrides.items() if key not in _NOT_COPIED})
+    if old in INTERNAL_TOPICS:
+        raise RafkaError(f"{old} is internal, so it is restored only with its cluster: leave out --topic")
+    for conflict in conflicts_of(kinds_in(overrides), TopicOperation.RESTORE_TOPIC):
+        if conflict.second is TopicOperation.RESTORE_TOPIC:
+            raise RafkaError(conflict.explain(old))
+    new_topic = NewTopic(name, topic, _with_fate(overrides, SettingFate.FOLLOWS, SettingFate.TRANSLATED))
+    if left_behind := _with_fate(overrides, SettingFate.STAYS):
+        new_topic.notes.append(f"{name} does not get these settings of {old}: {', '.join(left_behind)}")
+    return new_topic
+
+
+def _with_fate(overrides: Mapping[str, str], *fates: SettingFate) -> dict[str, str]:
+    """Return the overrides that have one of these fates when a topic is restored alone."""
+    return {name: text for name, text in overrides.items() if TRANSFERS[name].topic_restore in fates}
 
 
 def _fill(

@@ -6,13 +6,17 @@ from rafka.cli.command import Command
 from rafka.cli.network.errors import check
 from rafka.cli.network.offsets import list_offsets
 from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import perform
 from rafka.cli.options import read_pairs, suggested, with_broker, with_new_topic
 from rafka.cli.terminal.output import show_json, uuid_text
 from rafka.cli.topic.requests import create_topic
+from rafka.client.mirrors.procedure import settings_of
 from rafka.client.network.topology import metadata_request
 from rafka.client.offsets import EARLIEST, LATEST
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.config.remote.tiering import FORK_OF
+from rafka.core.config.topic import TOPIC_SETTINGS
+from rafka.core.config.transfers import TRANSFERS, SettingFate
 from rafka.core.errors import RafkaError
 from rafka.core.tenant.names import prefix_of, visible_name
 from rafka.formats.units import counted
@@ -58,6 +62,7 @@ def fork(
         written = _offsets(cluster, parent, LATEST)
         cluster.isolation = READ_COMMITTED
         stable = _offsets(cluster, parent, LATEST)
+        left_behind = _left_behind(cluster, parent, {key for key, _ in settings})
         result = create_topic(cluster.any, name, None, replication_factor, settings)
         check(result.error_code, name, result.error_message)
     try:
@@ -82,8 +87,24 @@ def fork(
     else:
         held = counted(sum(ends.values()) - sum(starts.values()), "offset")
         click.echo(f"forked {parent} to {name} with {len(ends)} partition(s) and {held}")
+    if left_behind:
+        click.echo(
+            f"warning: {name} does not get these settings of {parent}: {', '.join(left_behind)}", err=True
+        )
     if left_out := sum(max(end - ends[index], 0) for index, end in written.items()):
         click.echo(f"warning: left out {counted(left_out, 'offset')} from an open transaction on", err=True)
+
+
+def _left_behind(cluster: ConnectionPool, parent: str, given: set[str]) -> list[str]:
+    """Return the parent's settings that a fork does not inherit, and that the user has not given either."""
+    staying = [
+        key for key, transfer in TRANSFERS.items() if transfer.fork is SettingFate.STAYS and key not in given
+    ]
+    try:
+        values = perform(cluster, settings_of, [parent], staying)[parent]
+    except RafkaError:  # forking does not need the permission to describe the parent's settings
+        return []
+    return [key for key, text in values.items() if text != TOPIC_SETTINGS[key].default]
 
 
 def _await_fork(bootstrap: str, name: str) -> tuple[_ByPartition, _ByPartition]:

@@ -53,6 +53,7 @@ from rafka.core.api.offset_for_leader_epoch_request import (
 )
 from rafka.core.api.offset_for_leader_epoch_response import OffsetForLeaderEpochResponse
 from rafka.core.api.produce_response import ProduceResponse
+from rafka.core.config.combinations import TopicOperation, conflicts_of
 from rafka.core.config.remote.mirror import (
     LOGIN_SETTINGS,
     MIRROR_SETTINGS,
@@ -60,9 +61,10 @@ from rafka.core.config.remote.mirror import (
     SOURCE_CLUSTER,
     TOPIC_PREFIX,
 )
+from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.setting import INT32_MAX, INT64_MAX
-from rafka.core.config.topic import MIRRORING, STOPPED, STOPPING
+from rafka.core.config.topic import MIRRORING, RECEIPTS, STOPPED, STOPPING, kinds_in
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, MirrorAction, MirrorFact
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, LENGTH_MAX
@@ -153,6 +155,7 @@ def reverse(
                 f"{candidate.name} has taken over here since it failed over to the other cluster, "
                 "so this cluster has the later history: reverse it there, or name the other topics with --topic"
             )
+    yield from _need_able_to_follow([topic.name for topic in stopped])
     cuts = yield from _cuts_of(stopped, target_id)
     wanted = {**settings, SOURCE_CLUSTER: source_id}
     is_whole = not topics and source_mirror.state == STOPPED
@@ -182,6 +185,18 @@ def reverse(
         for stopped_topic in stopped
     ]
     return (yield from _rewind(name, rewound, cuts, codecs, can_compare=True))
+
+
+def _need_able_to_follow(names: list[str]) -> MirrorProcedure[None]:
+    """Raise ClientError for a topic that the controller would refuse only after all topics had been made read-only."""
+    existing = (yield from at(TARGET, existing_topics, names)) if names else {}
+    if not existing:
+        return
+    settings = yield from at(TARGET, settings_of, existing, [IS_TIERED, DISKLESS, RECEIPTS])
+    for name, topic_settings in settings.items():
+        for conflict in conflicts_of(kinds_in(topic_settings), TopicOperation.FAIL_BACK):
+            if conflict.second is TopicOperation.FAIL_BACK:
+                raise ClientError(f"{conflict.explain(name)} Name the other topics with --topic.")
 
 
 def _lower_cuts(

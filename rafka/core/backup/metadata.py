@@ -14,7 +14,8 @@ from rafka.core.config.remote.store import BACKUP_ENABLE
 from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED, check_tiering, is_diskless, is_tiered
 from rafka.core.config.resolve import effective
 from rafka.core.config.security.erasures import STORED
-from rafka.core.config.topic import MIRROR_MARKS, MIRROR_STATE, READ_ONLY, RECEIPTS
+from rafka.core.config.topic import MIRROR_STATE, READ_ONLY, RECEIPTS
+from rafka.core.config.transfers import TRANSFERS, SettingFate
 from rafka.core.errors import ConfigError
 from rafka.core.message import Message
 from rafka.core.message.base import replaced
@@ -161,8 +162,8 @@ def _is_restored(record: Message, old: Image) -> bool:
     if resource_type == BROKER:
         return not resource and name != BACKUP_ENABLE
     if resource_type == TOPIC:
-        is_from_mirror = name in MIRROR_MARKS or (
-            name == READ_ONLY and MIRROR_STATE in old.own_config(resource)
-        )
-        return name != RECEIPTS and not is_from_mirror and not name.startswith(_TIES)
+        if name not in TRANSFERS:
+            return not name.startswith(_TIES)
+        is_frozen_by_mirror = name == READ_ONLY and MIRROR_STATE in old.own_config(resource)
+        return TRANSFERS[name].cluster_restore is not SettingFate.STAYS and not is_frozen_by_mirror
     return resource_type not in (MIRROR, RECEIPT_FACTS)

@@ -3,6 +3,7 @@
 A setting that only tunes something absent here is accepted, and its text says that it has no effect.
 
 A topic's own value wins; without one the broker's settings under `synonyms` decide, then the default.
+A new setting also needs a row in `transfers.py`, which says what becomes of it in a mirror, a restore and a fork.
 
 `flush` says when a batch may be acknowledged: `fsync`, once it is synced, or `os`, once it is written. Kafka's
 flush.messages and flush.ms set a bound on how much may lie unsynced, in records or in time. Rafka obeys any such
@@ -14,10 +15,11 @@ Sources: `TopicConfig`, `LogConfig` and `ServerTopicConfigSynonyms` of Kafka 4.4
 
 from collections.abc import Mapping
 
+from rafka.core.config.combinations import TopicKind
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, SEGMENT_BYTES_MIN
 from rafka.core.config.racks import TOPIC_RACK_ROWS
-from rafka.core.config.remote.tiering import DISKLESS, check_tiering
-from rafka.core.config.security.encryption import TOPIC_ENCRYPTION_ROWS
+from rafka.core.config.remote.tiering import DISKLESS, check_tiering, is_diskless, is_tiered
+from rafka.core.config.security.encryption import ENCRYPTION_KEY, TOPIC_ENCRYPTION_ROWS
 from rafka.core.config.setting import INT32_MAX, INT64_MAX, ConfigType, Setting, entries, table
 from rafka.core.config.throttled import (
     FOLLOWER_RATE,
@@ -443,6 +445,20 @@ def check_together(own: Mapping[str, str], effective: Mapping[str, str]) -> None
         raise ConfigError(
             RECEIPTS, "on", "a receipt is for a synced record; remove flush=os, or set flush=fsync"
         )
+
+
+def kinds_in(settings: Mapping[str, str]) -> set[TopicKind]:
+    """Return the kinds of a topic that its settings show. They do not show a fork, a tenant or topic bounds."""
+    shown = {
+        TopicKind.COMPACTED: "compact" in entries(settings.get("cleanup.policy", "")),
+        TopicKind.TIERED: is_tiered(settings),
+        TopicKind.DISKLESS: is_diskless(settings),
+        TopicKind.ENCRYPTED: bool(settings.get(ENCRYPTION_KEY)),
+        TopicKind.RECEIPTS: settings.get(RECEIPTS) == "on",
+        TopicKind.MIRRORED: settings.get(MIRROR_STATE) in (MIRRORING, STOPPING),
+        TopicKind.HELD: settings.get(LEGAL_HOLD) == "true",
+    }
+    return {kind for kind, is_shown in shown.items() if is_shown}
 
 
 def policies(text: str) -> tuple[bool, bool]:

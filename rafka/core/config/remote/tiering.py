@@ -9,6 +9,7 @@ Sources: KIP-405, KIP-950, KIP-1150, KIP-1241.
 from collections.abc import Mapping
 from typing import Final
 
+from rafka.core.config.combinations import TopicKind, conflicts_of
 from rafka.core.config.log import Tiering
 from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.setting import ConfigType, Setting, entries
@@ -128,8 +129,9 @@ def check_tiering(values: Mapping[str, str]) -> None:
     if not is_tiered(values):
         return
     if "compact" in entries(values["cleanup.policy"]):
-        name, kind = (DISKLESS, "diskless") if is_diskless(values) else (IS_TIERED, "tiered")
-        raise ConfigError(name, "true", f"a compacted topic cannot be {kind}")
+        name, kind = (DISKLESS, TopicKind.DISKLESS) if is_diskless(values) else (IS_TIERED, TopicKind.TIERED)
+        if conflicts := conflicts_of({kind, TopicKind.COMPACTED}):
+            raise ConfigError(name, "true", conflicts[0].reason)
     for unit in ("ms", "bytes"):
         name, whole = f"local.retention.{unit}", max(int(values[f"retention.{unit}"]), -1)
         local = local_retention(values, unit)

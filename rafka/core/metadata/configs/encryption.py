@@ -9,6 +9,7 @@ compares those ids with its keys before it opens a log.
 from collections.abc import Mapping
 from typing import Final
 
+from rafka.core.config.combinations import TopicKind, TopicOperation, conflicts_of
 from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.security.encryption import (
     ALLOW_MISSING,
@@ -36,7 +37,7 @@ from rafka.core.tenant.names import prefix_of, tenant_name
 TOPIC_KEYS_MAX: Final = 256
 _KEY_FEATURE: Final = f"{ENCRYPTION_FEATURE}.key."
 _TOPICS_NAMED: Final = 3
-_PERMANENT: Final = f"Encryption cannot be turned off: keep {ENCRYPTION_KEY}, or set it to another key."
+_PERMANENT: Final = conflicts_of({TopicKind.ENCRYPTED}, TopicOperation.ENCRYPTION_OFF)[0].reason
 
 
 def keyring_of(settings: Settings) -> Keyring:

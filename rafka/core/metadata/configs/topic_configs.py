@@ -12,6 +12,7 @@ from rafka.core.metadata.configs.encryption import with_encryption
 from rafka.core.metadata.configs.receipts import refusal_of_receipts
 from rafka.core.metadata.configs.topic_bounds import bounded_configs
 from rafka.core.metadata.decision import ControllerContext, Refusal
+from rafka.core.metadata.topics.kinds import refusal_of_kinds
 
 
 def checked(topic: str, given: Mapping[str, str], context: ControllerContext) -> dict[str, str] | Refusal:
@@ -35,7 +36,7 @@ def checked(topic: str, given: Mapping[str, str], context: ControllerContext) ->
     except ConfigError as error:
         return refused(error)
     refusal = refusal_of_receipts(topic, overrides) or refusal_of_tiering(topic, overrides, context)
-    refusal = refusal or topic_refusal(topic, overrides, context)
+    refusal = refusal or refusal_of_kinds(overrides) or topic_refusal(topic, overrides, context)
     return refusal or with_encryption(topic, overrides, context)
 
 

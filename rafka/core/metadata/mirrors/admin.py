@@ -13,6 +13,7 @@ from typing import Final
 
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic, AlterMirrorRequest
 from rafka.core.api.alter_mirror_response import AlterMirrorResponse
+from rafka.core.config.combinations import TopicOperation
 from rafka.core.config.remote.mirror import (
     COPIES_ACLS,
     LOGIN_SETTINGS,
@@ -41,7 +42,6 @@ from rafka.core.metadata.configs.topic_configs import parsed
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import MIRROR, RECOVERING, TOPIC, Image, TopicImage
 from rafka.core.metadata.mirrors.acls import acl_changes
-from rafka.core.metadata.mirrors.guards import may_be_mirrored
 from rafka.core.metadata.mirrors.model import (
     NOTICES,
     PAUSED,
@@ -56,6 +56,7 @@ from rafka.core.metadata.mirrors.model import (
 )
 from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch, without_facts
 from rafka.core.metadata.topics.histories import earlier_ids, history_record
+from rafka.core.metadata.topics.kinds import refusal_of_operation
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.core.stored.remove_topic_record import RemoveTopicRecord
@@ -273,8 +274,10 @@ def _rewind(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Messa
 def _adopt(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Message]:
     """Return the records that turn a topic with records of its own into a mirrored one."""
     name, overrides = wanted.name, image.own_config(wanted.name)
-    if name in BROKERS_TOPICS or not may_be_mirrored(overrides):
-        raise _Refused(f"{name} is internal or tiered, or has receipts: it cannot be truncated.")
+    if name in BROKERS_TOPICS:
+        raise _Refused(f"{name} is internal: it cannot be truncated.")
+    if refusal := refusal_of_operation(name, TopicOperation.FAIL_BACK, image):
+        raise _Refused(refusal.message or "", refusal.code)
     if overrides.get(READ_ONLY) != "true":
         raise _Refused(f"{name} still takes writes, which would be lost: set {READ_ONLY}=true first.")
     is_named = (

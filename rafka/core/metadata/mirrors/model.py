@@ -31,8 +31,8 @@ from rafka.core.config.topic import (
     MIRROR_STATE,
     MIRRORING,
     STOPPED,
-    TOPIC_SETTINGS,
 )
+from rafka.core.config.transfers import TRANSFERS, SettingFate
 from rafka.core.metadata.image import TOPIC, Image, TopicImage
 from rafka.core.metadata.opaque_records import config_key
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
@@ -55,11 +55,6 @@ GROUPS_UNSURE: Final = (
 """The notice by which `promote` knows that the copied groups may not be all."""
 EPOCHS_AHEAD: Final = 10
 """A mirrored partition's leader epoch is raised this far above the source's, so elections there rarely stall it."""
-_FOLLOWED: Final = (
-    *("cleanup.", "compression.", "confluent.", "delete.retention.", "errors.", "index.", "max.", "message."),
-    *("min.cleanable.", "min.compaction.", "retention.", "segment."),
-)
-"""The beginnings of the topic settings that follow a source. The others describe a cluster's own brokers."""
 
 
 class MirrorAction(IntEnum):
@@ -96,6 +91,8 @@ class MirrorFact(StrEnum):
     """The start and end of the last offsets that the source had again, after the whole log here had been deleted."""
     OVERCOMPACTED = "overcompacted"
     """1: the source has turned compaction off, which followed late. The first partition has it for the whole topic."""
+    HELD = "held"
+    """1: the topic's legal hold was copied from the source. The first partition has it for the whole topic."""
 
 
 NOTICES: Final = (
@@ -142,12 +139,16 @@ class Mirror:
         self.bytes_per_second = int(values[RATE])
         self.fetch_bytes_max = int(values["fetch.max.bytes"])
         self.interval_ms = int(values["refresh.interval.ms"])
-        excluded = _compiled(values["topic.properties.exclude"])
+        self._excluded_settings = _compiled(values["topic.properties.exclude"])
         self.followed_settings = tuple(
             setting_name
-            for setting_name in TOPIC_SETTINGS
-            if setting_name.startswith(_FOLLOWED) and not _matches(excluded, setting_name)
+            for setting_name, transfer in TRANSFERS.items()
+            if transfer.mirror is SettingFate.FOLLOWS and not self.excludes(setting_name)
         )
+
+    def excludes(self, setting_name: str) -> bool:
+        """Return whether the operator has chosen to leave a topic setting behind, so that it is not reported."""
+        return _matches(self._excluded_settings, setting_name)
 
     def selects_topic(self, name: str) -> bool:
         """Return whether a topic of the source is to be mirrored, as far as its name tells."""
@@ -224,6 +225,11 @@ def fact_record(topic: str, index: int, kind: MirrorFact, numbers: Iterable[int]
     return ConfigRecord(
         resource_type=TOPIC, resource_name=topic, name=f"rafka.mirror.{kind}.{index}", value=text
     )
+
+
+def has_copied_hold(image: Image, topic: str) -> bool:
+    """Return whether a topic's legal hold came from its source, rather than from an operator of this cluster."""
+    return bool(fact(image, topic, 0, MirrorFact.HELD))
 
 
 def is_halted(image: Image, topic: str, index: int) -> bool:

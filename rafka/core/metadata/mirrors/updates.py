@@ -13,11 +13,14 @@ from rafka.core.api.update_mirror_request import ReportedMirrorFact, SourceTopic
 from rafka.core.api.update_mirror_response import RefusedSourceTopic, UpdateMirrorResponse
 from rafka.core.config.remote.mirror import SOURCE_CLUSTER
 from rafka.core.config.resolve import topic_defaults
-from rafka.core.config.topic import MIRROR_NAME, MIRROR_STATE, MIRRORING, STOPPED, STOPPING
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
+from rafka.core.config.topic import LEGAL_HOLD, MIRROR_NAME, MIRROR_STATE, MIRRORING, STOPPED, STOPPING
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.metadata.acls import refusal_of_acl
+from rafka.core.metadata.configs.encryption import with_encryption
+from rafka.core.metadata.configs.protections import default_key
 from rafka.core.metadata.configs.racks import refusal_of_racks
 from rafka.core.metadata.configs.records import config_changes
 from rafka.core.metadata.configs.topic_configs import checked
@@ -31,6 +34,7 @@ from rafka.core.metadata.mirrors.model import (
     MirrorFact,
     fact,
     fact_record,
+    has_copied_hold,
     is_epoch_due,
     mirror_of,
     source_id,
@@ -124,10 +128,48 @@ def _follow(
         after = checked(name, kept | _followed(mirror, wanted), context)
         if isinstance(after, Refusal):
             return after
+        after = _with_protections(name, after, _protections(mirror, wanted, context), mirror, context)
         records += config_changes(TOPIC, name, overrides, after)
+        if after.get(LEGAL_HOLD) != overrides.get(LEGAL_HOLD):
+            records.append(fact_record(name, 0, MirrorFact.HELD, [1] if LEGAL_HOLD in after else []))
         if _ends_compaction(overrides, after, image):
             records.append(fact_record(name, 0, MirrorFact.OVERCOMPACTED, [1]))
     return records
+
+
+def _protections(mirror: Mirror, wanted: SourceTopic, context: ControllerContext) -> dict[str, str]:
+    """Return the settings that give a copy the encryption and the legal hold that its source has."""
+    source = {
+        setting.name: setting.value for setting in wanted.settings or () if not mirror.excludes(setting.name)
+    }
+    protections = {}
+    if source.get(ENCRYPTION_KEY):
+        protections[ENCRYPTION_KEY] = default_key(context.image, context.settings) or source[ENCRYPTION_KEY]
+    if source.get(LEGAL_HOLD) == "true":
+        protections[LEGAL_HOLD] = "true"
+    return protections
+
+
+def _with_protections(
+    topic: str,
+    overrides: dict[str, str],
+    protections: Mapping[str, str],
+    mirror: Mirror,
+    context: ControllerContext,
+) -> dict[str, str]:
+    """Return an existing copy's overrides with those of the source's protections that this cluster can give it.
+
+    A missing key must not stop the copying of a topic that is already here. The broker reports what is left out.
+    """
+    is_lifted = LEGAL_HOLD not in protections and not mirror.excludes(LEGAL_HOLD)
+    if is_lifted and has_copied_hold(context.image, topic):
+        overrides = {key: text for key, text in overrides.items() if key != LEGAL_HOLD}
+    for key, text in protections.items():
+        if overrides.get(key, "") in ("", "false"):
+            protected = checked(topic, overrides | {key: text}, context)
+            if not isinstance(protected, Refusal):
+                overrides = protected
+    return overrides
 
 
 def _ends_compaction(before: Mapping[str, str], after: Mapping[str, str], image: Image) -> bool:
@@ -144,13 +186,18 @@ def _create(
     similar_factor = max(
         default_factor(name, context), min(wanted.replication_factor, len(context.image.brokers))
     )
+    protections = _protections(mirror, wanted, context)
+    settings = _followed(mirror, wanted) | protections
+    if ENCRYPTION_KEY in protections:
+        keyed = with_encryption(name, {ENCRYPTION_KEY: protections[ENCRYPTION_KEY]}, context)
+        if isinstance(keyed, Refusal):
+            remedy = f"To copy it unencrypted, add {ENCRYPTION_KEY} to the mirror's topic.properties.exclude."
+            return Refusal(keyed.code, f"It is encrypted at the source. {keyed.message} {remedy}")
     topic = CreatableTopic(
         name=name,
         num_partitions=len(wanted.leader_epochs),
         replication_factor=mirror.replication_factor or similar_factor,
-        configs=[
-            CreatableTopicConfig(name=key, value=text) for key, text in _followed(mirror, wanted).items()
-        ],
+        configs=[CreatableTopicConfig(name=key, value=text) for key, text in settings.items()],
     )
     plan = check_collision(planned, plan_topic(topic, context))
     if isinstance(plan, Refusal):
@@ -160,6 +207,8 @@ def _create(
     records = TopicPlan(image, {**plan.configs, **marks}).records()
     if wanted.earlier_ids:
         records.append(history_record(name, [*wanted.earlier_ids, wanted.topic_id]))
+    if LEGAL_HOLD in protections:
+        records.append(fact_record(name, 0, MirrorFact.HELD, [1]))
     return records
 
 

@@ -33,13 +33,15 @@ from rafka.core.api.list_partition_reassignments_response import (
     OngoingPartitionReassignment,
     OngoingTopicReassignment,
 )
+from rafka.core.config.combinations import TopicKind, TopicOperation
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.configs.racks import refusal_of_racks
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
 from rafka.core.metadata.partitions.partition_change import ElectionType, PartitionChange
-from rafka.core.metadata.topics.creation import ONE_REPLICA, refusal_of_replicas
+from rafka.core.metadata.topics.creation import refusal_of_replicas
+from rafka.core.metadata.topics.kinds import refusal_of_combination
 from rafka.core.types import ReplicaIds
 
 
@@ -93,7 +95,7 @@ def _altered(
     refusal = refusal_of_replicas(target, None, draft.image, _kept(partition, draft))
     refusal = refusal or refusal_of_racks([target], draft.image.own_config(name), draft.image)
     if refusal is None and len(target) > 1 and draft.is_diskless(topic):
-        refusal = ONE_REPLICA
+        refusal = refusal_of_combination({TopicKind.DISKLESS}, TopicOperation.ADD_REPLICA)
     if refusal is None and draft.is_diskless(topic) and not draft.is_active(target[0]):
         message = f"Broker {target[0]} is not active, and a diskless partition moves at once."
         refusal = Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, message)

@@ -12,6 +12,7 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsReq
 from rafka.core.api.create_topics_response import CreatableTopicResult, CreateTopicsResponse
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.delete_topics_response import DeletableTopicResult, DeleteTopicsResponse
+from rafka.core.config.combinations import TopicOperation
 from rafka.core.config.remote.tiering import FORK_OF
 from rafka.core.config.security.topic_bounds import PARTITIONS
 from rafka.core.errors import ErrorCode
@@ -35,6 +36,7 @@ from rafka.core.metadata.topics.creation import (
     refusal_of_fenced,
     refusal_of_replicas,
 )
+from rafka.core.metadata.topics.kinds import refusal_of_operation
 from rafka.core.metadata.topics.names import AUDIT_TOPIC, CLUSTER_METADATA, REMOTE_EXTENTS, is_internal
 from rafka.core.metadata.topics.placement import place
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
@@ -251,8 +253,8 @@ def _added(requested: CreatePartitionsTopic, context: ControllerContext) -> list
         return _unknown_topic()
     if refusal := _refusal_of_growth(topic):
         return refusal
-    if context.image.log_config(topic.name).is_mirrored:
-        return Refusal(ErrorCode.POLICY_VIOLATION, "A mirrored topic gets its partitions from its source.")
+    if refusal := refusal_of_operation(topic.name, TopicOperation.ADD_PARTITIONS, context.image):
+        return refusal
     current_count = len(topic.partitions)
     if requested.count <= current_count:
         return Refusal(ErrorCode.INVALID_PARTITIONS, _no_increase(requested, current_count))

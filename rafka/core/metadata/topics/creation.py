@@ -9,11 +9,12 @@ order of the checks and the error messages.
 from collections.abc import Mapping, Sequence
 
 from rafka.core.api.create_topics_request import CreatableReplicaAssignment, CreatableTopic
+from rafka.core.config.combinations import TopicOperation
 from rafka.core.config.racks import LEADER_RACK
 from rafka.core.config.remote.tiering import is_diskless
 from rafka.core.config.resolve import topic_value
 from rafka.core.config.security.topic_bounds import PARTITIONS, REPLICAS
-from rafka.core.config.topic import TOPIC_SETTINGS
+from rafka.core.config.topic import TOPIC_SETTINGS, kinds_in
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.message.base import replaced
@@ -24,6 +25,7 @@ from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import TOPIC, Image, PartitionImage, TopicImage
 from rafka.core.metadata.nodes.directories import directory_for_new
 from rafka.core.metadata.tenants.limits import reserve_partitions
+from rafka.core.metadata.topics.kinds import refusal_of_combination
 from rafka.core.metadata.topics.names import unified, wrong_with
 from rafka.core.metadata.topics.placement import place
 from rafka.core.shape import value
@@ -36,10 +38,6 @@ from rafka.core.types import ReplicaIds, Uuid
 PARTITIONS_MAX = 10_000
 """How many partitions one request may create."""
 USE_DEFAULT = -1
-ONE_REPLICA = Refusal(
-    ErrorCode.INVALID_REPLICATION_FACTOR,
-    "A diskless topic has one replica, since the object store keeps its records: ask for 1, or for the default.",
-)
 
 
 @value
@@ -80,19 +78,12 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
     configs = checked(wanted.name, requested, context)
     if isinstance(configs, Refusal):
         return configs
-    if is_diskless(configs):
-        if (
-            max(
-                [
-                    wanted.replication_factor,
-                    *(len(assignment.broker_ids) for assignment in wanted.assignments),
-                ]
-            )
-            > 1
-        ):
-            return ONE_REPLICA
-        if not wanted.assignments and wanted.replication_factor == USE_DEFAULT:
-            wanted = replaced(wanted, replication_factor=1)
+    assigned_counts = (len(assignment.broker_ids) for assignment in wanted.assignments)
+    is_replicated = max([wanted.replication_factor, *assigned_counts]) > 1
+    if is_replicated and (refusal := refusal_of_combination(kinds_in(configs), TopicOperation.ADD_REPLICA)):
+        return refusal
+    if is_diskless(configs) and not wanted.assignments and wanted.replication_factor == USE_DEFAULT:
+        wanted = replaced(wanted, replication_factor=1)
     placed = _manual(wanted, context.image) if wanted.assignments else _automatic(wanted, context)
     if isinstance(placed, Refusal):
         return placed

@@ -9,16 +9,19 @@ from typing import Final
 
 from rafka.core.api.erase_records_request import EraseRecordsRequest
 from rafka.core.api.erase_records_response import EraseRecordsResponse
+from rafka.core.config.combinations import TopicKind, TopicOperation
 from rafka.core.config.security.erasures import STORED, Erasure, Erasures, erasure_in
-from rafka.core.config.topic import LEGAL_HOLD, MIRROR_NAME, MIRROR_STATE, STOPPED
+from rafka.core.config.topic import LEGAL_HOLD, MIRROR_NAME, kinds_in
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.capabilities import ERASURES, capability_refusal
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import TOPIC, Image, TopicImage
+from rafka.core.metadata.mirrors.model import has_copied_hold
 from rafka.core.metadata.mirrors.records import with_epoch
 from rafka.core.metadata.opaque_records import ERASURE
 from rafka.core.metadata.topics.fork_origins import FIRST_EPOCH, descendants
+from rafka.core.metadata.topics.kinds import refusal_of_combination
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.stored.config_record import ConfigRecord
 
@@ -38,7 +41,7 @@ def erase_records(request: EraseRecordsRequest, context: ControllerContext) -> C
     if isinstance(wanted, Refusal):
         return _refused(wanted)
     records = erasure_records(image, topic, wanted)
-    refusal = _refusal(topic, context) if records else None
+    refusal = _refusal(request, topic, context) if records else None
     if refusal is not None:
         return _refused(refusal)
     count = len(erasures_of(image, topic.name)) + sum(isinstance(record, ConfigRecord) for record in records)
@@ -106,14 +109,6 @@ def _wanted(
 ) -> list[Erasure] | Refusal:
     if len(request.key_hashes) + len(request.adopted) > ERASURES_AT_ONCE:
         return Refusal(ErrorCode.INVALID_REQUEST, f"A request may have {ERASURES_AT_ONCE} erasures at most.")
-    overrides = context.image.own_config(topic.name)
-    if request.key_hashes and overrides.get(MIRROR_STATE, STOPPED) != STOPPED:
-        mirror = overrides[MIRROR_NAME]
-        message = (
-            f"The topic follows the mirror {mirror}: erase the key at the source. If that is gone, first run"
-        )
-        message += f" `rafka mirror failover {mirror} --topic {topic.name}`."
-        return Refusal(ErrorCode.POLICY_VIOLATION, message)
     epoch = 1 + max([partition.leader_epoch for partition in topic.partitions], default=0)
     size = len(topic.partitions)
     now_ms = max(context.wall_ms, 0)
@@ -126,16 +121,18 @@ def _wanted(
     return wanted
 
 
-def _refusal(topic: TopicImage, context: ControllerContext) -> Refusal | None:
+def _refusal(request: EraseRecordsRequest, topic: TopicImage, context: ControllerContext) -> Refusal | None:
     if topic.name in BROKERS_TOPICS:
         return Refusal(ErrorCode.INVALID_REQUEST, "The brokers need all records of this topic.")
-    if context.image.log_config(topic.name).is_diskless:
-        message = "Keys cannot be erased from a diskless topic, whose newest records share objects with other topics."
-        return Refusal(ErrorCode.POLICY_VIOLATION, message)
-    if context.image.own_config(topic.name).get(LEGAL_HOLD) == "true":
-        message = f"The topic is under a legal hold. Whoever may lift it sets {LEGAL_HOLD}=false."
-        return Refusal(ErrorCode.POLICY_VIOLATION, message)
-    return capability_refusal(ERASURES, context)
+    overrides = context.image.own_config(topic.name)
+    kinds = kinds_in(overrides)
+    if TopicKind.MIRRORED in kinds and not request.key_hashes:
+        # A mirrored topic adopts its source's erasures. The source has already checked them against its own hold.
+        kinds.remove(TopicKind.MIRRORED)
+        if has_copied_hold(context.image, topic.name):
+            kinds.discard(TopicKind.HELD)
+    refusal = refusal_of_combination(kinds, TopicOperation.ERASE, topic.name, overrides.get(MIRROR_NAME, ""))
+    return refusal or capability_refusal(ERASURES, context)
 
 
 def _refused(refusal: Refusal) -> ControllerResult:

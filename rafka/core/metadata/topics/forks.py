@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig
+from rafka.core.config.combinations import TopicKind, TopicOperation
 from rafka.core.config.remote.tiering import (
     COPY_DISABLE,
-    DISKLESS,
     FORK_OF,
     IS_TIERED,
     is_diskless,
@@ -18,8 +18,8 @@ from rafka.core.config.remote.tiering import (
 )
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.setting import entries
-from rafka.core.config.throttled import FOLLOWER_REPLICAS, LEADER_REPLICAS
-from rafka.core.config.topic import LEGAL_HOLD, MIRROR_MARKS, READ_ONLY
+from rafka.core.config.topic import kinds_in
+from rafka.core.config.transfers import TRANSFERS, SettingFate
 from rafka.core.errors import ErrorCode
 from rafka.core.message.base import replaced
 from rafka.core.metadata.configs.encryption import TOPIC_KEYS_MAX
@@ -28,13 +28,11 @@ from rafka.core.metadata.image import TopicImage
 from rafka.core.metadata.topics.creation import USE_DEFAULT, TopicPlan, plan_topic
 from rafka.core.metadata.topics.erasures import erasures_of, inherited, numbered
 from rafka.core.metadata.topics.fork_origins import FIRST_EPOCH, fork_origin, origin_record
+from rafka.core.metadata.topics.kinds import refusal_of_combination, refusal_of_operation
 from rafka.core.shape import evolve
 from rafka.core.tenant.names import prefix_of, visible_name
 
 ANCESTORS_MAX: Final = 100
-_NOT_INHERITED: Final = frozenset(
-    (KEY_IDS, READ_ONLY, LEGAL_HOLD, DISKLESS, LEADER_REPLICAS, FOLLOWER_REPLICAS, *MIRROR_MARKS)
-)
 
 
 def plan_fork(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan | Refusal:
@@ -50,7 +48,7 @@ def plan_fork(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan |
     configs = [
         CreatableTopicConfig(name=key, value=text)
         for key, text in parent_overrides.items()
-        if key not in _NOT_INHERITED
+        if TRANSFERS[key].fork is SettingFate.FOLLOWS
     ]
     if is_diskless(parent_overrides):
         configs.append(CreatableTopicConfig(name=IS_TIERED, value="true"))
@@ -64,10 +62,10 @@ def plan_fork(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan |
     plan = plan_topic(topic, context)
     if isinstance(plan, Refusal):
         return plan
-    if is_diskless(plan.configs):
-        return _invalid(f"A fork is tiered, and cannot have {DISKLESS}=true.")
     if not is_tiered(plan.configs):
         return _invalid(f"A fork needs {IS_TIERED}=true.")
+    if refusal := refusal_of_combination({TopicKind.FORK, *kinds_in(plan.configs)}):
+        return refusal
     keyed = _with_keys(plan.configs, parent_overrides)
     if isinstance(keyed, Refusal):
         return keyed
@@ -89,8 +87,8 @@ def _parent(wanted: CreatableTopic, context: ControllerContext) -> TopicImage | 
     parent_overrides, name = context.image.own_config(parent.name), visible_name(parent.name)
     if (origin := fork_origin(context.image, parent.name)) and len(origin.ancestors) >= ANCESTORS_MAX:
         return _invalid(f"{name} descends from more than {ANCESTORS_MAX} topics: fork one of those.")
-    if not is_tiered(parent_overrides):
-        return _invalid(f"Only a tiered topic can be forked: set {IS_TIERED}=true on {name}.")
+    if refusal := refusal_of_operation(parent.name, TopicOperation.FORK, context.image):
+        return refusal
     if parent_overrides.get(COPY_DISABLE) == "true":
         return _invalid(f"A fork needs the records of {name} in the object store: remove its {COPY_DISABLE}.")
     return parent

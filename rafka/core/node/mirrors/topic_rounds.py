@@ -5,7 +5,8 @@ Each round (see `rounds.py`) reads from the source, and sends the differences to
     Metadata ──▶ DescribeConfigs, DescribeAcls ──▶ UpdateMirror, if anything differs
 
 A setting is copied if the source's topic overrides it, or if its value there differs from the default here, because
-after a failover the topic must keep its records for as long as it did at the source.
+after a failover the topic must keep its records for as long as it did at the source. `uncopied_settings.py`
+deals with the settings that do not simply follow.
 
 A topic whose records have come through this cluster is not mirrored back, so mirrors cannot loop. A mirror with a
 prefix leaves out the topics that the source itself mirrors. Otherwise each of three regions would get another
@@ -46,6 +47,12 @@ from rafka.core.metadata.mirrors.model import UNREVERSED, has_failed_over, is_ep
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.rounds import FULL_EVERY, Receiver, Rounds, StageOutcomes
 from rafka.core.node.mirrors.source import SourceCluster, all_topics
+from rafka.core.node.mirrors.uncopied_settings import (
+    PROTECTIONS,
+    differs_in_protections,
+    notices_of_settings,
+    uncopied_settings,
+)
 from rafka.core.security.acl.model import AclFilter
 from rafka.core.security.acl.wire import acl_fields, acl_of, filter_fields
 from rafka.core.types import Now, Uuid
@@ -76,6 +83,10 @@ class TopicRounds(Rounds):
         """The source's names of the mirrored topics that are read-only there."""
         self._unreversed: set[str] = set()
         """The topics that have failed over from this cluster to the source, and are not being mirrored back."""
+        self._uncopied: dict[str, dict[str, str]] = {}
+        """The protections of the mirrored topics and their settings that stay behind, by the source's names."""
+        self._protected: set[str] = set()
+        """The topics of this round that differ only in their protections."""
 
     def first_stage(self, now: Now) -> None:
         """Ask for the source's topics."""
@@ -99,6 +110,8 @@ class TopicRounds(Rounds):
             name: reason for name, reason in self._refusals.items() if name in wanted or not name
         }
         self._frozen &= wanted.keys()
+        self._uncopied = {name: settings for name, settings in self._uncopied.items() if name in wanted}
+        self._protected.clear()
         self._unreversed = {
             name for name in self._unreversed if name in wanted and not self._is_followed(name, wanted[name])
         }
@@ -192,14 +205,19 @@ class TopicRounds(Rounds):
         source_config = {entry.name: entry.value or "" for entry in result.configs}
         origins = entries(source_config.get(MIRROR_ORIGINS, ""))
         settings = self._followed_settings(result)
+        uncopied = uncopied_settings(result, source.mirror)
+        self._uncopied.pop(name, None)
         if self._is_followed(name, topic):
+            self._uncopied |= {name: uncopied} if uncopied else {}
             if source_config.get(READ_ONLY) == "true":
                 self._frozen.add(name)
             else:
                 self._frozen.discard(name)
             local_config = image.own_config(local_name)
             if all(local_config.get(key) == settings.get(key) for key in source.mirror.followed_settings):
-                return None
+                if not differs_in_protections(local_name, uncopied, source.mirror, image):
+                    return None
+                self._protected.add(name)
         elif source.own_id in origins and not self._is_independent(source_config):
             # The topic's records came from this cluster, so mirroring it would make a loop.
             starts = (start for start in range(1, len(name)) if name[start:] in image.topics)
@@ -215,6 +233,7 @@ class TopicRounds(Rounds):
         described = _described(name, topic)
         described.origins = [*origins, source.cluster_id]
         described.earlier_ids = topic.earlier_ids
+        settings |= {key: text for key, text in uncopied.items() if key in PROTECTIONS}
         described.settings = [SourceTopicSetting(name=key, value=text) for key, text in settings.items()]
         return described
 
@@ -265,7 +284,9 @@ class TopicRounds(Rounds):
             refused = {refusal.name: refusal.reason for refusal in response.refusals}
             self._refusals |= refused | ({"": response.error_message} if response.error_message else {})
             self._has_acls = self._has_acls or request.acls is not None
-            changed = [topic for topic in request.topics if topic.name not in refused]
+            # A protection that this cluster cannot give would be asked for again at once, and for ever.
+            settled = refused.keys() | self._protected
+            changed = [topic for topic in request.topics if topic.name not in settled]
             self._has_more = self._has_more or bool(changed)  # the next round sees whether all of it was done
         else:
             changed = request.topics
@@ -284,6 +305,7 @@ class TopicRounds(Rounds):
             for name in sorted(self._frozen)
         ]
         self.notices += [f"{name}: {UNREVERSED}" for name in sorted(self._unreversed)]
+        self.notices += notices_of_settings(self._uncopied, self.source.mirror, self.node.image)
         self.finish(now, has_more=self._has_more, refusals=refusals)
 
 

@@ -1,0 +1,76 @@
+"""Compares the topic settings that a mirror does not simply copy (`config/transfers.py`) with the source's.
+
+The source's encryption and legal hold, its *protections*, are translated by the controller. Every setting that stays
+behind is reported, until the operator gives the copy the same value or excludes the setting from the mirror.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from rafka.core.api.describe_configs_response import DescribeConfigsResult
+from rafka.core.config import resolve
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
+from rafka.core.config.topic import LEGAL_HOLD, TOPIC_SETTINGS
+from rafka.core.config.transfers import TRANSFERS, SettingFate
+from rafka.core.grouping import grouped
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.mirrors.model import Mirror, has_copied_hold
+
+PROTECTIONS: Final = (ENCRYPTION_KEY, LEGAL_HOLD)
+_TOPICS_NAMED: Final = 3
+
+
+def uncopied_settings(result: DescribeConfigsResult, mirror: Mirror) -> dict[str, str]:
+    """Return a source topic's protections, and those of its overrides that stay behind."""
+    settings = {}
+    for entry in result.configs:
+        if entry.config_source != resolve.TOPIC or not entry.value or entry.name not in TRANSFERS:
+            continue
+        is_protection = entry.name in PROTECTIONS and entry.value != TOPIC_SETTINGS[entry.name].default
+        stays = TRANSFERS[entry.name].mirror is SettingFate.STAYS
+        if (is_protection or stays) and not mirror.excludes(entry.name):
+            settings[entry.name] = entry.value
+    return settings
+
+
+def differs_in_protections(topic: str, uncopied: Mapping[str, str], mirror: Mirror, image: Image) -> bool:
+    """Return whether a copy lacks a protection of its source, or has a hold that the source has lifted."""
+    if any(name in PROTECTIONS for name in _lacking(topic, uncopied, image)):
+        return True
+    is_lifted = LEGAL_HOLD not in uncopied and not mirror.excludes(LEGAL_HOLD)
+    return is_lifted and has_copied_hold(image, topic)
+
+
+def notices_of_settings(uncopied: Mapping[str, Mapping[str, str]], mirror: Mirror, image: Image) -> list[str]:
+    """Return a notice for each setting that copies lack. `uncopied` has `uncopied_settings` by the source's names."""
+    topics_by_setting = grouped(
+        (name, topic)
+        for topic, settings in sorted(uncopied.items())
+        for name in _lacking(mirror.prefix + topic, settings, image)
+    )
+    notices = []
+    # The protections come first, because a description of the mirror shows only the first notices.
+    for name in sorted(topics_by_setting, key=lambda setting: (setting not in PROTECTIONS, setting)):
+        topics = topics_by_setting[name]
+        named = ", ".join(topics[:_TOPICS_NAMED])
+        if len(topics) > _TOPICS_NAMED:
+            named += f" and {len(topics) - _TOPICS_NAMED} more"
+        notices.append(
+            f"the source's {name} of {named} stays behind: set it here where that is possible, "
+            "or accept this by adding it to the mirror's topic.properties.exclude"
+        )
+    return notices
+
+
+def _lacking(topic: str, uncopied: Mapping[str, str], image: Image) -> list[str]:
+    """Return the names of the source's settings that have another value in the copy. Any encryption key will do."""
+    if topic not in image.topics:
+        return []
+    overrides = image.own_config(topic)
+    lacking = []
+    for name, source_value in uncopied.items():
+        value = resolve.topic_value(TOPIC_SETTINGS[name], overrides, image.layers())[0]
+        is_equivalent = bool(value) if name == ENCRYPTION_KEY else value == source_value
+        if not is_equivalent:
+            lacking.append(name)
+    return lacking

@@ -1,0 +1,110 @@
+"""A topic's encryption and legal hold follow it through a mirror, and the settings that stay behind are reported."""
+
+import pytest
+
+from rafka.client.erasure import erase_keys
+from rafka.client.errors import BrokerError
+from rafka.client.mirrors.failover import promote
+from rafka.client.mirrors.status import alter_mirror
+from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.sim.world.cluster import cluster
+from tests.mirrors.pair import SETTINGS, Site, sites
+
+pytestmark = pytest.mark.simulator
+
+FIRST_KEY = "first=" + "a" * 64
+ENCRYPTED, HELD = {"encryption.key": "first"}, {"legal.hold": "true"}
+
+
+def source_and_target(topic_settings, target_settings):
+    (east,) = sites(1, encryption_keys=FIRST_KEY)
+    east.world.add_cluster("west", cluster(["west-1"], SETTINGS | target_settings, "west-cluster"))
+    west = Site(east.world, "west")
+    west.serve()
+    east.admin("create_topic", "t", configs=topic_settings)
+    east.write("t", (b"ada", b"card number"))
+    west.follow(east)
+    return east, west
+
+
+def overrides(site):
+    return site.nodes()[0].image.own_config("t")
+
+
+def exclude(site, pattern):
+    site.script(alter_mirror, "m", MirrorAction.ALTER, {"topic.properties.exclude": pattern})
+
+
+@pytest.mark.parametrize(
+    ("target_settings", "key"),
+    [
+        ({"encryption.keys": FIRST_KEY}, "first"),
+        ({"encryption.keys": "own=" + "b" * 64, "encryption.default.key": "own"}, "own"),
+    ],
+)
+def test_the_copy_of_an_encrypted_topic_is_encrypted_from_its_first_record(target_settings, key):
+    _, west = source_and_target(ENCRYPTED, target_settings)
+    west.has("t", 1)
+    assert (overrides(west)["encryption.key"], west.values("t")) == (key, [b"card number"])
+    assert not any(inode and b"card number" in inode.data for inode in west.hosts[0].disk.files.values())
+    assert not west.status().notices
+
+
+def test_a_target_without_the_key_copies_nothing_until_the_operator_chooses():
+    _, west = source_and_target(ENCRYPTED, {})
+    west.until(lambda: any("To copy it unencrypted" in problem for problem in west.status().problems))
+    assert "t" not in west.admin("list_topics")
+    exclude(west, "encryption.key")
+    west.has("t", 1)
+    assert (west.status().problems, west.status().notices) == ([], [])
+
+
+@pytest.mark.parametrize("has_key", [True, False])
+def test_an_existing_copy_is_encrypted_or_reported_and_goes_on_either_way(has_key):
+    east, west = source_and_target({}, {"encryption.keys": FIRST_KEY} if has_key else {})
+    west.has("t", 1)
+    east.admin("alter_configs", "t", ENCRYPTED | {"retention.bytes": "5000"})
+    west.until(lambda: "retention.bytes" in overrides(west))
+    west.world.pass_time(500)
+    is_reported = any("encryption.key of t stays behind" in notice for notice in west.status().notices)
+    assert ("encryption.key" in overrides(west), is_reported) == (has_key, not has_key)
+    east.write("t", b"later")
+    west.drive(promote("m"), east)
+    assert west.values("t") == [b"card number", b"later"]
+
+
+def test_a_hold_that_is_placed_just_before_a_promotion_protects_the_promoted_topic():
+    east, west = source_and_target({}, {})
+    west.has("t", 1)
+    east.admin("alter_configs", "t", HELD)
+    west.drive(promote("m"), east)
+    with pytest.raises(BrokerError, match="under a legal hold"):
+        west.script(erase_keys, "t", [b"ada"])
+    west.admin("alter_configs", "t", {"legal.hold": "false"})
+    west.script(erase_keys, "t", [b"ada"])
+
+
+def test_the_source_lifts_its_own_hold_but_not_the_targets():
+    east, west = source_and_target(HELD, {})
+    west.has("t", 1)
+    east.admin("alter_configs", "t", {"legal.hold": "false"})
+    east.script(erase_keys, "t", [b"ada"])
+    west.until(lambda: "legal.hold" not in overrides(west) and west.values("t") == [])
+    west.admin("alter_configs", "t", HELD)
+    for hold, retention in (("true", "5000"), ("false", "6000")):
+        east.admin("alter_configs", "t", {"legal.hold": hold, "retention.bytes": retention})
+        west.until(lambda retention=retention: overrides(west).get("retention.bytes") == retention)
+        assert overrides(west)["legal.hold"] == "true"
+
+
+def test_a_setting_that_stays_behind_is_reported_until_it_is_set_or_excluded():
+    def reported():
+        return [notice.split()[2] for notice in west.status().notices]
+
+    _, west = source_and_target({"receipts": "on", "min.insync.replicas": "2", "flush": "fsync"}, {})
+    west.until(lambda: reported() == ["min.insync.replicas", "receipts"])
+    west.admin("alter_configs", "t", {"min.insync.replicas": "2"})
+    west.until(lambda: reported() == ["receipts"])
+    exclude(west, "receipts")
+    west.world.pass_time(1000)
+    assert reported() == []
