@@ -1,6 +1,6 @@
 """A cluster of real brokers as a world boots it. Each node is a broker and a controller."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import attrs
 
@@ -47,13 +47,16 @@ def cluster(
     pairs: Mapping[str, str],
     cluster_id: str = CLUSTER,
     beyond: Mapping[str, str] | None = None,
+    listeners: Callable[[dict[str, str], str], dict[str, str]] = lambda pairs, _: pairs,
 ) -> list[Boot]:
     """Return a boot function for each address or name of a host.
 
     `pairs` has the settings that all nodes share, and `beyond` has further ones outside their valid ranges.
+    `listeners` takes a node's settings and address, and returns the settings with further listeners.
     """
     node_pairs = (
-        {**node_settings(*numbered_address), **pairs} for numbered_address in enumerate(addresses, 1)
+        listeners({**node_settings(number, address), **pairs}, address)
+        for number, address in enumerate(addresses, 1)
     )
     nodes = [
         beyond_bounds(Settings.from_pairs(settings_pairs), beyond or {}) for settings_pairs in node_pairs

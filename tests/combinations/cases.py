@@ -1,0 +1,102 @@
+"""Chooses the test cases from the table of combinations: a small set that covers every pair of values.
+
+A pair counts as covered only by a case that the table allows, because a refused operation exercises nothing. A pair
+that no allowed case contains is covered by a refused case.
+"""
+
+from collections import defaultdict
+from itertools import combinations, product
+from typing import NamedTuple
+
+from rafka.core.config.combinations import (
+    ReaderKind,
+    TopicKind,
+    TopicOperation,
+    TopicState,
+    conflicts_of,
+    would_change,
+)
+
+PLAIN = "plain"
+
+
+class Case(NamedTuple):
+    """A topic of up to two kinds is brought into a state, undergoes an operation, and is read."""
+
+    kinds: tuple[TopicKind, ...]
+    state: TopicState
+    operation: TopicOperation
+    reader: ReaderKind | None = None
+
+    @property
+    def name(self):
+        kinds = "+".join(kind.name for kind in self.kinds) or PLAIN
+        return f"{kinds}-{self.state.name}-{self.operation.name}-{self.reader.name}".lower()
+
+    @property
+    def conflicts(self):
+        return conflicts_of(self.kinds, self.operation, self.state)
+
+    @property
+    def pairs(self):
+        values = [*(self.kinds or [PLAIN]), self.state, self.operation]
+        return list(combinations([*values, self.reader] if self.reader else values, 2))
+
+
+def can_exist(kinds, state, operation):
+    """Return whether a topic can be of these kinds and in this state, and whether the operation would change it."""
+    if conflicts_of(kinds) or (state is TopicState.ERASED and TopicKind.DISKLESS in kinds):
+        return False
+    return would_change(kinds, operation)
+
+
+def situations():
+    """Return every possible case, without a reader."""
+    kind_sets = [kinds for size in range(3) for kinds in combinations(TopicKind, size)]
+    return [Case(*values) for values in product(kind_sets, TopicState, TopicOperation) if can_exist(*values)]
+
+
+def covering_cases():
+    """Return cases that cover all pairs. The choice is greedy and deterministic."""
+    everything = situations()
+    allowed = [case for case in everything if not case.conflicts]
+    allowed_pairs = {pair for case in allowed for pair in case.pairs}
+    refused = [case for case in everything if case.conflicts]
+    chosen = _cover(allowed, set()) + _cover(refused, allowed_pairs)
+    return _with_readers(chosen)
+
+
+def _cover(candidates, covered):
+    containing = defaultdict(list)
+    for case in candidates:
+        # A case with a single conflict is best, since no other row can hide that this one is not enforced.
+        entry = case, -len(case.conflicts), set(case.pairs)
+        for pair in case.pairs:
+            containing[pair].append(entry)
+    chosen = []
+    for pair in sorted(containing, key=lambda pair: len(containing[pair])):
+        if pair not in covered:
+            case, _, pairs = max(containing[pair], key=lambda entry: (entry[1], len(entry[2] - covered)))
+            covered |= pairs
+            chosen.append(case)
+    return chosen
+
+
+def _with_readers(chosen):
+    """Give each case the reader that adds the most pairs, and repeat cases for the pairs that are still missing."""
+    covered, cases = set(), []
+
+    def best_reader(case):
+        readers = list(ReaderKind)
+        rotated = readers[len(cases) % len(readers) :] + readers
+        variants = [case._replace(reader=reader) for reader in rotated]
+        return max(variants, key=lambda variant: len(set(variant.pairs) - covered))
+
+    for situation in chosen:
+        cases.append(best_reader(situation))
+        covered.update(cases[-1].pairs)
+    for situation in chosen:
+        while set((case := best_reader(situation)).pairs) - covered:
+            cases.append(case)
+            covered.update(case.pairs)
+    return cases
