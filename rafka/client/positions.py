@@ -13,7 +13,7 @@ under another id, and a restored topic has the same id although it has lost its 
 stream applications store ids in a shortened form, so ids are compared as `Identity` values.
 """
 
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, auto
 from typing import NamedTuple, TypeAlias
 
@@ -26,7 +26,7 @@ from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.api.offset_for_leader_epoch_response import OffsetForLeaderEpochResponse
 from rafka.core.errors import ErrorCode
 
-Identity: TypeAlias = Hashable
+Identity: TypeAlias = bytes | str | int | None
 """A topic id in the form in which a consumer stores it. A false value, such as 0 or "", stands for an unknown id."""
 
 

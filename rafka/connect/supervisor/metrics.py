@@ -22,7 +22,7 @@ FIGURES: Sequence[tuple[str, str, str, Callable[[ConnectorStatus], float | None]
     (
         "gaps_total",
         COUNTER,
-        "Sources that lost unread records, or were replaced.",
+        "Sources that lost records, or were replaced.",
         lambda status: status.gaps,
     ),
     ("restarts_total", COUNTER, "Processes that ended unexpectedly.", lambda status: status.restarts),

@@ -316,7 +316,8 @@ class KafkaInput:
         """
         admin, context = self._writer.admin, self._context
         ensure_state_topic(admin, _positions_place(context.pipeline).topic, POSITIONS_TOPIC)
-        stored, changed = stored_positions(self._cluster, admin, context), {}
+        stored = stored_positions(self._cluster, admin, context)
+        changed: SourcePositions = {}
         starts: dict[TopicPartition, Position] = {}
         for topic, history in self._histories.items():
             if (recorded := stored_starts(stored, topic)) is None:
