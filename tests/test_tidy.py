@@ -58,7 +58,9 @@ def impurities(tree):
     for node in nodes(tree, ast.Global):
         yield f"{node.lineno}: has global state"
     for node in nodes(tree, ast.ExceptHandler):
-        if catches_all(node.type):
+        # A handler may look at any exception, as those for the services' failures do, if it can raise it again.
+        can_raise_again = any(isinstance(inner, ast.Raise) and not inner.exc for inner in ast.walk(node))
+        if catches_all(node.type) and not can_raise_again:
             yield f"{node.lineno}: catches everything"
 
 

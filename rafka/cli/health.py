@@ -131,8 +131,14 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
         **({"mirrors": list(found.mirrors)} if found.mirrors else {}),
         **({"store": list(found.store)} if found.store else {}),
         **({"backup": list(found.backup)} if found.backup else {}),
+        **_failed_services(found),
         "unchecked": dict(found.unchecked),
     }
+
+
+def _failed_services(report: ClusterHealth) -> dict[str, object]:
+    rows = [attrs.asdict(failure) for failure in report.failed_services]  # type: ignore[arg-type]
+    return {"failed_services": rows} if rows else {}
 
 
 def _faults(faults: ServiceFaults) -> dict[str, object]:

@@ -184,6 +184,8 @@ class Outbox:
     """How often a log's start has risen or its end has fallen, which `moved` need not report."""
     last_temporary: int = 0
     """The highest number of a retired log's temporary files. New logs begin above it: its writes may come late."""
+    contain: Callable[[Exception], bool] | None = None
+    """What `contains` asks. Without it every exception is fatal."""
 
     def token(self, owner: Owner) -> Token:
         """Return a new token whose completion goes to `owner`."""
@@ -197,7 +199,11 @@ class Outbox:
         owner = self.owners.pop(event.token, None)
         if owner is None:
             return False
-        owner.completed(event, now)
+        try:
+            owner.completed(event, now)
+        except Exception as error:
+            if not self.contains(error):
+                raise
         return True
 
     def ask(
@@ -219,7 +225,20 @@ class Outbox:
 
     def answer(self, event: PeerEvent, now: Now) -> None:
         """Hand a peer's response to the sender of the request."""
-        self.askers.pop(event.token).answered(event, now)
+        asker = self.askers.pop(event.token)
+        try:
+            asker.answered(event, now)
+        except Exception as error:
+            if not self.contains(error):
+                raise
+
+    def contains(self, error: Exception) -> bool:
+        """Pause the optional service that has raised an exception. If this returns False, raise the exception again.
+
+        Whatever hands an event to an owner of unknown kind calls this (`node/supervisor.py`).
+        """
+        contain = self.contain
+        return contain is not None and contain(error)
 
     def note(self, level: str, name: str, **fields: object) -> None:
         """Put a log line into the outbox."""

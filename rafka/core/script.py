@@ -48,7 +48,11 @@ class StartedScript(Generic[T]):
     def deliver(self, now: Now) -> None:
         """Hand the result of the finished script to its owner."""
         if self.on_done is not None:
-            self.on_done(cast("T", self.result), now)
+            try:
+                self.on_done(cast("T", self.result), now)
+            except Exception as error:
+                if not self.out.contains(error):
+                    raise
 
     def cancel(self) -> None:
         """Stop the script without a result. The pending completion is dropped when it arrives."""
@@ -65,6 +69,11 @@ class StartedScript(Generic[T]):
             self.finished = True
             self.result = stop.value
             return True
+        except Exception as error:
+            if not self.out.contains(error):
+                raise
+            self.finished = True  # without a result: the owner's work has been abandoned
+            return False
         self.out.effects.append(with_token(effect, self.out.token(self)))
         return False
 

@@ -458,6 +458,18 @@ AUDIT_EVENTS = Metric(
     ("type",),
 )
 AUDIT_QUEUE = Metric("rafka_audit_queued_entries", GAUGE, "Audit entries that are not committed yet.")
+SERVICE_FAILURES = Metric(
+    "rafka_service_failures_total",
+    COUNTER,
+    "Unexpected exceptions in an optional service, after which the node has paused the service's work.",
+    ("service",),
+)
+PAUSED_SERVICE_WORK = Metric(
+    "rafka_service_paused",
+    GAUGE,
+    "Partitions for which a service waits for its retry after an exception. A whole paused service counts as one.",
+    ("service",),
+)
 SETTING_DIFFERENCES = Metric(
     "rafka_security_setting_differences",
     GAUGE,

@@ -34,6 +34,7 @@ from rafka.observe.page import SAMPLE_NS, Page, wants_openmetrics
 from rafka.observe.quotas import put_quotas
 from rafka.observe.readiness import out_of_sync, unready
 from rafka.observe.receipts import put_receipts
+from rafka.observe.services import put_service_failures
 from rafka.observe.share_groups import put_share_groups
 from rafka.observe.tally import CodecCounters, Tally
 from rafka.observe.tenants import put_tenants
@@ -124,6 +125,7 @@ class Pages:
         put_tenants(page, self._node)
         put_quotas(page, self._node)
         put_audit(page, self._node)
+        put_service_failures(page, self._node)
         protections = services_of(self._node.context)["protections"]
         page.one(of.SETTING_DIFFERENCES, len(protections.gaps) if protections else 0)
         put_receipts(page, self._node)

@@ -19,6 +19,7 @@ from rafka.client.reports.probes.service import ServiceFaults, service_faults
 from rafka.client.reports.quorum import QuorumStatus, describe_quorum
 from rafka.client.reports.receipts import ReceiptIncident, receipt_incidents
 from rafka.client.reports.replication import UnhealthyPartition, reassignments, unhealthy_partitions
+from rafka.client.reports.service_failures import ServiceFailure, service_failures
 from rafka.client.reports.storage.backup import backup_notices
 from rafka.client.reports.storage.description import StorageReport, ask_for_storage
 from rafka.client.script import Steps
@@ -76,6 +77,8 @@ class ClusterHealth:
     """The object store's problems. New keys need a rolling restart, so only those that stop writes are `faults`."""
     backup: Sequence[str] = ()
     """The age of the last restore point, and what delays the next. A late one leaves the cluster healthy too."""
+    failed_services: Sequence[ServiceFailure] = ()
+    """They leave the cluster healthy, because the repair of such a bug needs a rolling upgrade."""
 
     @property
     def is_healthy(self) -> bool:
@@ -101,7 +104,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     incidents, silent = yield from receipt_incidents(prober.brokers, metadata.topics)
     prober.silent.update(silent)
     mirrors = yield from _mirror_problems(prober, versions)
-    store = yield from _store_problems(prober, versions)
+    storage = yield from ask_for_storage(prober, versions, only_tiered=True)
     backup = yield from backup_notices(prober, versions)
     faults = yield from service_faults(prober, metadata.topics)
     unreachable = {
@@ -131,7 +134,8 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
             for response in versions.values()
         ),
         racks=racks,
-        store=store,
+        store=[f"object store, {line}" for line in StorageReport(storage).problems()],
+        failed_services=service_failures(storage),
         backup=backup,
     )
 
@@ -151,11 +155,6 @@ def _mirror_problems(prober: BrokerProber, versions: Mapping[int, ApiVersionsRes
     ]
     paused = [mirror.name for mirror in mirrors if mirror.state == PAUSED and mirror.followed]
     return lines + [f"mirror {name}: it is paused until `rafka mirror resume {name}`" for name in paused]
-
-
-def _store_problems(prober: BrokerProber, versions: Mapping[int, ApiVersionsResponse]) -> Steps[list[str]]:
-    answers = yield from ask_for_storage(prober, versions, only_tiered=True)
-    return [f"object store, {line}" for line in StorageReport(answers).problems()]
 
 
 def _quorum(metadata: MetadataResponse) -> Steps[tuple[bool, QuorumStatus | None]]:

@@ -89,6 +89,7 @@ def notices(found: ClusterHealth) -> Iterator[str]:
     yield from found.mirrors
     yield from found.store
     yield from found.backup
+    yield from map(str, found.failed_services)
     for what, why in found.unchecked.items():
         yield f"{what} not checked: {why}"
 

@@ -94,6 +94,37 @@ class DescribedStorageTopic(Message):
         self.is_stalled: bool = is_stalled
 
 
+class DescribedServiceFailure(Message):
+    __slots__ = ("service", "topic", "partition_index", "error", "failures", "retry_in_ms")
+    VERSIONS = range(0, 1)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("service", "string", None, "0+", "", "", "", False),
+        ("topic", "string", None, "0+", "", "", "", False),
+        ("partition_index", "int32", None, "0+", "", "", -1, False),
+        ("error", "string", None, "0+", "", "", "", False),
+        ("failures", "int32", None, "0+", "", "", 0, False),
+        ("retry_in_ms", "int32", None, "0+", "", "", -1, False),
+    )
+
+    def __init__(
+        self,
+        *,
+        service: str = "",
+        topic: str = "",
+        partition_index: int = -1,
+        error: str = "",
+        failures: int = 0,
+        retry_in_ms: int = -1,
+    ) -> None:
+        self.service: str = service
+        self.topic: str = topic
+        self.partition_index: int = partition_index
+        self.error: str = error
+        self.failures: int = failures
+        self.retry_in_ms: int = retry_in_ms
+
+
 class DescribeStorageResponse(Message):
     __slots__ = (
         "throttle_time_ms",
@@ -104,6 +135,7 @@ class DescribeStorageResponse(Message):
         "commit_interval_ms",
         "upload_interval_ms",
         "topics",
+        "failed_services",
     )
     API_KEY: ClassVar[int] = 10021
     VERSIONS = range(0, 1)
@@ -117,6 +149,7 @@ class DescribeStorageResponse(Message):
         ("commit_interval_ms", "int32", None, "0+", "", "", 250, False),
         ("upload_interval_ms", "int64", None, "0+", "", "", 300000, False),
         ("topics", "[]struct", DescribedStorageTopic, "0+", "", "", (), False),
+        ("failed_services", "[]struct", DescribedServiceFailure, "0+", "", "0:0+", (), False),
     )
 
     def __init__(
@@ -130,6 +163,7 @@ class DescribeStorageResponse(Message):
         commit_interval_ms: int = 250,
         upload_interval_ms: int = 300000,
         topics: list[DescribedStorageTopic] | None = None,
+        failed_services: list[DescribedServiceFailure] | None = None,
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.error_code: int = error_code
@@ -139,3 +173,6 @@ class DescribeStorageResponse(Message):
         self.commit_interval_ms: int = commit_interval_ms
         self.upload_interval_ms: int = upload_interval_ms
         self.topics: list[DescribedStorageTopic] = [] if topics is None else topics
+        self.failed_services: list[DescribedServiceFailure] = (
+            [] if failed_services is None else failed_services
+        )

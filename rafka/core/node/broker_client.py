@@ -104,7 +104,11 @@ class BrokerClient:
         results, self._results = self._results, []
         for result in results:
             if (entry := self._open.pop(result.token, None)) is not None:
-                entry[0].answered(result, now)
+                try:
+                    entry[0].answered(result, now)
+                except Exception as error:
+                    if not self.out.contains(error):
+                        raise
         return bool(requests or results)
 
     def end_turn(self) -> None:

@@ -5,7 +5,7 @@ start-up, membership or replication: `hooks.py` tells what a service has to know
 """
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from rafka.core.config.settings import Settings
 from rafka.core.events import Requested
@@ -20,6 +20,7 @@ from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.routing.router import Router
+from rafka.core.node.supervisor import ServiceSupervisor, SupervisedHook
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
@@ -62,6 +63,7 @@ class NodeContext:
     brokers: BrokerClient
     authorization: "AuthorizationStage | None"
     hooks: Hooks
+    supervisor: ServiceSupervisor
     services: dict[str, object] = field(factory=dict)
     """By name, in the order of the table in `services.py`; None: not built. Its `services_of` gives the types."""
     is_stopping: bool = False
@@ -69,7 +71,11 @@ class NodeContext:
     def add(self, name: str, service: object) -> None:
         """Register a service and its hooks. One that the table does not name comes after those that it does."""
         self.services[name] = service
-        self.hooks.collect(list(self.services.values()))
+        self.hooks.collect(self.services, self._hook_of)
+
+    def _hook_of(self, name: str, method: Any) -> object:
+        is_supervised = name in self.supervisor.modules.values()
+        return SupervisedHook(self.supervisor, name, method) if is_supervised else method
 
     def route(self, request: Requested, now: Now) -> None:
         """Serve a request that a service has held back, unless the node stops."""

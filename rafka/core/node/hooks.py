@@ -36,6 +36,8 @@ class Hooks:
     """A partition's log has written, synced, truncated or failed. Every produce pays for this one."""
     on_connected: tuple[Callable[[ConnId, ClientIdentity, Now], None], ...] = ()
     on_disconnected: tuple[Callable[[ConnId, Now], None], ...] = ()
+    on_send_failed: tuple[Callable[[ConnId], None], ...] = ()
+    """A connection has ended because a file could not be sent to it. `on_disconnected` follows."""
     on_login: tuple[Callable[[ClientIdentity, str, Now], None], ...] = ()
     """A connection's first login by SASL, with its mechanism."""
     on_login_failed: tuple[Callable[[ClientIdentity, str, str, Now], None], ...] = ()
@@ -45,13 +47,16 @@ class Hooks:
     on_decision: tuple[Callable[[Requested, ClientIdentity, Now], Any], ...] = ()
     """The controller is about to decide a request. The result is its `MutationAllowance`, or None."""
 
-    def collect(self, services: list[object]) -> None:
-        """Take the methods of all services, after one has been added. A loop over a hook is not disturbed."""
+    def collect(self, services: dict[str, object], wrap: Callable[[str, Any], object]) -> None:
+        """Take the methods of all services, after one has been added. A loop over a hook is not disturbed.
+
+        `wrap` gets a service's name and one of its methods, and returns what the hook is to call.
+        """
         methods: dict[str, list[object]] = {}
-        for service in services:
+        for service_name, service in services.items():
             for name in dir(type(service)):
                 if name.startswith(PREFIX):
                     assert hasattr(self, name), f"{type(service).__name__}.{name} is no hook"
-                    methods.setdefault(name, []).append(getattr(service, name))
-        for name, found in methods.items():
-            setattr(self, name, tuple(found))
+                    methods.setdefault(name, []).append(wrap(service_name, getattr(service, name)))
+        for name, hook_methods in methods.items():
+            setattr(self, name, tuple(hook_methods))

@@ -51,7 +51,11 @@ class LogEvents:
         if partition.following is None:
             partitions.history.advanced(log, partition.leader_epoch, partition.high_watermark, now)
         for waiter in released:
-            waiter.committed(now)
+            try:
+                waiter.committed(now)
+            except Exception as error:
+                if not log.out.contains(error):
+                    raise
         # Produces that wait for proof that this broker still leads the partition.
         if partition.doubts:
             self._produces.leadership_proven(partition)

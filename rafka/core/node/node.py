@@ -74,13 +74,14 @@ from rafka.core.node.routing.stages import RequestStages
 from rafka.core.node.services import PolicyChooser, ServiceBuilder
 from rafka.core.node.shutdown import Shutdown
 from rafka.core.node.startup import Stage, Startup
+from rafka.core.node.supervisor import ServiceSupervisor
 from rafka.core.node.transactions.routes import TransactionRoutes
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.fetch_session import FetchSessions
 from rafka.core.script import StartedScript
 from rafka.core.shape import value
-from rafka.core.types import ConnId, MonoNs, NodeId, Now, Uuid
+from rafka.core.types import SLICE_FAILED, ConnId, MonoNs, NodeId, Now, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
@@ -212,6 +213,7 @@ class Node:
             self.brokers,
             self.authorization,
             self.hooks,
+            ServiceSupervisor(self.out, self.router.stages),
         )
 
     def _add_upkeep(self, settings: Settings, codecs: Codecs) -> None:
@@ -300,6 +302,9 @@ class Node:
             self.router.bulk.disconnected(conn, now)
         self.produces.backlog.disconnected(conn)
         self.fetches.disconnected(conn, reason)
+        if reason.startswith(SLICE_FAILED):
+            for send_hook in self.hooks.on_send_failed:
+                send_hook(conn)
         for hook in self.hooks.on_disconnected:
             hook(conn, now)
         self.quorum.disconnected(conn)
@@ -335,7 +340,11 @@ class Node:
         self.purgatory.tick(now)
         if now.mono >= out.alarms.not_before:
             for alarm in out.alarms.pop_due(now.mono, ALARMS_A_TURN):
-                alarm(now)
+                try:
+                    alarm(now)
+                except Exception as error:
+                    if not out.contains(error):
+                        raise
         if self.member is not None:
             self._tick_membership(self.member, now)
         if self._is_starting:

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from rafka.core.machine import Outbox, bind
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable
-from rafka.core.types import Now
+from rafka.core.types import MonoNs, Now
 
 T = TypeVar("T")
 
@@ -57,4 +57,16 @@ class ScriptPool:
                 self._waiting.popleft()
             else:
                 self._active += 1
-                run(script, self.out, bind(self._finished, on_done))
+                run(self._counted(script), self.out, bind(self._finished, on_done))
+
+    def _counted(self, script: Script[T]) -> Script[T]:
+        """Run a script, and free its room if it raises. The pool may be shared with work that goes on."""
+        try:
+            return (yield from script)
+        except Exception:
+            self._active -= 1
+            self.out.alarms.set(self._refill, MonoNs(0))
+            raise
+
+    def _refill(self, _now: Now) -> None:
+        self._fill()

@@ -10,6 +10,16 @@ lists, and it may add a stage to the router. Two fields of its row give it reque
 Services are built, and their hooks called, in the order of the table. A service that metrics or sessions read also
 has a line in `VisibleServices`. A service that is built late reads the present state from its context: of the
 earlier events it receives only `on_begin` and `on_end`.
+
+A row with `modules` makes a service supervised: its unexpected exceptions pause it instead of stopping the node
+(`supervisor.py`). Its `on_end` must then stop all its work, and a new instance must be able to take over at any time.
+It may define these methods:
+
+    abandon_partition(partition, now)  throws away its state for one partition; `retry_partition` starts again
+    abandon_all(now)                   does what `on_end` leaves to the end of the process
+    use(service)                       takes the new instance of a service that its row `uses`
+
+Services that guard access or keep accounts are not supervised, because a node without them would admit too much.
 """
 
 from collections.abc import Callable
@@ -30,6 +40,8 @@ from rafka.core.config.security.tenants import TENANT_LISTENERS
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.config.settings import Settings
 from rafka.core.config.topic import RECEIPTS
+from rafka.core.effects import Close, Reply
+from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.metadata.image import BROKER_LOGGER, Image
 from rafka.core.metadata.opaque_records import QUOTA
@@ -76,6 +88,8 @@ class ServiceRow:
     checks: tuple[str, ...] = ()
     uses: tuple[str, ...] = ()
     """The names of earlier services in the table, which the constructor takes after the context."""
+    modules: tuple[str, ...] = ()
+    """The modules and packages of a supervised service, relative to this package."""
 
     def is_checking(self, rule: ApiRule) -> bool:
         """Return whether the service's `take` sees an API."""
@@ -129,6 +143,7 @@ SERVICES: Final = {
     "protections": ServiceRow(
         "cluster.protection_monitor:ProtectionMonitor",
         if_set=lambda settings: settings.membership.is_clustered,
+        modules=("cluster.protection_monitor",),
     ),
     "upgrade": ServiceRow("cluster.upgrade_marker:UpgradeMarker", if_changed=_has_previous_release),
     "transport": ServiceRow(
@@ -158,8 +173,11 @@ SERVICES: Final = {
         ),
         families=(Family.LAG,),
         checks=("DescribeConfigs",),
+        modules=("lag.reader", "lag.legacy"),
     ),
-    "lag": ServiceRow("lag.monitor:LagMonitor", if_set=_measures_lag, uses=("lag_reader",)),
+    "lag": ServiceRow(
+        "lag.monitor:LagMonitor", if_set=_measures_lag, uses=("lag_reader",), modules=("lag.monitor",)
+    ),
     "receipts": ServiceRow(
         "receipts.service:ReceiptService",
         if_changed=lambda image, topics: any(
@@ -167,11 +185,13 @@ SERVICES: Final = {
         ),
         if_asked=_asks_for_proof,
         checks=("DescribeProducers", "DeleteRecords"),
+        modules=("receipts",),
     ),
     "mirrors": ServiceRow(
         "mirrors.service:MirrorService",
         if_changed=lambda image, _: bool(image.mirror_configs),
         families=(Family.MIRRORS,),
+        modules=("mirrors",),
     ),
     "share_state": ServiceRow(
         "share.routes:ShareRoutes", if_set=lambda _: True, families=(Family.SHARE_STATE,)
@@ -182,25 +202,34 @@ SERVICES: Final = {
         if_set=lambda settings: STORE_URL in settings.given,
         families=(Family.EXTENTS,),
     ),
-    "tiering": ServiceRow("tiering.service:TieringService", if_changed=_has_tiering, uses=("extents",)),
+    "tiering": ServiceRow(
+        "tiering.service:TieringService", if_changed=_has_tiering, uses=("extents",), modules=("tiering",)
+    ),
     "diskless": ServiceRow(
         "tiering.diskless.service:DisklessService",
         if_changed=lambda image, topics: any(is_diskless(image.own_config(topic)) for topic in topics),
         uses=("tiering",),
+        modules=("tiering.diskless",),
     ),
-    "storage": ServiceRow("tiering.descriptions:StorageDescriber", families=(Family.STORAGE,)),
+    "storage": ServiceRow(
+        "tiering.descriptions:StorageDescriber", families=(Family.STORAGE,), modules=("tiering.descriptions",)
+    ),
     "erasure": ServiceRow(
         "erasure.service:ErasureService",
         if_changed=lambda image, _: bool(image.erasures),
         families=(Family.ERASURES,),
+        modules=("erasure",),
     ),
     "backup": ServiceRow(
         "backup.service:BackupService",
         if_changed=lambda image, _: is_backed_up(image.broker_configs.get("", {})),
         families=(Family.BACKUP,),
         checks=("EndTxn",),
+        modules=("backup",),
     ),
-    "telemetry": ServiceRow("config.telemetry:TelemetryHandler", families=(Family.TELEMETRY,)),
+    "telemetry": ServiceRow(
+        "config.telemetry:TelemetryHandler", families=(Family.TELEMETRY,), modules=("config.telemetry",)
+    ),
 }
 
 
@@ -267,6 +296,7 @@ class ServiceBuilder:
     def __attrs_post_init__(self) -> None:
         context = self.context
         context.services.update(dict.fromkeys(SERVICES))
+        self.supervise()
         if context.authorization is not None:
             context.add("authorization", context.authorization)
         for name, row in SERVICES.items():
@@ -274,6 +304,16 @@ class ServiceBuilder:
                 self.built(name, context.router.stages.now)
         if context.control.controller.is_upgrading:
             self.built("upgrade", context.router.stages.now)
+
+    def supervise(self) -> None:
+        """Connect the node's supervisor with its services."""
+        supervisor = self.context.supervisor
+        modules = {f"core.node.{module}": name for name, row in SERVICES.items() for module in row.modules}
+        # The first match decides, so a package comes after the modules in it.
+        supervisor.modules = dict(sorted(modules.items(), reverse=True))
+        supervisor.services = self.context.services
+        supervisor.lifecycle = self
+        self.context.out.contain = supervisor.contain
 
     def built(self, name: str, now: Now) -> Any:
         """Return a service, after building it if the node lacks it."""
@@ -288,6 +328,34 @@ class ServiceBuilder:
             if context.is_stopping and hasattr(service, "on_end"):
                 service.on_end(now)
         return service
+
+    def abandon(self, name: str, now: Now, /) -> None:
+        """Stop all work of a service that has failed. The ended instance stays in place until `rebuild`."""
+        service: Any = self.context.services[name]
+        if hasattr(service, "on_end"):
+            service.on_end(now)
+        if hasattr(service, "abandon_all"):
+            service.abandon_all(now)
+
+    def rebuild(self, name: str, now: Now, /) -> None:
+        """Replace a failed service by a new instance, which learns the metadata as it would at the node's start."""
+        context = self.context
+        if context.is_stopping:
+            return
+        self.abandon(name, now)  # if its constructor has failed, another service may have built it since
+        context.services[name] = None
+        service = self.built(name, now)
+        for user_name, row in SERVICES.items():
+            user: Any = context.services[user_name]
+            if name in row.uses and user is not None:
+                user.use(service)
+        if hasattr(service, "on_metadata"):
+            service.on_metadata(list(context.image.topics), now)
+
+    def contains(self, error: Exception, name: str) -> bool:
+        """Like `Outbox.contains`, for an exception in a call of a service, which may not be built yet."""
+        supervisor = self.context.supervisor
+        return supervisor.contain(error, name) if SERVICES[name].modules else supervisor.contain(error)
 
     def add_handlers(self, handlers: dict[Family, RequestHandler]) -> None:
         """Add the handlers of the services' families."""
@@ -319,10 +387,18 @@ class ServiceBuilder:
         context = self.context
         for name, row in SERVICES.items():
             if row.if_changed and context.services[name] is None and row.if_changed(context.image, topics):
-                self.built(name, now)
+                self._build_unless_paused(name, now)
         for hook in context.hooks.on_metadata:
             hook(topics, now)
         context.image.changes.quotas = False
+
+    def _build_unless_paused(self, name: str, now: Now) -> None:
+        try:
+            if not self.context.supervisor.is_paused(name):
+                self.built(name, now)
+        except Exception as error:
+            if not self.contains(error, name):
+                raise
 
     def connected(self, conn: ConnId, client: ClientIdentity, now: Now) -> None:
         """Build the services that a client needs, and call `on_connected`."""
@@ -341,10 +417,52 @@ class _ServiceRoute:
     name: str
 
     def handle(self, request: Requested, client: ClientIdentity, now: Now) -> None:
-        self.builder.built(self.name, now).handle(request, client, now)
+        if self._is_unavailable():
+            self._refuse(request)
+            return
+        try:
+            self.builder.built(self.name, now).handle(request, client, now)
+        except Exception as error:
+            if not self.builder.contains(error, self.name):
+                raise
+            self._disconnect(request)
 
     def take(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
         is_asked = SERVICES[self.name].if_asked
         if self.builder.context.services[self.name] is None and not (is_asked and is_asked(request)):
             return False
-        return bool(self.builder.built(self.name, now).take(request, client, now))
+        if self._is_unavailable():
+            is_its_own = is_asked is not None and is_asked(request)
+            if is_its_own:
+                self._refuse(request)
+            return is_its_own
+        try:
+            return bool(self.builder.built(self.name, now).take(request, client, now))
+        except Exception as error:
+            if not self.builder.contains(error, self.name):
+                raise
+        self._disconnect(request)
+        return True
+
+    def _is_unavailable(self) -> bool:
+        """Whether the service is paused and cannot answer. One that has `on_end` answers as during a shutdown."""
+        context = self.builder.context
+        return context.supervisor.is_paused(self.name) and not hasattr(context.services[self.name], "on_end")
+
+    def _refuse(self, request: Requested) -> None:
+        from rafka.core.node.routing.refusals import ErrorResults
+
+        message = f"The broker's {self.name} service has failed, and will be retried: see `rafka health`."
+        results = ErrorResults(request.api_key, request.api_version, ErrorCode.REQUEST_TIMED_OUT, message)
+        self.builder.context.out.effects.append(
+            Reply(request.conn, request.correlation, results.response(request.body))
+        )
+
+    def _disconnect(self, request: Requested) -> None:
+        """End the connection of an interrupted request. An error response could be followed by the service's own.
+
+        A request without a client's connection comes from a node, which repeats it after a timeout.
+        """
+        context = self.builder.context
+        if request.conn in context.router.clients:
+            context.out.effects.append(Close(request.conn, f"the {self.name} service has failed"))

@@ -59,6 +59,8 @@ from rafka.core.node.requests.produce import DelayedProduce, PartitionAppend
 from rafka.core.node.requests.produce_fast_path import Cohort
 from rafka.core.node.services import SERVICES
 from rafka.core.node.share.dead_letters import DeadLetterWriter
+from rafka.core.node.share.handler import ShareFetchHandler
+from rafka.core.node.share.unsent import UnsentRecords
 from rafka.core.node.startup import Stage
 from rafka.core.plain_produce import PlainHead, PlainProduce
 from rafka.core.quota.entity import CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE
@@ -204,20 +206,23 @@ def _converted(server: StandIn, converter: Converter, quorum_config: str) -> tup
         if isinstance(new, LogConfig):
             new.__attrs_post_init__()  # finds its shortcuts
     renew_fetches(converter, node.fetches)
-    _give_policies(converter, node)
+    _add_new_parts(converter, node)
     context = node.context
     context.entropy, context.served, context.is_stopping = node.entropy, node.served, node.shutdown.has_begun
     node.services.has_begun = node.startup.stage is Stage.SERVING
     return machine, node
 
 
-def _give_policies(converter: Converter, node: Node) -> None:
-    """Give each partition the policy that its settings select. The releases had no policies."""
+def _add_new_parts(converter: Converter, node: Node) -> None:
+    """Add the parts that the releases lacked, and that depend on other objects: policies, supervision and checks."""
+    node.services.supervise()
     for new in converter.objects.values():
         if isinstance(new, Partition):
             new.policy = node.partitions.policy_for(new.log.config)
         elif isinstance(new, LeaderHints):
             new.partitions = node.partitions
+        elif isinstance(new, ShareFetchHandler):
+            new._unsent = UnsentRecords(node.out, new.manager.moved)
 
 
 def _renew_containers(new: object) -> None:
@@ -307,7 +312,7 @@ def _migrate_third(server: StandIn, recorded: Settings | None) -> Machine:
         node.context.services.setdefault(name, None)
     split_copiers(converter)
     renew_senders(converter, node)
-    _give_policies(converter, node)
+    _add_new_parts(converter, node)
     converter.complete(NativeCommand, PlainProduce)
     return machine
 

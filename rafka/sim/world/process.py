@@ -29,6 +29,7 @@ from rafka.core.effects import (
 )
 from rafka.core.events import Connected, Dialled, Disconnected, Event, KeysFetched, Listening, Terminated
 from rafka.core.machine import Entropy, Machine
+from rafka.core.node.supervisor import SERVICE_FAILED
 from rafka.core.shape import value
 from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now
@@ -132,6 +133,8 @@ class SimProcess:
         self.turns = 0
         self.notes: list[Note] = []
         """Warnings and errors."""
+        self.expects_service_failures = False
+        """Whether a test has planted an exception in a service. Otherwise a contained one fails the run too."""
         self.stalled_until = 0
         """The process is paused until this time."""
         self.turn_factor = 1
@@ -414,6 +417,10 @@ class SimProcess:
                 self._trace.tell("broker", f"{effect.level}: {effect.name} {effect.fields}")
         if effect.level in ("warning", "error"):
             self.notes.append(effect)
+            if effect.name == SERVICE_FAILED and not self.expects_service_failures:
+                # A report distinguishes a failed assertion from any other crash.
+                is_assertion = str(effect.fields["error"]).startswith("AssertionError")
+                raise (AssertionError if is_assertion else RuntimeError)(f"{SERVICE_FAILED}: {effect.fields}")
 
     def _begin_stop(self, effect: Stop) -> None:
         self._stop = effect

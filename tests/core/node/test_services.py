@@ -101,7 +101,7 @@ def test_a_misspelt_hook_is_an_error():
         def on_start(self, now): ...
 
     with pytest.raises(AssertionError, match="on_start is no hook"):
-        Hooks().collect([Misspelt()])
+        Hooks().collect({"misspelt": Misspelt()}, lambda _name, method: method)
 
 
 @pytest.mark.parametrize("name", ROOT_FILES)

@@ -14,6 +14,7 @@ from rafka.core.effects import Close, Fill, Listen, Note, Pause, Resume, Send, S
 from rafka.core.events import Connected, Disconnected, Failed, Listening, Received
 from rafka.core.message import decode
 from rafka.core.node.node import Node, NodeIdentity
+from rafka.core.node.supervisor import SERVICE_FAILED
 from rafka.core.types import NO_ANSWER, ConnId, FileSlice, MonoNs, Now, Uuid, WallMs
 from rafka.net.assembly import protocol_of
 from rafka.net.compression import Compression
@@ -98,6 +99,7 @@ class World:
     """
 
     has_plain = True
+    expects_service_failures = False
     server_class = Server
     node_id = 1
 
@@ -178,6 +180,7 @@ class World:
             case Listen():
                 self.server.handle(Listening(effect.token, effect.host, effect.port or PORT), self.now)
             case Note():
+                assert effect.name != SERVICE_FAILED or self.expects_service_failures, effect.fields
                 self.notes.append((effect.level, effect.name))
             case Stop():
                 self.stopped = effect.code

@@ -36,6 +36,7 @@ from rafka.core.metadata.mirrors.model import source_id
 from rafka.core.metadata.topics.erasures import ERASURES_AT_ONCE, erasures_of
 from rafka.core.node.context import NodeContext
 from rafka.core.node.script_pool import ScriptPool
+from rafka.core.node.supervisor import SupervisedVisit
 from rafka.core.record.compression import TooLarge
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run, until
@@ -85,7 +86,8 @@ class ErasureService:
         """By topic id, the number of erasures that this service has seen."""
         self._work: dict[Partition, ReplicaErasure] = {}
         self._steps = ScriptPool(node.out, 1)
-        self._sweep: Sweep[Partition] = Sweep(node.out.alarms, self._visit, self._schedule)
+        visit = SupervisedVisit(node.supervisor, "erasure", self._visit)
+        self._sweep: Sweep[Partition] = Sweep(node.out.alarms, visit, self._schedule)
         self._is_serving = False
 
     # ---- hooks ---------------------------------------------------------------------------------------
@@ -134,6 +136,16 @@ class ErasureService:
             if partition.log.config.tiering is not None and not self._node.is_opening(partition):
                 partition.log.invalidate_lookups()
 
+    # ---- failures (`supervisor.py`) ------------------------------------------------------------------
+
+    def abandon_partition(self, partition: Partition, _now: Now) -> None:
+        """Forget a replica's pass. Its progress is saved only at its end, so the erasure stays pending."""
+        self._work.pop(partition, None)
+
+    def retry_partition(self, _partition: Partition, now: Now) -> None:
+        """Begin a sweep, which starts a new pass."""
+        self._node.out.alarms.set(self._check, now.mono)
+
     # ---- passes --------------------------------------------------------------------------------------
 
     def _check(self, now: Now) -> None:
@@ -162,7 +174,8 @@ class ErasureService:
         work = self._work.setdefault(partition, ReplicaErasure())
         if not work.is_queued and now.mono >= work.retry_at:
             work.is_queued = True
-            self._steps.add(self._step(partition, work), bind(self._stepped, (partition, work)))
+            step = node.supervisor.script("erasure", partition, self._step(partition, work))
+            self._steps.add(step, bind(self._stepped, (partition, work)))
         return VISIT_NS
 
     def _step(self, partition: Partition, work: ReplicaErasure) -> Script[RafkaError | str | None]:
@@ -209,7 +222,7 @@ class ErasureService:
             work.failures = 0
             self._purge_journal()
         if result is None and self._is_serving:
-            self._visit(partition, now)
+            self._node.supervisor.call("erasure", partition, self._visit, partition, now)
 
     # ---- DescribeErasures ----------------------------------------------------------------------------
 

@@ -90,6 +90,10 @@ class LagMonitor:
         for queue in self._queues.values():
             queue.clear()
 
+    def use(self, reader: LagReader) -> None:
+        """Work with a new instance of the reader."""
+        self.reader = reader
+
     def _start_round(self, now: Now) -> None:
         self._outdated = dict(self.lags)
         self._listing.begin(committed_offsets(self.coordinators), now)

@@ -166,7 +166,7 @@ class SourceFetcher:
                 if data.error_code:
                     self._refused(copier, data, now)
                     continue
-                copier.received(data, now)
+                copier.node.supervisor.call("mirrors", copier.partition, copier.received, data, now)
                 if isinstance(data.records, bytes | bytearray | memoryview) and data.records:
                     size_bytes += len(data.records)
                     self.copiers[key] = self.copiers.pop(key)  # a full fetch lists the others first

@@ -124,7 +124,8 @@ class MirrorLink:
         for topic in topics:
             for partition in (node.partitions.by_id(topic.topic_id) or {}).values():
                 if partition.following is None and not node.is_opening(partition):
-                    self._lead(topic, partition, copiers.get(partition), handovers.get(partition), now)
+                    arguments = topic, partition, copiers.get(partition), handovers.get(partition), now
+                    node.supervisor.call("mirrors", partition, self._lead, *arguments)
         leaders = {partition_image.leader for topic in topics for partition_image in topic.partitions} - {
             NO_NODE
         }
@@ -251,16 +252,17 @@ class MirrorLink:
     def _pump(self, now: Now) -> None:
         """Append a turn's share of what has been fetched, and fetch more. Whatever must wait is tried again later."""
         node = self.node
-        for handover in self._handovers.values():
+        for partition, handover in list(self._handovers.items()):
             if handover.is_due:
-                handover.step(now)
+                node.supervisor.call("mirrors", partition, handover.step, now)
         share = BATCHES_A_TURN
         for copier in list(self._busy):
             if share <= 0:
                 break
             del self._busy[copier]
             if self.copiers.get(copier.partition) is copier:
-                share = copier.step(share, now)
+                share_left = node.supervisor.call("mirrors", copier.partition, copier.step, share, now)
+                share = share if share_left is None else share_left
                 if copier.has_work:
                     self._busy[copier] = None
         retry_at = now.mono + BACKOFF_NS

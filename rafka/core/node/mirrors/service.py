@@ -58,6 +58,15 @@ class MirrorService:
         if partition.log.config.is_mirrored:
             self.node.out.alarms.set(self._follow, MonoNs(0))
 
+    def abandon_partition(self, partition: Partition, _now: Now) -> None:
+        """Drop a partition's copier or handover after a failure (`supervisor.py`), as a change of leader does."""
+        for link in self.links.values():
+            link.leave(partition)
+
+    def retry_partition(self, _partition: Partition, now: Now) -> None:
+        """Give the partition a new copier or handover."""
+        self._follow(now)
+
     def _follow(self, now: Now) -> None:
         """Create, update and end links to match the mirrors in the metadata image."""
         node = self.node

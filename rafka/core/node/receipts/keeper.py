@@ -36,7 +36,7 @@ from rafka.core.receipts.tree import HashTree, TreeEntry
 from rafka.core.record.batch import Batch
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.partition import Partition
-from rafka.core.script import Script, T, run, until
+from rafka.core.script import Script, StartedScript, T, run, until
 from rafka.core.shape import field, mutable, value
 from rafka.core.time_units import SECOND
 from rafka.core.types import Now
@@ -99,6 +99,9 @@ class TreeKeeper:
     """Whether a client has lately asked for a document."""
     trouble: str = ""
     """The last failure, until a script of its kind succeeds."""
+    is_abandoned: bool = False
+    _writing: StartedScript[RafkaError | None] | None = None
+    """The script that is changing the tree's files."""
     _incidents: list[TreeIncident] = field(factory=list)
     _saved_incidents: list[TreeIncident] = field(factory=list)
     _is_loaded: bool = False
@@ -164,6 +167,14 @@ class TreeKeeper:
         if start is not None or not self.log.config.receipts:
             self.proposal = None
 
+    def abandon(self) -> None:
+        """Stop for good, as a crash would: a new keeper may load the tree's files, and nothing else may change them."""
+        self.is_abandoned = True
+        self.tree = None
+        if self._writing is not None:
+            self._writing.cancel()
+        self.log.move_hold(RECEIPTS_HOLD, keep_from=0, compact_to=0)
+
     def need_no_leaves(self, beyond: int = 0) -> None:
         """Let the replica join the ISR once its tree is saved up to an offset."""
         if self.log.altered_offset > beyond:
@@ -211,11 +222,11 @@ class TreeKeeper:
     def work(self, now: Now, *, may_grow: bool = True) -> None:
         """Start the scripts that are due."""
         log = self.log
-        if log.is_offline or log.is_truncating:
+        if log.is_offline or log.is_truncating or self.is_abandoned:
             return
         if not self._is_writing and now.mono >= self._write_at and (script := self._next_change(now)):
             self._is_writing = True
-            run(guarded(log, script), self.out, self._written)
+            self._writing = run(guarded(log, script), self.out, self._written)
         if log.syncing_offset < log.written_offset:
             log.flush(now)  # these batches were written under flush=os
         if not self._is_reading and now.mono >= self._read_at and (script := self._next_reading(may_grow)):
@@ -223,6 +234,7 @@ class TreeKeeper:
             run(guarded(log, script), self.out, self._read)
 
     def _written(self, result: RafkaError | None, now: Now) -> None:
+        self._writing = None
         self._is_writing, self._write_at = False, 0 if result is None else now.mono + RETRY_NS
         self._ended(result, now)
 

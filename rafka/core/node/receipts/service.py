@@ -33,6 +33,7 @@ from rafka.core.node.receipts.keeper import ReceiptCounts, TreeKeeper, guarded
 from rafka.core.node.receipts.prover import NOT_LEADER, WAIT_MS_MAX, Prover, receipts_are_off
 from rafka.core.node.receipts.publisher import FactPublisher
 from rafka.core.node.requests.partition_queries import LATEST
+from rafka.core.node.supervisor import SupervisedVisit
 from rafka.core.receipts.batches import ProofRefusal
 from rafka.core.receipts.documents import VERSION, ProofDocument, ProofKind
 from rafka.core.receipts.incidents import IncidentKind, TreeIncident
@@ -96,8 +97,11 @@ class ReceiptService:
         self._elected: dict[Partition, TreeIncident] = {}
         """The incidents of unclean elections that have yet to be handed to their trees."""
         self._rest_at = 0
-        self._sweep: Sweep[Partition] = Sweep(node.out.alarms, self._visit, self._end_round)
+        visit = SupervisedVisit(node.supervisor, "receipts", self._visit)
+        self._sweep: Sweep[Partition] = Sweep(node.out.alarms, visit, self._end_round)
         self._is_resting = False
+        self._is_abandoned = False
+        """Whether this instance has failed. It then keeps no trees, and only lets its held requests time out."""
         self._is_busy = False
         """Whether the current round has met a tree that is behind its log."""
 
@@ -127,6 +131,25 @@ class ReceiptService:
                 log = partition.log
                 self._elected[partition] = TreeIncident(IncidentKind.MAY_BE_BROKEN, log.log_end_offset)
                 self._node.out.note("error", MAY_BE_BROKEN, log=log.directory, from_offset=log.log_end_offset)
+
+    # ---- failures (`supervisor.py`) ------------------------------------------------------------------
+
+    def abandon_partition(self, partition: Partition, _now: Now) -> None:
+        """Drop a replica's tree from memory. The log keeps all its records until the tree is loaded again."""
+        self._waiting.pop(partition, None)
+        tree = self.trees.pop(partition, None)
+        if tree is not None:
+            tree.keeper.abandon()
+
+    def retry_partition(self, _partition: Partition, now: Now) -> None:
+        """Begin a round, which loads the tree from its files."""
+        self._node.out.alarms.set(self._round, now.mono)
+
+    def abandon_all(self, now: Now) -> None:
+        """Drop all trees."""
+        self._is_abandoned = True
+        for partition in list(self.trees):
+            self.abandon_partition(partition, now)
 
     # ---- requests ------------------------------------------------------------------------------------
 
@@ -264,10 +287,11 @@ class ReceiptService:
     # ---- the trees -----------------------------------------------------------------------------------
 
     def _tree_of(self, partition: Partition) -> ReplicaTree | None:
-        """Return a replica's tree, with the start that the image has; None while its log is being opened."""
+        """Return a replica's tree, with the image's start; None while its log opens or its work is paused."""
         node, tree = self._node, self.trees.get(partition)
         if tree is None:
-            if node.is_opening(partition):
+            is_stopped = self._is_abandoned or node.supervisor.is_paused("receipts", partition)
+            if is_stopped or node.is_opening(partition):
                 return None
             keeper = TreeKeeper(node.out, partition, node.codecs, self.counts, self._changed)
             prover = Prover(keeper, self._publisher, node.control.controller.cluster_id, self._reply)
@@ -287,7 +311,7 @@ class ReceiptService:
             for partition, incident in self._elected.items()
             if node.partitions.of_log(partition.log)
         }
-        if node.is_stopping or node.image.node_id not in node.image.brokers:
+        if node.is_stopping or self._is_abandoned or node.image.node_id not in node.image.brokers:
             return
         replicas = (
             partition for name in self._topics for partition in (node.partitions.by_name(name) or {}).values()
@@ -310,11 +334,11 @@ class ReceiptService:
                 keeper.rest()
             self._work(tree, now, may_grow=True)
             if keeper.is_cleared and not partition.log.config.receipts:
-                del self.trees[partition]
+                self.trees.pop(partition, None)
         return TREE_NS
 
     def _end_round(self, now: Now) -> None:
-        if self._node.is_stopping:
+        if self._node.is_stopping or self._is_abandoned:
             return
         if self._topics:
             self._publisher.work((tree.keeper for tree in self.trees.values()), now)
@@ -329,6 +353,9 @@ class ReceiptService:
             self._work(tree, now, may_grow=False)
 
     def _work(self, tree: ReplicaTree, now: Now, *, may_grow: bool) -> None:
+        self._node.supervisor.call("receipts", tree.keeper.partition, self._advance, tree, may_grow, now)
+
+    def _advance(self, tree: ReplicaTree, may_grow: bool, now: Now) -> None:
         tree.prover.work(now)
         tree.keeper.work(now, may_grow=may_grow or tree.prover.is_waiting)
         tree.copier.work(now)
@@ -336,6 +363,8 @@ class ReceiptService:
             self._watch(tree, now)
 
     def _watch(self, tree: ReplicaTree, now: Now) -> None:
+        if tree.keeper.is_abandoned:
+            return
         self._waiting[tree.keeper.partition] = tree
         if self._poll not in self._node.out.alarms:
             self._node.out.alarms.set(self._poll, MonoNs(now.mono + WAITING_NS))

@@ -37,7 +37,12 @@ def read_remote(
         return data
     room = min(wanted.partition_max_bytes, limit - taken.size_bytes)
     window = taken.window = taken.window or ReadWindow()
-    chunk = log.remote.reader.peek(offset, window, taken.at)
+    try:
+        chunk = log.remote.reader.peek(offset, window, taken.at)
+    except Exception as error:
+        if not log.out.contains(error):
+            raise
+        chunk = ErrorCode.KAFKA_STORAGE_ERROR
     if isinstance(chunk, ErrorCode):
         return refused_partition(wanted.partition, chunk)
     if chunk is not None:

@@ -33,6 +33,7 @@ from rafka.core.node.share.responses import (
     share_acknowledge_response,
     share_fetch_response,
 )
+from rafka.core.node.share.unsent import UnsentRecords
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.share.acknowledgements import AnyAcknowledgementBatch, acknowledged_ranges
@@ -100,6 +101,7 @@ class ShareFetchHandler:
         self._purgatory = node.purgatory
         self._bytes_max = node.settings.fetch_max_bytes
         self._loaded = LoadedReplies(context.out)
+        self._unsent = UnsentRecords(context.out, self.manager.moved)
         self._woken: dict[Ticket, None] = {}
         self._latest: dict[ShareSession, DelayedShareRequest] = {}
         """Each session's last request, while it is unanswered."""
@@ -135,7 +137,16 @@ class ShareFetchHandler:
 
     def on_leadership(self, partition: Partition) -> None:
         """Drop the share partitions of a partition that is led elsewhere now."""
+        self._unsent.forget(partition)
         self.manager.moved(partition)
+
+    def on_send_failed(self, conn: ConnId) -> None:
+        """Have the records verified that a connection's sessions may have been given."""
+        for session in self.manager.sessions.of_connection(conn):
+            for key in session.partitions:
+                leader = self.manager.find(session.group_id, key)
+                if isinstance(leader, SharePartitionLeader) and leader.share is not None:
+                    self._unsent.add(leader.partition, leader.share.start_offset, leader.share.end_offset)
 
     def on_disconnected(self, conn: ConnId, now: Now) -> None:
         """End the sessions of a connection."""
@@ -310,7 +321,7 @@ class ShareFetchHandler:
                 continue
             assert isinstance(leader, SharePartitionLeader)
             delayed.sources[key] = leader
-            if size:
+            if size and not self._unsent.holds_back(leader.partition, now):
                 sizes[key] = size
         return sizes
 

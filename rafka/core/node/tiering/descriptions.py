@@ -5,7 +5,11 @@ store.
 from typing import TYPE_CHECKING, Final, cast
 
 from rafka.core.api.describe_storage_request import DescribeStorageRequest
-from rafka.core.api.describe_storage_response import DescribedStorageTopic, DescribeStorageResponse
+from rafka.core.api.describe_storage_response import (
+    DescribedServiceFailure,
+    DescribedStorageTopic,
+    DescribeStorageResponse,
+)
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.remote.tiering import COMMIT_INTERVAL, TAIL_INTERVAL
@@ -13,6 +17,7 @@ from rafka.core.effects import Reply
 from rafka.core.events import Requested
 from rafka.core.metadata.topics.fork_origins import fork_origin
 from rafka.core.node.context import NodeContext
+from rafka.core.node.supervisor import ServiceSupervisor
 from rafka.core.replication.partition import Partition
 from rafka.core.sweep import Sweep
 from rafka.core.types import MonoNs, Now, Uuid
@@ -26,6 +31,8 @@ PARTITION_NS: Final = 3_000
 """With the next two, the estimated CPU time of a visit, by which the pass is spread over several turns."""
 SEGMENT_NS: Final = 100
 ARCHIVER_NS: Final = 25_000
+FAILURES_MAX: Final = 100
+"""The most failures of services in one response."""
 
 
 class StorageDescriber:
@@ -90,7 +97,7 @@ class StorageDescriber:
             return f"it can neither read nor upload the objects of tiered topics: restart it with {STORE_URL}"
         return "" if self._tiering is None else self._tiering.collector.problem
 
-    def _answer(self, _now: Now) -> None:
+    def _answer(self, now: Now) -> None:
         out, tiering = self._node.out, self._tiering
         shard = None if tiering is None else tiering.collector.shard
         for event in self._served:
@@ -100,6 +107,7 @@ class StorageDescriber:
                 bundle_puts=0 if self._diskless is None else self._diskless.writer.puts,
                 commit_interval_ms=self._node.settings.number(COMMIT_INTERVAL),
                 upload_interval_ms=self._node.settings.number(TAIL_INTERVAL),
+                failed_services=_failed_services(self._node.supervisor, now),
                 topics=[
                     topic
                     for topic in self._topics.values()
@@ -110,6 +118,22 @@ class StorageDescriber:
         self._served, self._topics = [], {}
         if self._waiting:
             out.alarms.set(self._begin, MonoNs(0))
+
+
+def _failed_services(supervisor: ServiceSupervisor, now: Now) -> list[DescribedServiceFailure]:
+    """Describe the recent failures of the node's services, beginning with the work that is still paused."""
+    failed = sorted(supervisor.failed.items(), key=lambda entry: not entry[1].is_paused)
+    return [
+        DescribedServiceFailure(
+            service=service,
+            topic="" if partition is None else partition.topic,
+            partition_index=-1 if partition is None else partition.index,
+            error=work.error,
+            failures=work.failures,
+            retry_in_ms=max(work.retry_at - now.mono, 0) // 1_000_000 if work.is_paused else -1,
+        )
+        for (service, partition), work in failed[:FAILURES_MAX]
+    ]
 
 
 def _wants_only_tiered(event: Requested) -> bool:

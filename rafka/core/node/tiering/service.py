@@ -21,6 +21,7 @@ from rafka.core.metadata.topics.extents_home import lender_of
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.context import NodeContext
 from rafka.core.node.script_pool import ScriptPool
+from rafka.core.node.supervisor import SupervisedVisit
 from rafka.core.node.tiering.archiver import Archiver, ArchiveTools
 from rafka.core.node.tiering.chunks import ChunkCache
 from rafka.core.node.tiering.client import ExtentCall, ExtentClient
@@ -59,8 +60,9 @@ class TieringService:
         self._tools = ArchiveTools(out, client, uploads, node.entropy, node.codecs, self._wake_at)
         # Loads in flight must not push each other's chunks out of the cache before their fetches have come.
         self._loads = ScriptPool(out, max(1, min(LOADS_MAX, self.cache.bytes_max // (4 * chunk_bytes))))
-        self._checks = Sweep(out.alarms, self._visit, self._schedule_check)
-        self._changes = Sweep(out.alarms, self._visit, self._changes_visited)
+        visit = SupervisedVisit(node.supervisor, "tiering", self._visit)
+        self._checks = Sweep(out.alarms, visit, self._schedule_check)
+        self._changes = Sweep(out.alarms, visit, self._changes_visited)
         self._changed: dict[Partition, None] = {}
         self._asked: dict[Partition, None] = {}
         """The followed partitions whose request for the start offset of their tiered records is in flight."""
@@ -107,6 +109,19 @@ class TieringService:
         if partition.log.config.tiering is not None:
             self._changed[partition] = None
             self._node.out.alarms.set(self._changes_visited, MonoNs(0))
+
+    # ---- failures (`supervisor.py`) ------------------------------------------------------------------
+
+    def abandon_partition(self, partition: Partition, now: Now) -> None:
+        """Close a partition's archiver. The log then keeps all its files, and serves nothing from the store."""
+        archiver = self.archivers.pop(partition, None)
+        if archiver is not None:
+            archiver.close(now)
+        self._tools.client.send()  # the failure may have interrupted the client before it sent the next request
+
+    def retry_partition(self, partition: Partition, _now: Now) -> None:
+        """Schedule a visit, which creates a new archiver."""
+        self.on_leadership(partition)
 
     # ---- checks --------------------------------------------------------------------------------------
 

@@ -13,6 +13,7 @@ from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.remote.tiering import BUNDLE_BYTES, COMMIT_INTERVAL, TAIL_BYTES, TAIL_INTERVAL
 from rafka.core.machine import bind
 from rafka.core.node.context import NodeContext
+from rafka.core.node.supervisor import SupervisedVisit
 from rafka.core.node.tiering.client import ExtentClient
 from rafka.core.node.tiering.diskless.replay import BundleReader, TailReplay
 from rafka.core.node.tiering.diskless.writer import BundleWriter
@@ -43,6 +44,7 @@ class DisklessService:
             settings.number(BUNDLE_BYTES),
             self._stored,
             self._refused,
+            node.supervisor,
         )
         self._reader = BundleReader(node, self._read_next)
         self.replays: dict[Partition, TailReplay] = {}
@@ -52,8 +54,12 @@ class DisklessService:
         self._tail_bytes: dict[Partition, int] = {}
         """For each partition that this broker leads: the bytes put into bundles since it last asked for an extent."""
         self._changed: dict[Partition, None] = {}
-        self._changes = Sweep(out.alarms, self._visit, self._changes_visited)
-        self._uploads = Sweep(out.alarms, self._upload, self._schedule_uploads)
+        self._changes = Sweep(
+            out.alarms, SupervisedVisit(node.supervisor, "diskless", self._visit), self._changes_visited
+        )
+        self._uploads = Sweep(
+            out.alarms, SupervisedVisit(node.supervisor, "diskless", self._upload), self._schedule_uploads
+        )
         self._is_serving = False
 
     def wait_ns(self, now: Now) -> int:
@@ -109,6 +115,36 @@ class DisklessService:
             self.on_leadership(partition)
         elif stored.end_offset < log.durable_offset:
             self.writer.add(partition, self._node.router.stages.now)
+
+    # ---- failures (`supervisor.py`) ------------------------------------------------------------------
+
+    def abandon_partition(self, partition: Partition, now: Now) -> None:
+        """Stop leading or rebuilding a partition. Its waiting appends fail, and their outcome is unknown."""
+        if partition in self.replays:
+            self.replays.pop(partition).close()
+        partition.stored = None
+        self._tail_bytes.pop(partition, None)
+        self._takeovers.give_up(partition)
+        self._client.send()
+        # The failure may have come from a hook, in the middle of a change of roles.
+        self._node.out.alarms.set(bind(partition.policy.takeover_changed, partition.log), now.mono)
+        self._node.out.alarms.set(
+            self._changes_visited, MonoNs(0)
+        )  # other replays may have waited for this one
+
+    def retry_partition(self, partition: Partition, _now: Now) -> None:
+        """Rebuild the partition's log from the store."""
+        self.on_leadership(partition)
+
+    def abandon_all(self, now: Now) -> None:
+        """Stop leading all diskless partitions, because no bundles are written any more."""
+        for partition in self._node.partitions:
+            if partition.log.config.is_diskless:
+                self.abandon_partition(partition, now)
+
+    def use(self, tiering: TieringService) -> None:
+        """Work with a new instance of the tiering service."""
+        self._tiering = tiering
 
     # ---- taking over ---------------------------------------------------------------------------------
 
@@ -203,7 +239,7 @@ class DisklessService:
         self._uploads.begin(self._tail_bytes, now)
 
     def _upload_now(self, partition: Partition, now: Now) -> None:
-        self._upload(partition, now)
+        self._node.supervisor.call("diskless", partition, self._upload, partition, now)
 
     def _upload(self, partition: Partition, now: Now) -> int:
         archiver = self._tiering.archivers.get(partition)

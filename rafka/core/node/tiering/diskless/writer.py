@@ -21,6 +21,7 @@ from rafka.core.events import Failed
 from rafka.core.log.log import ON_LOOP_BYTES
 from rafka.core.machine import Entropy, Outbox, bind
 from rafka.core.node.script_pool import ScriptPool
+from rafka.core.node.supervisor import ServiceSupervisor
 from rafka.core.node.tiering.client import ExtentCall, ExtentClient
 from rafka.core.record.crc32c import crc32c_from
 from rafka.core.replication.leader import FOREVER, StoreCommits
@@ -66,6 +67,8 @@ class BundleWriter:
     """Called with a partition and the size of its committed piece."""
     on_refused: Callable[[BundlePiece], None]
     """Called with a piece after which the partition's local log no longer matches the store."""
+    supervisor: ServiceSupervisor | None = None
+    """Limits a failure in the read of a piece to its partition."""
     puts: int = 0
     """The number of objects that it has tried to put."""
     _home: bytes = b""
@@ -121,8 +124,13 @@ class BundleWriter:
         identity = BundleId(self._home, self._generation, self._nonce)
         bundle = _Bundle(identity, len(taken))
         ScriptPool(self.out, READS_MAX).add_each(
-            (self._read(bundle, due_partition) for due_partition in taken), bind(self._was_read, bundle)
+            (self._supervised_read(bundle, due_partition) for due_partition in taken),
+            bind(self._was_read, bundle),
         )
+
+    def _supervised_read(self, bundle: _Bundle, partition: Partition) -> Script[None]:
+        read = self._read(bundle, partition)
+        return read if self.supervisor is None else self.supervisor.script("diskless", partition, read)
 
     def _read(self, bundle: _Bundle, partition: Partition) -> Script[None]:
         """Add a partition's piece to a bundle. A partition whose batches do not all fit stays due."""
