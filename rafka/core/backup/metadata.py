@@ -25,6 +25,7 @@ from rafka.core.metadata.records import decode, encode
 from rafka.core.metadata.snapshot import records_of_image
 from rafka.core.metadata.topics.histories import earlier_ids, history_record
 from rafka.core.metadata.topics.names import AUDIT_TOPIC, INTERNAL_TOPICS, REMOTE_EXTENTS, TRANSACTION_STATE
+from rafka.core.metadata.topics.tiering_ends import TIERING_END
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_record import PartitionRecord
 from rafka.core.stored.producer_ids_record import ProducerIdsRecord
@@ -37,7 +38,7 @@ NOT_COPIED: Final = (TRANSACTION_STATE, REMOTE_EXTENTS)
 """Topics that are not backed up: a point has no undecided transaction, and has its own copies of tiered records."""
 DISKLESS_REPLICAS: Final = 3
 RETENTION: Final = "retention.ms"
-_TIES: Final = ("rafka.mirror.", "rafka.fork.", ERASURE + STORED)
+_TIES: Final = ("rafka.mirror.", "rafka.fork.", TIERING_END, ERASURE + STORED)
 """The name prefixes of the settings that tie a topic to another topic, or to its objects in the store."""
 
 

@@ -49,6 +49,7 @@ from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.extents_home import home_of
 from rafka.core.metadata.topics.fork_origins import all_forks, fork_origin
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
+from rafka.core.metadata.topics.tiering_ends import first_tiering_epoch
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
 from rafka.core.shape import field, mutable
 from rafka.core.store.bundles import PIECE_BYTES, PIECES_MAX, BundleId, pieces_in
@@ -348,7 +349,11 @@ class ExtentShard:
             return ErrorCode.UNKNOWN_TOPIC_ID
         if key in self._pending or head.is_closed:
             return BUSY
-        if request.leader_epoch < head.leader_epoch:
+        if self._is_outdated(key, head) and not self._is_awaited(key):
+            self._untidy[key] = None
+            return BUSY
+        first_epoch = self._first_epoch(key)
+        if request.leader_epoch < head.leader_epoch or 0 <= request.leader_epoch < first_epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
         if request.leader_epoch < 0:
             return ErrorCode.INVALID_REQUEST
@@ -487,6 +492,17 @@ class ExtentShard:
             and is_tiered(self.image.own_config(topic.name))
         )
 
+    def _first_epoch(self, key: ListKey) -> int:
+        topic = self.image.topic_by_id(Uuid(key[0]))
+        return 0 if topic is None else first_tiering_epoch(self.image, topic.name, key[1])
+
+    def _is_outdated(self, key: ListKey, head: ListHead) -> bool:
+        """Return whether tiering has been switched off since a list was last opened, even if it is on again.
+
+        A list that a restore has written was never opened, and its leader epoch means nothing.
+        """
+        return head.metadata_offset >= 0 and 0 <= head.leader_epoch < self._first_epoch(key)
+
     def _is_diskless(self, key: ListKey) -> bool:
         topic = self.image.topic_by_id(Uuid(key[0]))
         return topic is not None and is_diskless(self.image.own_config(topic.name))
@@ -556,6 +572,7 @@ class ExtentShard:
         """
         head = extent_list.head
         has_ended = self.image.offset >= head.metadata_offset and not self._is_tiered(key)
+        has_ended = has_ended or self._is_outdated(key, head)
         if not head.is_closed and has_ended and not self._is_awaited(key):
             return self._written(key, head._replace(version=self._next_version(), is_closed=True), [])
         expired = [extent_list.extents.at(index) for index in range(min(extent_list.expired, REMOVALS_MAX))]

@@ -59,6 +59,7 @@ from rafka.core.metadata.tenants.limits import reserve_group_settings
 from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
 from rafka.core.metadata.topics.audit_topic import refusal_of_configs
 from rafka.core.metadata.topics.names import wrong_with
+from rafka.core.metadata.topics.tiering_ends import tiering_end_records
 from rafka.core.stored.clear_elr_record import ClearElrRecord
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
@@ -216,6 +217,7 @@ def _altered(
     records = config_changes(resource_type, key, _own(resource, context), after)
     if resource_type == TOPIC:
         records += forgotten_starts(name, after, context.image)
+        records += tiering_end_records(name, after, context.image)
     # Opaque settings are deleted only by name: a legacy AlterConfigs client has never seen them.
     records += (
         ConfigRecord(resource_type=resource_type, resource_name=key, name=step.name, value=None)

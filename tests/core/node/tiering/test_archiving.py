@@ -6,6 +6,7 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicC
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.extents import shard
+from rafka.core.coordinator.extents.shard import ExtentShard
 from rafka.core.effects import PutObject
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
@@ -180,6 +181,19 @@ def test_a_topic_that_has_lost_its_first_records_can_be_tiered():
         LOCAL_START,
         VALUES[5:],
     )
+
+
+@pytest.mark.pure
+def test_the_old_list_ends_although_the_shard_has_missed_the_time_without_tiering(monkeypatch):
+    world = Tiered().fill()
+    with monkeypatch.context() as unavailable:
+        unavailable.setattr(ExtentShard, "_tidied", lambda *_: [])
+        assert world.alter(remote_storage_enable="false", remote_log_delete_on_disable="true") is None
+        assert world.delete_before(10) == 10
+    assert world.alter(remote_storage_enable="true") is None
+    world.wait(10 * CHECK_MS)
+    assert (world.listed(EARLIEST), world.read(10)) == (10, VALUES[10:])
+    assert world.fetch(0).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
 def test_switching_off_needs_consent_and_deletes_the_objects():

@@ -1,0 +1,43 @@
+"""Remembers that a topic's tiering was switched off, also after it has been switched on again.
+
+The coordinator of `__remote_extents` removes the lists of a topic that is no longer tiered. But it may be unavailable
+for the whole time in which tiering is off. The old list would then be served again, with records that have been
+deleted since. So the controller begins a new leader epoch when tiering ends, and stores that epoch in a ConfigRecord
+whose name is no known setting, which every version preserves. A list that was last opened in an earlier epoch has
+ended.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from rafka.core.config.remote.tiering import is_tiered
+from rafka.core.message import Message
+from rafka.core.metadata.image import TOPIC, Image
+from rafka.core.metadata.mirrors.records import with_epoch
+from rafka.core.metadata.opaque_records import config_key
+from rafka.core.stored.config_record import ConfigRecord
+
+TIERING_END: Final = "rafka.tiering.ended"
+"""The record's name. Its value is the new leader epoch and the number of partitions, separated by a comma."""
+
+
+def tiering_end_records(name: str, overrides: Mapping[str, str], image: Image) -> list[Message]:
+    """Return the records that mark the end of a topic's tiering, if its new overrides switch tiering off."""
+    if is_tiered(overrides) or not is_tiered(image.own_config(name)):
+        return []
+    topic = image.topics[name]
+    epoch = 1 + max([partition.leader_epoch for partition in topic.partitions], default=0)
+    text = f"{epoch},{len(topic.partitions)}"
+    return [
+        ConfigRecord(resource_type=TOPIC, resource_name=name, name=TIERING_END, value=text),
+        *(with_epoch(topic, partition, epoch) for partition in topic.partitions),
+    ]
+
+
+def first_tiering_epoch(image: Image, name: str, index: int) -> int:
+    """Return the lowest leader epoch that belongs to a partition's present time as a tiered one."""
+    record = image.carried.get(config_key(TOPIC, name, TIERING_END))
+    text = record.value if isinstance(record, ConfigRecord) else None
+    epoch, _, partitions = (text or "").partition(",")
+    # A partition that was added later has counted its epochs from 0.
+    return int(epoch) if epoch.isdecimal() and partitions.isdecimal() and index < int(partitions) else 0
