@@ -30,7 +30,7 @@ Identity: TypeAlias = bytes | str | int | None
 """A topic id in the form in which a consumer stores it. A false value, such as 0 or "", stands for an unknown id."""
 
 
-class TopicHistory(NamedTuple):
+class TopicAncestry(NamedTuple):
     """A topic's id, and the ids of the topics in other clusters whose records it continues."""
 
     topic_id: bytes
@@ -93,10 +93,10 @@ class Resumption(NamedTuple):
     """Whether the position was taken from another cluster's copy of the topic."""
 
 
-class PartitionFacts(NamedTuple):
+class ResumptionFacts(NamedTuple):
     """What a cluster says about the partition into which a position points."""
 
-    history: TopicHistory
+    history: TopicAncestry
     leader_epoch: int
     """The epoch of the current leader; -1 if the cluster does not tell."""
     epoch_end: Position | None = None
@@ -106,7 +106,7 @@ class PartitionFacts(NamedTuple):
 
 
 def resume_from(
-    stored: StoredPosition, facts: PartitionFacts, shorten: Callable[[bytes], Identity]
+    stored: StoredPosition, facts: ResumptionFacts, shorten: Callable[[bytes], Identity]
 ) -> Resumption:
     """Decide where a consumer goes on. `shorten` turns a topic id into the form that the position has.
 
@@ -151,10 +151,10 @@ def behind_message(partition: TopicPartition, stored: StoredPosition) -> str:
     )
 
 
-def histories_in(response: MetadataResponse) -> dict[str, TopicHistory]:
+def histories_in(response: MetadataResponse) -> dict[str, TopicAncestry]:
     """Return the history of each existing topic in the response to a request with `with_history`."""
     return {
-        topic.name: TopicHistory(
+        topic.name: TopicAncestry(
             bytes(topic.topic_id), tuple(map(bytes, topic.earlier_ids)), topic.is_mirrored
         )
         for topic in response.topics
@@ -162,7 +162,7 @@ def histories_in(response: MetadataResponse) -> dict[str, TopicHistory]:
     }
 
 
-def look_up_histories(topology: Topology, names: Iterable[str]) -> Steps[dict[str, TopicHistory]]:
+def look_up_histories(topology: Topology, names: Iterable[str]) -> Steps[dict[str, TopicAncestry]]:
     """Return the histories of those topics that exist and may be described, and update the topology."""
     request = metadata_request(names)
     request.with_history = True
@@ -174,13 +174,13 @@ def look_up_histories(topology: Topology, names: Iterable[str]) -> Steps[dict[st
 
 def look_up_resumptions(
     topology: Topology,
-    histories: Mapping[str, TopicHistory],
+    histories: Mapping[str, TopicAncestry],
     positions: Mapping[TopicPartition, StoredPosition],
     shorten: Callable[[bytes], Identity],
 ) -> Steps[dict[TopicPartition, Resumption]]:
     """Make one attempt to find where each position goes on. The topology must know the topics. Raises ClientError."""
     facts = {
-        partition: PartitionFacts(histories[partition.topic], topology.epoch(*partition))
+        partition: ResumptionFacts(histories[partition.topic], topology.epoch(*partition))
         for partition in positions
     }
     queries = [

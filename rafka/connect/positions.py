@@ -16,10 +16,10 @@ from zlib import crc32
 from rafka.client.offsets import TopicPartition
 from rafka.client.positions import (
     Continuity,
-    PartitionFacts,
     Resumption,
+    ResumptionFacts,
     StoredPosition,
-    TopicHistory,
+    TopicAncestry,
     behind_message,
     loss_message,
     resume_from,
@@ -123,7 +123,7 @@ class OffsetLedger:
     """Checks a sink's stored offsets against the topics that the worker reads, and computes new ones."""
 
     def __init__(self) -> None:
-        self._histories: dict[str, TopicHistory] = {}
+        self._histories: dict[str, TopicAncestry] = {}
         self._superseded: dict[TopicPartition, StoredPosition] = {}
         """The stored positions that may be overwritten although the worker does not go on from them as they are.
 
@@ -134,7 +134,7 @@ class OffsetLedger:
 
     def identify(self, topic: str, topic_id: bytes, earlier_ids: tuple[bytes, ...] = ()) -> None:
         """For the worker: note a topic's id, which is all zeros on a cluster that has none, and its earlier ids."""
-        self._histories[topic] = TopicHistory(topic_id, earlier_ids)
+        self._histories[topic] = TopicAncestry(topic_id, earlier_ids)
 
     def tag_of(self, topic: str) -> int:
         """Return the `topic_tag` of a topic as the worker reads it now."""
@@ -142,7 +142,7 @@ class OffsetLedger:
 
     def is_same_history(self, topic: str, stored: SinkOffset) -> bool:
         """Return whether an offset was taken from a topic as the worker reads it now, or from a copy of it."""
-        facts = PartitionFacts(self._history_of(topic), leader_epoch=-1)
+        facts = ResumptionFacts(self._history_of(topic), leader_epoch=-1)
         return resume_from(stored.position, facts, topic_tag).continuity is not Continuity.REPLACED
 
     def resume(
@@ -150,7 +150,7 @@ class OffsetLedger:
     ) -> int | None:
         """For a worker without a cluster: return the offset at which to go on; None if the topic was replaced."""
         position = position_of(stored)
-        facts = PartitionFacts(self._history_of(place.topic), leader_epoch=-1)
+        facts = ResumptionFacts(self._history_of(place.topic), leader_epoch=-1)
         resumption = resume_from(position, facts, topic_tag)
         self.accept(place, position, resumption, report_gap)
         return None if resumption.position is None else resumption.position.offset
@@ -193,5 +193,5 @@ class OffsetLedger:
         history_tag = topic_tag(self._history_of(place.topic).history_id)
         return SinkOffset(covered.stop, tag).at_epoch(history_tag, leader_epoch)
 
-    def _history_of(self, topic: str) -> TopicHistory:
-        return self._histories.get(topic, TopicHistory(b""))
+    def _history_of(self, topic: str) -> TopicAncestry:
+        return self._histories.get(topic, TopicAncestry(b""))

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rafka.client.offsets import Position
-from rafka.client.positions import Continuity, PartitionFacts, StoredPosition, TopicHistory, resume_from
+from rafka.client.positions import Continuity, ResumptionFacts, StoredPosition, TopicAncestry, resume_from
 from rafka.core.log.epochs import Epochs
 
 ORIGINAL, COPY, SIBLING, OTHER = (bytes([number]) * 16 for number in range(1, 5))
@@ -23,10 +23,10 @@ def facts_of(log, leader_epoch, asked_epoch, history, mirrored_end=None):
     for offset, epoch in enumerate([*log, leader_epoch]):
         epochs.begin(epoch, offset)
     epoch, end = epochs.end(asked_epoch, len(log))
-    return PartitionFacts(history, leader_epoch, None if end < 0 else Position(end, epoch), mirrored_end)
+    return ResumptionFacts(history, leader_epoch, None if end < 0 else Position(end, epoch), mirrored_end)
 
 
-@given(RUNS, RUNS, st.sampled_from([TopicHistory(ORIGINAL), TopicHistory(COPY, (ORIGINAL,))]), st.data())
+@given(RUNS, RUNS, st.sampled_from([TopicAncestry(ORIGINAL), TopicAncestry(COPY, (ORIGINAL,))]), st.data())
 def test_after_any_cut_each_surviving_record_is_processed_once_and_the_rest_is_reported(
     before, after, history, data
 ):
@@ -56,30 +56,30 @@ def test_a_mirror_that_lags_is_waited_for_and_never_taken_for_a_cut(runs, data):
     log = appended(runs, 0)
     processed, copied = data.draw(st.integers(1, len(log))), data.draw(st.integers(0, len(log)))
     stored = StoredPosition(processed, ORIGINAL, ORIGINAL, log[processed - 1])
-    history = TopicHistory(COPY, (ORIGINAL,), is_mirrored=True)
+    history = TopicAncestry(COPY, (ORIGINAL,), is_mirrored=True)
     facts = facts_of(log[:copied], 10, stored.leader_epoch, history, mirrored_end=copied)
     expected = Continuity.BEHIND if copied < processed else Continuity.INTACT
     assert resume_from(stored, facts, bytes).continuity is expected
 
 
 def continuity(stored, history, leader_epoch=3):
-    return resume_from(stored, PartitionFacts(history, leader_epoch), bytes).continuity
+    return resume_from(stored, ResumptionFacts(history, leader_epoch), bytes).continuity
 
 
 def test_only_a_topic_of_another_history_counts_as_replaced():
     at_copy = StoredPosition(5, COPY, ORIGINAL, 3)
-    assert continuity(at_copy, TopicHistory(ORIGINAL)) is Continuity.INTACT
-    assert continuity(at_copy, TopicHistory(SIBLING, (ORIGINAL,))) is Continuity.INTACT
-    assert continuity(at_copy, TopicHistory(OTHER)) is Continuity.REPLACED
-    assert continuity(at_copy, TopicHistory(SIBLING, (OTHER,))) is Continuity.REPLACED
-    assert continuity(at_copy, TopicHistory(bytes(16))) is Continuity.INTACT
+    assert continuity(at_copy, TopicAncestry(ORIGINAL)) is Continuity.INTACT
+    assert continuity(at_copy, TopicAncestry(SIBLING, (ORIGINAL,))) is Continuity.INTACT
+    assert continuity(at_copy, TopicAncestry(OTHER)) is Continuity.REPLACED
+    assert continuity(at_copy, TopicAncestry(SIBLING, (OTHER,))) is Continuity.REPLACED
+    assert continuity(at_copy, TopicAncestry(bytes(16))) is Continuity.INTACT
 
 
 def test_a_position_of_an_earlier_version_is_trusted_but_not_called_verified():
     for stored in (StoredPosition(5), StoredPosition(5, ORIGINAL)):
-        resumption = resume_from(stored, PartitionFacts(TopicHistory(COPY, (ORIGINAL,)), 3), bytes)
+        resumption = resume_from(stored, ResumptionFacts(TopicAncestry(COPY, (ORIGINAL,)), 3), bytes)
         assert resumption[:2] == (Continuity.UNVERIFIED, Position(5))
 
 
 def test_the_cluster_that_a_failover_has_left_behind_cannot_place_a_later_position():
-    assert continuity(StoredPosition(5, COPY, ORIGINAL, 1010), TopicHistory(ORIGINAL)) is Continuity.BEHIND
+    assert continuity(StoredPosition(5, COPY, ORIGINAL, 1010), TopicAncestry(ORIGINAL)) is Continuity.BEHIND

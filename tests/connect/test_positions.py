@@ -1,11 +1,15 @@
 """What sinks store beside their offsets, and what the ledger lets a worker overwrite after a cut."""
 
+from typing import get_type_hints
+
 import pytest
 
 from rafka.client.offsets import Position, TopicPartition
 from rafka.client.positions import Continuity, Resumption
-from rafka.connect import RetriableError, SinkOffset
+from rafka.connect import ConnectorContext, RetriableError, SinkBatch, SinkOffset
+from rafka.connect.connectors.sqlite.sink import SqliteSink
 from rafka.connect.positions import OffsetLedger
+from rafka.connect.settings import SettingsReader
 
 PARTITION = TopicPartition("t", 0)
 
@@ -47,3 +51,30 @@ def test_a_pair_without_history_goes_on_in_a_copy_of_its_topic():
     west, gaps = ledger_at(1000, b"west", (b"east",)), []
     assert (west.resume(PARTITION, pair, gaps.append), gaps) == (9, [])
     assert west.advanced(PARTITION, range(9, 12), pair) == (12, west.tag_of("t"))
+
+
+def check_cut(kind, settings):
+    """Write nine offsets, and then with a new instance the offsets that follow a cut. Both keep their epochs."""
+    settings = SettingsReader(takes_plain_secrets=True).read(get_type_hints(kind)["settings"], settings)
+    for leader_epoch, covered in ((3, range(9)), (1000, range(5, 7))):
+        ledger = ledger_at(leader_epoch)
+        sink = kind(settings, ConnectorContext("cut", ledger=ledger))
+        sink.open()
+        try:
+            for stored in sink.stored_offsets([PARTITION]).values():
+                cut = Resumption(Continuity.CUT, Position(5, 3), range(5, 9))
+                ledger.accept(PARTITION, stored.position, cut, lambda _: None)
+            sink.write(SinkBatch([], {PARTITION: covered}, reject=None))
+            tag = ledger.tag_of("t")
+            assert sink.stored_offsets([PARTITION])[PARTITION].position == (
+                covered.stop,
+                tag,
+                tag,
+                leader_epoch,
+            )
+        finally:
+            sink.close()
+
+
+def test_a_database_keeps_the_history_and_goes_back_to_a_cut(tmp_path):
+    check_cut(SqliteSink, {"path": str(tmp_path / "sink.db"), "table": "t"})

@@ -24,7 +24,7 @@ from rafka.client.positions import (
     Identity,
     Resumption,
     StoredPosition,
-    TopicHistory,
+    TopicAncestry,
     behind_message,
     look_up_histories,
     look_up_resumptions,
@@ -241,7 +241,7 @@ class KafkaInput:
     def __init__(self, cluster: ConnectCluster, task: ConnectTask, instance: str) -> None:
         assert task.reads is not None
         self._cluster, self._task, self._reads, self._instance = cluster, task, task.reads, instance
-        self._histories: dict[str, TopicHistory] = {}
+        self._histories: dict[str, TopicAncestry] = {}
         self._assignments = 0
         """Counts the rebalance callbacks, so that `poll` can discard records from before a rebalance."""
         self._record_bytes = CHUNK_BYTES

@@ -8,12 +8,12 @@ form. It repeats the first entry, and is ignored if that has been changed since.
 from collections.abc import Sequence
 
 from rafka.client.offsets import Position
-from rafka.client.positions import StoredPosition, TopicHistory
+from rafka.client.positions import StoredPosition, TopicAncestry
 from rafka.connect.positions import position_in, split_position
 from rafka.connect.records import SourcePositions
 
 
-def start_entries(topic: str, history: TopicHistory, starts: Sequence[Position]) -> SourcePositions:
+def start_entries(topic: str, history: TopicAncestry, starts: Sequence[Position]) -> SourcePositions:
     """Return the entries that store the start of each partition of a topic."""
     offsets = position_in(history.topic_id.hex(), [start.offset for start in starts])
     epochs = [start.leader_epoch for start in starts]

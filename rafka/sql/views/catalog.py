@@ -10,7 +10,7 @@ import attrs
 
 from rafka.client.blocking import Admin, Producer
 from rafka.client.errors import BrokerError, NotThere
-from rafka.client.positions import TopicHistory, look_up_histories
+from rafka.client.positions import TopicAncestry, look_up_histories
 from rafka.client.views import (
     VIEWS_TOPIC,
     ViewDefinition,
@@ -158,7 +158,7 @@ class ViewCatalog:
                 if (needed := max(map(count, sources))) > count(topic):
                     self._admin.create_partitions(topic, needed)
 
-    def _histories(self, topics: Collection[str]) -> dict[str, TopicHistory]:
+    def _histories(self, topics: Collection[str]) -> dict[str, TopicAncestry]:
         """Return the present and earlier ids of the topics that exist and may be seen."""
         if not topics:
             return {}

@@ -42,6 +42,7 @@ from tests.connect.bridges.servers import PASSWORD, task_of, topic
 from tests.connect.bridges.wire import amqp_table, publish_amqp, publish_mqtt, publish_nats, sized
 from tests.connect.services import MARKS, wait_until
 from tests.connect.support import committed, example, running, unique
+from tests.connect.test_positions import check_cut
 
 pytestmark = MARKS
 NUMBERS = [b"%d" % n for n in range(6)]
@@ -352,6 +353,9 @@ class TestRedis(SystemTests):
     def client(self, service):
         with redis.Redis(port=service.port, password=PASSWORD) as connected:
             yield connected
+
+    def test_the_sink_keeps_the_history_and_goes_back_to_a_cut(self, channel):
+        check_cut(RedisSink, channel.writing)
 
     def test_a_topic_that_is_made_anew_is_written_whole(self, service, client):
         def contents(settings):

@@ -6,7 +6,7 @@ import pytest
 
 from rafka.client.errors import BrokerError
 from rafka.client.network.topology import Topology
-from rafka.client.positions import TopicHistory
+from rafka.client.positions import TopicAncestry
 from rafka.core.api.metadata_response import (
     MetadataResponse,
     MetadataResponsePartition,
@@ -40,7 +40,7 @@ def test_an_input_that_is_denied_while_the_sinks_are_looked_up_is_a_retriable_er
 @pytest.mark.parametrize(("end", "offset", "ahead"), [(20, 10, [0, 6]), (13, 10, [0, 3]), (8, 8, ())])
 def test_no_channel_stays_beyond_a_cut(end, offset, ahead):
     committed = StampedOffset(10, {}, {}, InputProgress(ahead=[0, 6], at=(10, 4)))
-    position = committed.position("in", TopicHistory(b"id"))
+    position = committed.position("in", TopicAncestry(b"id"))
     assert (position.offset, position.leader_epoch) == (16, 4)
     resumed = committed.resumed(position.offset, end)
     assert (resumed.offset, resumed.progress.ahead) == (offset, ahead)

@@ -14,7 +14,7 @@ from rafka.client.errors import Unanswered
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.group.requests import offset_fetch_request, read_offsets
 from rafka.client.offsets import TopicPartition
-from rafka.client.positions import Continuity, PartitionFacts, StoredPosition, TopicHistory, resume_from
+from rafka.client.positions import Continuity, ResumptionFacts, StoredPosition, TopicAncestry, resume_from
 from rafka.client.script import Steps, call
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
 from rafka.core.errors import ErrorCode
@@ -87,7 +87,7 @@ class StampedOffset(NamedTuple):
     """The `brief_id` of each input topic of the task."""
     progress: InputProgress
 
-    def position(self, topic: str, history: TopicHistory) -> StoredPosition:
+    def position(self, topic: str, history: TopicAncestry) -> StoredPosition:
         """Return how far any channel has processed the partition of a topic."""
         topic_id, progress = self.inputs.get(topic), self.progress
         offset, leader_epoch = progress.at or (self.offset, -1)
@@ -108,11 +108,12 @@ class StampedOffset(NamedTuple):
             offset=offset, progress=self.progress._replace(ahead=ahead if any(ahead) else ())
         )
 
-    def continues(self, topic: str, stamped_id: str, history: TopicHistory) -> bool:
+    def continues(self, topic: str, stamped_id: str, history: TopicAncestry) -> bool:
         """Return whether a topic has the records of the one whose `brief_id` was stamped with this offset."""
         position = StoredPosition(0, stamped_id, (self.progress.histories or {}).get(topic))
         return (
-            resume_from(position, PartitionFacts(history, -1), brief_id).continuity is not Continuity.REPLACED
+            resume_from(position, ResumptionFacts(history, -1), brief_id).continuity
+            is not Continuity.REPLACED
         )
 
 

@@ -19,7 +19,7 @@ from rafka.client.positions import (
     Continuity,
     Resumption,
     StoredPosition,
-    TopicHistory,
+    TopicAncestry,
     behind_message,
     histories_in,
     look_up_resumptions,
@@ -53,7 +53,7 @@ class TaskOpening(NamedTuple):
     changelogs: dict[TopicPartition, PartitionExtent]
     partitions: dict[str, int]
     """The number of partitions of each topic that the task reads or writes."""
-    histories: dict[str, TopicHistory]
+    histories: dict[str, TopicAncestry]
     """The history of each input and changelog topic."""
     resumptions: dict[TopicPartition, Resumption]
     """How each input relates to the offset that was committed for it. `committed` is already moved to any cut."""
@@ -161,7 +161,7 @@ def look_up_topics(
 
 def _check_copies(
     cluster: NetworkClient,
-    histories: Mapping[str, TopicHistory],
+    histories: Mapping[str, TopicAncestry],
     partitions: Iterable[TopicPartition],
     checkpoints: Checkpoints,
 ) -> Steps[dict[TopicPartition, Resumption]]:
@@ -178,7 +178,7 @@ def _check_copies(
 
 def _learn(
     cluster: NetworkClient, names: Iterable[str], *, may_create: bool
-) -> Steps[dict[str, TopicHistory]]:
+) -> Steps[dict[str, TopicAncestry]]:
     """Fetch the metadata of topics, and return their histories. Raises BrokerError if one is missing."""
     histories = {}
     if wanted := list(dict.fromkeys(names)):

@@ -13,7 +13,7 @@ from rafka.client.errors import ClientError
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
-from rafka.client.positions import TopicHistory, loss_message
+from rafka.client.positions import TopicAncestry, loss_message
 from rafka.client.script import Steps
 from rafka.core.record.compression import Codecs
 from rafka.core.types import Now
@@ -446,7 +446,7 @@ class TaskReplica:
         }
 
 
-def _check_stamp(stamped: StampedOffset, store: StorePlan, history: TopicHistory) -> None:
+def _check_stamp(stamped: StampedOffset, store: StorePlan, history: TopicAncestry) -> None:
     """Raise if the committed offsets belong to a store with another meaning, or to a changelog that was deleted."""
     stamp = stamped.stamps[store.name]
     if not stamp.describes(store):
