@@ -6,6 +6,7 @@ from click.shell_completion import BashComplete, CompletionItem, add_completion_
 
 BREAKS = ("=", ":")
 UP_TO_LAST_BREAK = re.compile(r".*[=:]|")
+"""Matches a word up to its last `=` or `:`, or else the empty text."""
 NO_SPACE_AFTER_EQUALS = """
 _rafka_settings() {
     _rafka_completion "$@"
@@ -34,6 +35,7 @@ class BashCompletion(BashComplete):
                 words.append(word)
         before = UP_TO_LAST_BREAK.match(words[-1])
         assert before is not None, "it matches the empty text"
+        # bash replaces only the text after the last break, so the part before it is removed from each completion.
         prefix = before[0] if words[-1] != incomplete else ""
         completions = super().get_completions(words[1:-1], words[-1])
         if prefix.startswith("--"):  # click answers --option=VALUE with the value alone

@@ -75,6 +75,7 @@ def list_(*, bootstrap: str, as_json: bool) -> None:
             "highest": supported.max_version,
         }
         for supported in sorted(described.supported_features, key=lambda supported: supported.name)
+        # This feature records which Rafka release the cluster is finalized at, and `rafka upgrade` manages it.
         if supported.name != RELEASE_FEATURE
     ]
     (show_json if as_json else show_rows)(rows)

@@ -1,4 +1,9 @@
-"""`rafka lineage`, and the look-ups with which other commands name what depends on a topic."""
+"""`rafka lineage`, and the look-ups with which other commands name what depends on a topic.
+
+The lineage is a graph of the topics and of the "parts" that read and write them, such as groups, connector
+pipelines and stream applications. A pipeline or application, called a program here, registers itself with a record
+that is stored in a group of its own.
+"""
 
 import time
 from collections.abc import Collection, Iterable
@@ -113,7 +118,10 @@ def _why_not_forgotten(name: str, named: list[LineageNode]) -> str:
 def known_lineage(
     bootstrap: str, detail: LineageDetail = LineageDetail.EDGES, silent: Collection[int] = ()
 ) -> LineageGraph:
-    """Return the lineage for a command that has another job. A failure is noted in the graph, and never raised."""
+    """Return the lineage for a command that has another job. A failure is noted in the graph, and never raised.
+
+    `silent` are the brokers that are already known not to answer.
+    """
     try:
         with BrokerConnection(bootstrap, ANSWER_S) as connection:
             return _describe(connection, detail, silent)

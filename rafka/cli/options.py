@@ -134,10 +134,14 @@ def read_bootstrap(_ctx: click.Context, _param: click.Parameter, text: str) -> s
 
 
 def _remember(ctx: click.Context, param: click.Parameter, text: str | None) -> None:
+    """Store an option's value in the context, where `choose_target` finds it. click handles these options first."""
     ctx.meta[f"rafka.{param.name}"] = text
 
 
 def _chosen_bootstrap(ctx: click.Context, param: click.Parameter, text: str | None) -> str:
+    """Choose the cluster and its credentials from --bootstrap, --profile and --command-config; return its
+    addresses.
+    """
     from rafka.cli.network.target import choose_target
 
     requested = None if text is None else read_bootstrap(ctx, param, text)

@@ -97,6 +97,8 @@ def add(*, nodes: tuple[int, ...], address: str | None, bootstrap: str, as_json:
         raise click.UsageError("--address needs exactly one node")
     with BrokerConnection(bootstrap) as connection:
         status = _status(connection)
+        # A voter that is also a running observer has a new directory, and `add_voter` reports that. If all nodes
+        # are voters already, it reports that too.
         to_add = [node for node in nodes if status.voter(node) is None or _running_observer(status, node)]
         for node in to_add or nodes:
             add_voter(connection, node, address)

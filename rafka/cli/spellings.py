@@ -186,6 +186,7 @@ OFFSETS = {
     r"e@(.+)": r"use --until \1",
     ":end": "use --to-end",
 }
+"""Hints for the values that kcat, rpk and Kafka's consumer take as an offset, by regular expression."""
 
 
 def command_hint(name: str, known: Sequence[str], words: Sequence[str]) -> str:

@@ -71,7 +71,11 @@ def unregister_node(wire: BrokerConnection, node: int) -> bool:
 
 
 def _controller_refusal(connection: BrokerConnection, node: int, *, may_run: bool) -> str | None:
-    """Return why a node cannot be unregistered as a controller, or None if it can."""
+    """Return why a node cannot be unregistered as a controller, or None if it can.
+
+    With `may_run`, it is not yet known that the node has stopped, so wait until it no longer fetches the metadata
+    log.
+    """
     timer = RetryTimer(at_most(FENCING_S))
     while (quorum := run(connection, lambda _: describe_quorum())).voter(node) is None:
         if not may_run or (observer := quorum.observer(node)) is None or observer.is_silent:

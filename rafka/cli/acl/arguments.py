@@ -32,6 +32,7 @@ def word_of(code: AclOperation | ResourceType) -> str:
 
 
 def _folded(word: str) -> str:
+    """Normalize a word, so that `alter-configs`, `ALTER_CONFIGS` and `AlterConfigs` compare equal."""
     return word.lower().replace("-", "").replace("_", "")
 
 
@@ -40,7 +41,9 @@ _ACTIONS: Final = _ROLES | {
     word_of(operation): operation for operation in AclOperation if operation >= AclOperation.ALL
 }
 _KINDS: Final = {_folded(resource_type.name): resource_type for resource_type in OPERATIONS}
+"""The resource types by their normalized names."""
 _SUBJECTS: Final = subject_resource(SCHEMAS_TOPIC, "")
+"""The prefix of the topic resource name under which the ACLs of every subject are stored."""
 _SUBJECT_OPERATIONS: Final = (
     AclOperation.READ,
     AclOperation.WRITE,
@@ -159,7 +162,7 @@ def check_effective(acl: Acl, *, is_prefix: bool = False) -> None:
 
 
 def resource_text(acl: Acl) -> str:
-    """Return the word that `resource_of` reads."""
+    """Return the resource of an ACL in the form that `resource_of` reads, such as `topic:orders`."""
     if registry_of(acl) == SCHEMAS_TOPIC:
         return f"subject:{acl.name.removeprefix(_SUBJECTS) or WILDCARD}"
     return (

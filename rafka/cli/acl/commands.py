@@ -1,4 +1,8 @@
-"""`rafka acl`: add, list, remove, explain and learn ACLs."""
+"""`rafka acl`: add, list, remove and explain ACLs, and derive ("learn") them from the audit log.
+
+A tenant is an isolated namespace within a cluster. Each command works in an `AclScope`, which covers the ACLs of
+either the whole cluster or one tenant.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypeVar
@@ -56,6 +60,7 @@ _for_users = click.option(
 
 
 def _with_action(*, required: bool) -> Callable[[F], F]:
+    """Give a command ACTION, RESOURCE, --group and --transactional-id, which it passes on to `acls_of`."""
     parameters = (
         click.argument("action", required=required),
         click.argument(
@@ -215,17 +220,19 @@ def remove(  # noqa: PLR0913 – the command's options
         raise click.UsageError("give either ACTION and RESOURCE, or --all")
     if everything:
         refuse_idle(click.get_current_context(), ("groups", "ids", "prefix", "hosts", "deny"), "an ACTION")
-    typed = {principal_in(user): user for user in users}
+    spelling_by_principal = {principal_in(user): user for user in users}
     matched = []
     absent = []
     named = {
         principal: [] if everything else _scoped(acls_of(user, **words), hosts, prefix=prefix, deny=deny)
-        for principal, user in typed.items()
+        for principal, user in spelling_by_principal.items()
     }
-    with acl_scopes(bootstrap, tenant, typed) as scopes:
+    with acl_scopes(bootstrap, tenant, spelling_by_principal) as scopes:
         for principal, scope in scopes.items():
             filters = [AclFilter(*entry) for entry in named[principal]] or [AclFilter(principal)]
-            if (user := typed[principal]) != principal and ":" in user:  # it may be stored without a type
+            if (
+                user := spelling_by_principal[principal]
+            ) != principal and ":" in user:  # it may be stored without a type
                 filters += [acl_filter._replace(principal=user) for acl_filter in filters]
             matches = scope.describe(filters) if dry_run else scope.delete(filters)
             missing = set(named[principal]) - {entry._replace(principal=principal) for entry in matches}
@@ -340,6 +347,7 @@ def learn(
 
 
 def _scoped(acls: list[Acl], hosts: Sequence[str], *, prefix: bool, deny: bool) -> list[Acl]:
+    """Apply --host, --prefix and --deny to literal ACLs. The result has one ACL for each ACL and host."""
     return [
         entry._replace(
             host=host,

@@ -88,6 +88,8 @@ def doubts_about(scope: AclScope, added: list[Acl]) -> Iterator[str]:
     principal = added[0].principal
     if "," in principal and "=" not in principal:
         yield f"{principal} is one name: for several, repeat --for"
+    # Whatever overrides a deny rule, such as being a super user, does so for all resource names of that type. It is
+    # therefore enough to test one deny rule for each resource type and operation.
     # What overrides a denial does so for all names of its kind, so one of each is enough.
     denials = {
         (registry_of(acl), acl.resource_type, acl.operation): acl
@@ -125,6 +127,7 @@ def explain_right(
     direct = explain(asked)
     if (topic := registry_of(asked)) is None:
         return direct
+    # The resource is a subject of the schema registry. The permissions on the registry's topic matter too.
     read, describe, write = (
         explain(asked._replace(name=topic, operation=operation))
         for operation in (AclOperation.READ, AclOperation.DESCRIBE, AclOperation.WRITE)
@@ -147,6 +150,7 @@ def explain_right(
 def _explain_one(
     scope: AclScope, settings: AuthorizationSettings | None, asked: Acl, host: str, groups: tuple[str, ...]
 ) -> AccessExplanation:
+    """Run the authorizer for one operation on one resource, with the ACLs that the broker has for that resource."""
     right = asked.principal, word_of(asked.operation), resource_text(asked)
     if scope.tenant is not None and asked.principal in scope.tenant.admins:
         return AccessExplanation(*right, allowed=True, rule=str(DefaultRule.TENANT_ADMIN), notes=[])
@@ -191,6 +195,7 @@ def _explain_one(
 def _notes(
     asked: Acl, host: str, groups: tuple[str, ...], acls: list[Acl], rule: Acl | DefaultRule
 ) -> Iterator[str]:
+    """Yield remarks on the decision by `rule`: an implied operation, and the related ACLs that did not decide."""
     if isinstance(rule, Acl) and rule.operation not in (asked.operation, AclOperation.ALL):
         yield f"{rule.operation.label} implies {asked.operation.label}"
     for acl in acls:

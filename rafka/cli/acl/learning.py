@@ -40,6 +40,7 @@ def least_rights(
                     f"left out, since no ACL covers just this: {entry.resource_type} {entry.resource!r}"
                 )
     implied = {acl._replace(operation=IMPLIED[acl.operation]) for acl in used if acl.operation in IMPLIED}
+    # Write on any topic is enough for an idempotent producer.
     if any((acl.operation, acl.resource_type) == (AclOperation.WRITE, ResourceType.TOPIC) for acl in used):
         implied |= {acl for acl in used if acl.operation is AclOperation.IDEMPOTENT_WRITE}
     return sorted(used - implied), sorted(warnings)

@@ -27,6 +27,7 @@ from rafka.formats.units import counted
 
 _HEAD = re.compile(r"([0-9]{1,19}):([0-9a-f]{64})")
 _PLAIN = re.compile(r"[\w.:/@*-]+", re.ASCII)
+"""A value that is printed without quotes."""
 
 
 @click.group(
@@ -141,6 +142,7 @@ def _show_as_text(verifier: AuditVerifier) -> None:
 
 
 def _matches(entry: AuditEntry, user: str | None, resource: str | None, tenant: str | None) -> bool:
+    """Whether an entry passes the filters. A name matches with or without the prefix of its tenant."""
     principals = [entry.principal, visible_principal(entry.principal)]
     if entry.event == LOGIN_FAILED:  # only the reason names the user
         principals += re.findall(r"User:.*", entry.result)

@@ -1,6 +1,9 @@
 """`rafka backup`: enable, disable and monitor the continuous backup, and list and verify the backups in a store.
 
-A backup is a series of restore points, each of which is a state that the cluster can be restored to.
+A backup is a series of restore points, each of which is a state that the cluster can be restored to. A chain is a
+full backup with the incremental restore points that follow it. A restore point has a cut for each partition, which
+gives the range of offsets that it includes. An object store may hold the backups of several clusters, each
+identified by its source id.
 """
 
 import time
@@ -188,6 +191,7 @@ def list_(
         for catalogue in catalogues
     ]
     show_listing(["source", "cluster_id", "points", "first", "last"], rows, as_json=as_json)
+    # A pin is an object by which a restored cluster marks that it still reads segments from this backup.
     for pin in (name for catalogue in catalogues for name in reader.run(read_pins(catalogue.source))):
         click.echo(
             f"a restored cluster still needs this backup; if that cluster is gone, delete {pin}", err=True

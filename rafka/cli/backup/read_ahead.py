@@ -32,8 +32,11 @@ class ReadAhead:
     def __init__(self, perform: Callable[[GetObject], DiskEvent]) -> None:
         self._perform = perform
         self._pool = ThreadPoolExecutor(THREADS, "rafka-read-ahead")
+        # The prefetches that nobody has asked for yet, by object name, position and length, oldest first.
         self._begun: dict[tuple[str, int, int], Future[DiskEvent]] = {}
         self._points: Sequence[PointId] = ()
+        # The index in `_points` of each restore point's object, and of the one that was read last. The initial
+        # value makes the first read count as a jump.
         self._places: dict[str, int] = {}
         self._last_place = -POINTS_AHEAD - 1
 
@@ -43,7 +46,7 @@ class ReadAhead:
         self._places = {point.name: index for index, point in enumerate(points)}
 
     def perform(self, get: GetObject) -> DiskEvent:
-        """Answer a get, with one attempt."""
+        """Make one attempt at a read. A `READ_AHEAD` request only starts the read, and is answered with no bytes."""
         if get.token == READ_AHEAD:
             self._begin(get)
             return Loaded(File(get.name), get.token, b"")

@@ -1,7 +1,11 @@
 """`rafka restore`: build the data directory of a new node from a restore point, or restore single topics.
 
+A restore point is one state of the cluster that a backup has saved. A `Restoration` is the plan for restoring it:
+the new cluster's metadata image, and the logs that each broker gets. Every node computes the same plan on its own.
+
 By default the restored node "borrows" the older segments of tiered topics: it reads them from the backup's store,
-and copies them later. `--download` turns that off.
+and copies them later. `--download` turns that off. An erasure is a request of `rafka erase` to remove records, and
+the restore applies those of `--erasures` in addition to the backup's own.
 """
 
 import shutil
@@ -157,7 +161,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
 
     With --topic, the command writes that topic's committed records into a running cluster instead, at new offsets.
     """
-    configured, own_store = settings_and_store(url, sources, pairs)
+    configured, configured_store = settings_and_store(url, sources, pairs)
     if topics:
         of_nodes = "data_dir", "node_id", "brokers", "initial_controllers", "joins", "keep_expired"
         refuse_idle(ctx, (*of_nodes, "as_tiered"), "a restore without --topic")
@@ -170,7 +174,8 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     node = _new_node(configured, brokers, initial_controllers, joins=joins)
     path = Path(node.settings.log_dirs or DEFAULT_DATA_DIR)
     _need_empty(path)
-    borrows = own_store in (None, configured[STORE_URL]) and not download
+    # The node can borrow segments only if its own object store is the one that holds the backup.
+    borrows = configured_store in (None, configured[STORE_URL]) and not download
     if as_tiered and not borrows:
         raise click.UsageError(f"--as-tiered needs the backup's store as {STORE_URL}, and no --download")
     reader = BackupReader(configured, str(path / UNFINISHED))
@@ -217,6 +222,7 @@ def _tiering_notes(restoration: Restoration, patterns: tuple[str, ...], settings
     The plan ignores a node's own settings, since all nodes must arrive at the same plan.
     """
     image = restoration.image
+    # The topics that the backup has stored as whole segments, which is what a tiered topic needs.
     stored = {cut.topic_id for cut in restoration.state.cuts if cut.start_offset < cut.stored_end}
     names = sorted(image.topics_by_id[topic_id].name for topic_id in stored)
     for pattern in patterns:
@@ -227,13 +233,15 @@ def _tiering_notes(restoration: Restoration, patterns: tuple[str, ...], settings
                 f"--as-tiered {pattern} changes no topic: it takes large ones that are not compacted or mirrored, "
                 "from a backup with --segments"
             )
-    at_start = Layers({}, image.layers().all_brokers, settings.given)
+    # The layers of defaults under a topic's own settings, as they will be when this node starts.
+    layers_at_start = Layers({}, image.layers().all_brokers, settings.given)
     for name in filter(partial(_matches, patterns), names):
         overrides = image.own_config(name)
         try:
             check_tiering(
                 effective(
-                    {**overrides, IS_TIERED: "true"}, at_start if is_tiered(overrides) else image.layers()
+                    {**overrides, IS_TIERED: "true"},
+                    layers_at_start if is_tiered(overrides) else image.layers(),
                 )
             )
         except ConfigError as error:
@@ -341,6 +349,7 @@ def _restore_topics(
 def _new_node(
     configured: dict[str, str], brokers: list[int] | None, controllers: str | None, *, joins: bool
 ) -> _NewNode:
+    """Check the options against the node's settings, and decide its voters. `joins` is --no-initial-controllers."""
     if joins and controllers is not None:
         raise click.UsageError("give one of --initial-controllers and --no-initial-controllers")
     if not configured.get("process.roles"):
@@ -393,7 +402,10 @@ def _need_empty(path: Path) -> None:
 def _fill(
     path: Path, reader: BackupReader, restoration: Restoration, node: _NewNode, cluster_id: str
 ) -> RestoredLogs:
-    """Build the directory in a folder of its own, and move it up. meta.properties comes last."""
+    """Write the node's files into the folder UNFINISHED, and then move them up into the data directory.
+
+    meta.properties is moved last, after a sync, so that a directory with that file is always complete.
+    """
     work = path / UNFINISHED
     node_id = node.settings.node_id
     files = {} if node.voters is None else restoration.metadata_files(node.voters)

@@ -78,8 +78,9 @@ def settings_and_store(
 
 
 class BackupReader(ReadWriteRunner):
-    """Runs the pure backup scripts against a real object store. Its methods raise RafkaError.
+    """A runner for the backup scripts that reads a real object store. Its methods raise RafkaError.
 
+    A script is a generator without I/O: it yields effects, such as reading an object, and is sent their results.
     The scripts only read the store. They may write files below the directory `root`.
     """
 

@@ -1,8 +1,12 @@
 """`rafka restore --topic`: write the committed records of some topics of a restore point into a running cluster.
 
 The records are read twice. The first pass checks them all, and finds the aborted ones, before anything is created.
-A new topic takes any record while it is filled, and gets the old one's rules afterwards: they may have changed since a
-record was written, and the cluster's defaults may differ.
+The second pass produces them.
+
+While a new topic is filled, it has permissive settings that accept any record. It gets the old topic's settings
+only afterwards, because those may have changed since a record was written, and the cluster's defaults may differ. A
+bound is a limit that the topic policy of the cluster or a tenant puts on a setting, and it may forbid a permissive
+value.
 """
 
 import time
@@ -56,6 +60,7 @@ _WHILE_FILLED: Final = {
     "message.timestamp.type": "CreateTime",
     **dict.fromkeys(SCHEMA_VALIDATION, "false"),
 }
+"""The permissive settings that a new topic has until all its records are written."""
 _RECORD_BYTES_MAX: Final = 30 << 20
 
 
@@ -92,6 +97,7 @@ class NewTopic:
             if error.code != ErrorCode.INVALID_CONFIG or not is_tiered(self.own):
                 raise
             replicas = DISKLESS_REPLICAS if is_diskless(self.own) else len(first.replicas)
+            # Keep only the settings that are copied unchanged, which leaves out those for tiering.
             self.own = _with_fate(self.own, SettingFate.FOLLOWS)
             self._create(admin, replicas)
             self.notes.append(
@@ -174,7 +180,10 @@ def restore_topics(
     with explained_errors(), admin_of(bootstrap) as admin:
         if taken := sorted(set(names.values()).intersection(admin.list_topics(internal=True))):
             raise RafkaError(f"the topic {taken[0]} already exists: choose another name, or delete it")
+    # A cut gives the range of offsets that the restore point has of one partition. Its key is (topic id,
+    # partition).
     cuts = [cut for cut in state.cuts if cut.topic_id in topics]
+    # Records that `rafka erase` has removed must not come back, so collect the erasures from all sources.
     saved = [*saved, *live_erasures(bootstrap, (topic.old for topic in new_topics))]
     erasures = reader.run(newest_erasures(catalogue, point, topics, saved))
     codecs = Compression()
@@ -225,7 +234,11 @@ def _new_topic(image: Image, old: str, name: str, point: PointId) -> NewTopic:
 
 
 def _with_fate(overrides: Mapping[str, str], *fates: SettingFate) -> dict[str, str]:
-    """Return the overrides that have one of these fates when a topic is restored alone."""
+    """Return the overrides that have one of these fates when a single topic is restored.
+
+    A setting's fate says whether the new topic gets the same value (FOLLOWS), a derived one (TRANSLATED) or none
+    (STAYS).
+    """
     return {name: text for name, text in overrides.items() if TRANSFERS[name].topic_restore in fates}
 
 

@@ -129,15 +129,19 @@ def balance(  # noqa: PLR0913 – one parameter for each option
             if simulate and not proposal.is_empty
             else {}
         )
-        is_sound = not simulated.get("violation")
-        is_wanted = is_sound and not dry_run and (proposal.is_empty or yes or (not as_json and confirmed()))
-        if is_wanted:
+        has_no_violation = not simulated.get("violation")
+        is_approved = (
+            has_no_violation and not dry_run and (proposal.is_empty or yes or (not as_json and confirmed()))
+        )
+        if is_approved:
             carry_out(admin, proposal)
     if as_json:
-        show_json(proposal.as_json() | ({"simulated": simulated} if simulated else {}) | {"done": is_wanted})
-    elif is_wanted and not proposal.is_empty:
+        show_json(
+            proposal.as_json() | ({"simulated": simulated} if simulated else {}) | {"done": is_approved}
+        )
+    elif is_approved and not proposal.is_empty:
         click.echo("done")
-    ctx.exit(0 if is_sound else 1)
+    ctx.exit(0 if has_no_violation else 1)
 
 
 def check_counts(replicas_min: int, replicas_max: int | None, topics: tuple[str, ...]) -> None:

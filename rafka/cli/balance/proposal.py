@@ -1,6 +1,8 @@
 """Builds the plan of `rafka balance` from the cluster's current placement, and prints it for confirmation.
 
-A move is the reassignment of one partition. The planner itself is in `rafka.balance`.
+A move is the reassignment of one partition. The planner itself is in `rafka.balance`. In a `ClusterPlacement`,
+`absent` are the brokers that are down, and `misled` counts the partitions whose preferred leader is in sync but
+does not lead.
 """
 
 from collections import defaultdict
@@ -31,7 +33,7 @@ With four brokers on two cores and one disk, the median write latency was unchan
 50 MB/s the median was five times as high.
 """
 PARTITION_S = 0.03
-"""The time per nearly empty partition in a large plan."""
+"""The estimated seconds that a move takes besides copying, as measured for nearly empty partitions."""
 
 
 @value
@@ -148,6 +150,8 @@ def _moves(admin: Admin, placement: ClusterPlacement, options: BalanceOptions) -
     crowded = [partition for partition in movable if _has_too_many(partition, options)]
     if replicas_max is None or not crowded:
         return _planned(brokers, movable, options, placement.unfit)
+    # First remove the surplus replicas, and plan on the result. Then combine both changes into one move for each
+    # partition.
     topics = sorted({partition.topic for partition in crowded})
     min_isr = admin.perform(lambda _: min_in_sync(topics), "looking at topics")
     check_least(topics, replicas_max, min_isr)
@@ -180,16 +184,20 @@ def _planned(
     options: BalanceOptions,
     unfit: Collection[int],
 ) -> list[Move]:
-    """Plan the moves. Topics that some brokers cannot host get a separate plan without those brokers."""
-    topics = OTHER_INTERNAL if unfit else ()
-    special = [partition for partition in partitions if partition.topic in topics]
-    usual = [partition for partition in partitions if partition.topic not in topics]
-    able = [
+    """Plan the moves.
+
+    The `unfit` brokers lack the transaction and share coordinators, and so cannot host their internal topics. Those
+    topics get a separate plan, in which these brokers are closed to new replicas.
+    """
+    restricted_topics = OTHER_INTERNAL if unfit else ()
+    restricted = [partition for partition in partitions if partition.topic in restricted_topics]
+    unrestricted = [partition for partition in partitions if partition.topic not in restricted_topics]
+    brokers_for_restricted = [
         PlanBroker(broker.node_id, broker.rack, is_open=broker.is_open and broker.node_id not in unfit)
         for broker in brokers
     ]
     moves: list[Move] = []
-    for candidates, subset in ((brokers, usual), (able, special)):
+    for candidates, subset in ((brokers, unrestricted), (brokers_for_restricted, restricted)):
         moves += plan(
             candidates, subset, options.drained, replicas_min=options.replicas_min, topics=options.topics
         )

@@ -1,4 +1,9 @@
-"""`rafka balance --simulate`: run the plan in the simulator and print the outcome."""
+"""`rafka balance --simulate`: run the plan in the simulator and print the outcome.
+
+The simulator runs a scenario, which is a scaled-down model of the cluster: it has only some of the partitions, and
+each of its bytes stands for `scale` real ones. It injects faults during the moves, and checks the guarantees
+("promises") that clients rely on.
+"""
 
 import click
 
@@ -10,7 +15,7 @@ from rafka.sim.runs.balance_plan import BalanceOutcome, scenario_of, simulate_pl
 SHOWN = 5
 """The number of partitions listed for having had too few in-sync replicas."""
 REFUSED = "library: not sent", "library: poll raises"
-"""The ledger's counters for errors that would reach an application."""
+"""The prefixes of the simulator's counters for errors that would reach an application."""
 
 
 def simulate(admin: Admin, found: BalanceProposal, seed: int) -> BalanceOutcome:

@@ -58,6 +58,7 @@ class PhaseMeter:
         """The records per second of each sample."""
         self._watch = watch
         self._began_s = self._began_cpu_s = 0.0
+        # The elapsed seconds and the record count at the last sample.
         self._sampled = (0.0, 0)
 
     @property

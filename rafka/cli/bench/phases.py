@@ -75,6 +75,7 @@ def _measure(load: Load, plan: Plan, watch: PhaseObserver) -> tuple[dict[str, Ph
     left_bytes = plan.disk_bytes
 
     def run(name: str, time_share: float, disk_share: float, work: Callable[[PhaseMeter], None]) -> None:
+        """Run one phase with a share of the total time, and a share of the disk space that is still left."""
         nonlocal left_bytes
         granted = int(left_bytes * disk_share)
         meter = phases[name] = PhaseMeter(plan.seconds * time_share, granted, partial(watch, name))

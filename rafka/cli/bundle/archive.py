@@ -1,4 +1,8 @@
-"""The ZIP file that `rafka bundle` writes. Secrets are masked in everything that is added to it."""
+"""The ZIP file that `rafka bundle` writes. Secrets are masked in everything that is added to it.
+
+A flight recording is a directory of segment files with a broker's inputs, which `rafka replay` can run again. It
+cannot be masked, so it is stored encrypted.
+"""
 
 import json
 import time
@@ -36,7 +40,9 @@ class BundleArchive:
         self._write(name, [text.encode(errors="backslashreplace")], ZIP_DEFLATED)
 
     def add_recording(self, folder: str, directory: str) -> None:
-        """Add the newest segments that fit."""
+        """Add the newest segments of the recording in `directory` that fit into `room`, under `folder` in the
+        archive.
+        """
         try:
             paths = segments_in(directory)
         except OSError as error:

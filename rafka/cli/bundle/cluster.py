@@ -1,4 +1,7 @@
-"""The parts of a bundle that any Kafka-compatible cluster supplies, as scripts that return JSON data."""
+"""The parts of a diagnostics bundle that any Kafka-compatible cluster supplies.
+
+Each public function is a script: a generator that yields requests, is sent their responses, and returns JSON data.
+"""
 
 from rafka.cli.health import as_data
 from rafka.client.admin import BROKER, TOPIC
@@ -18,8 +21,9 @@ from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.config.security.secret import HIDDEN
 
 DETAILS_MAX = 200
-"""The number of topics with their settings, and of a broker's groups with their lag."""
+"""The most topics whose settings are included, and the most groups of each broker whose lag is included."""
 _TOPIC_OVERRIDE = 1
+"""Kafka's config source DYNAMIC_TOPIC_CONFIG."""
 
 
 def health(topology: Topology) -> Steps[object]:

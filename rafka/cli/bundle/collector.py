@@ -85,7 +85,7 @@ class BundleCollector:
         self.start(name, partial(_local_node, data_dir, None), partial(self._take_node, name))
 
     def add_metrics(self, name: str, address: str) -> None:
-        """Read a metrics page. address: a URL, or host:port."""
+        """Start reading a metrics page. `address` is a URL, or host:port."""
         url = address if "://" in address else f"http://{address}"
         self.start(name, partial(_page, url if url.count("/") > 2 else f"{url}/metrics", self._timeout_s))
 
@@ -120,6 +120,7 @@ class BundleCollector:
             )
 
     def _find_node(self, cluster_id: str, node: int, disks: dict[str, object]) -> None:
+        """Try to reach a broker through its data directory, which works only if it runs on this machine."""
         name = f"the logs of node {node}"
         for data_dir in disks:
             self.start(
@@ -127,6 +128,7 @@ class BundleCollector:
             )
 
     def _take_node(self, name: str, facts: dict[str, Any]) -> None:
+        """Replace the raw diagnostics of a local node, the part `name`, by separate files, and fetch its metrics."""
         del self.parts[name]
         node = int(facts["node_id"])
         self.parts[f"node-{node}/log.txt"] = "".join(f"{line}\n" for line in facts.pop("log"))
@@ -141,6 +143,7 @@ class BundleCollector:
 def log_tail(path: str) -> str:
     """Return the last whole lines of a file or pipe. Raises OSError."""
     with open(path, "rb", buffering=0) as file:  # noqa: PTH123 – a buffer's lock could hold up the exit
+        # The first bytes show a UTF-16 byte-order mark, or the magic number of gzip.
         data = file.read(4)
         encoding = {b"\xff\xfe": "utf-16-le", b"\xfe\xff": "utf-16-be"}.get(data[:2], "utf-8")
         if data.startswith(b"\x1f\x8b"):
@@ -156,6 +159,10 @@ def log_tail(path: str) -> str:
 
 
 def _local_node(data_dir: str, expected: tuple[str, int] | None) -> dict[str, Any]:
+    """Read the diagnostics of the node that runs on a data directory. Raises RafkaError.
+
+    `expected` is the cluster id and node id that it must have, or None to accept any node.
+    """
     advice = "run this on the node's machine as its user, or give --log and --record"
     try:
         facts = read_diagnostics(data_dir)

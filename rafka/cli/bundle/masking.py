@@ -11,6 +11,7 @@ _WORDS = (
     r"(?:password|passwd|passphrase|secret|token|credentials?|authorization|jaas[._]config|initial[._]users"
     r"|user[._]info|otlp[._]headers|(?:api|access|private|secret|master|keystore)[._-]?key|key[._]pem)"
 )
+"""The endings by which the name of a setting or field suggests a secret."""
 _SECRET_NAME = re.compile(rf"{_WORDS}$", re.IGNORECASE)
 _FORMS = [
     re.compile(pattern, re.IGNORECASE)
@@ -24,9 +25,11 @@ _FORMS = [
         r"()\beyJ[\w-]{8,}[\w.-]*",
     )
 ]
+"""The forms of secrets in free text. Group 1 of each pattern is kept, and the rest of the match is hidden."""
 _QUOTED = re.compile(
     r"""(?:password|secret|user_\w+)\s*=\s*(?:"([^"]+)"|'([^']+)'|([^\s,;\]]+))""", re.IGNORECASE
 )
+"""Finds the passwords inside a larger value, such as a JAAS configuration."""
 KNOWN_CHARS_MIN = 6
 """A shorter value would match ordinary text, and the matches would give it away."""
 
@@ -46,6 +49,7 @@ class SecretMask:
             if is_secret:
                 parts = [text, *map("".join, _QUOTED.findall(text))]
                 self._known.update(part for part in parts if len(part) >= KNOWN_CHARS_MIN)
+            # An unknown name is shown only if it looks like a setting's and has a value.
             # A line without a value may be the stray rest of a secret.
             if setting or (text and re.fullmatch(r"[a-z0-9_-]+(\.[a-z0-9_-]+)+", name)):
                 shown[name] = HIDDEN if is_secret or setting is None else text
@@ -60,7 +64,7 @@ class SecretMask:
         return text
 
     def data(self, data: Any, name: str = "") -> Any:
-        """Return JSON data without secrets. name: its key in the enclosing object."""
+        """Return JSON data without secrets. `name` is the key of `data` in the enclosing object."""
         if isinstance(data, dict):
             return {key: self.data(child, str(key)) for key, child in data.items()}
         if isinstance(data, list | tuple):

@@ -34,11 +34,15 @@ def segments_in(directory: str) -> list[Path]:
 
 
 class SegmentCopy:
-    """The intact part of a segment. Raises OSError or RecordingError."""
+    """A segment of a flight recording in memory, from which the intact blocks are copied.
+
+    The constructor raises OSError or RecordingError.
+    """
 
     def __init__(self, path: Path) -> None:
         self._data = memoryview(path.read_bytes())
         self.header, self._start = read_header(self._data)
+        # The recorder reuses old files, so the header may already be that of a newer segment than the name says.
         if file_name(self.header.life, self.header.segment) != path.name or not path.exists():
             raise RecordingError("was overwritten while it was read")
 
@@ -46,6 +50,7 @@ class SegmentCopy:
         """Return an encrypted segment up to its last block: a reused file may go on with an older, plain one."""
         blocks: list[bytes | memoryview] = [self._header(mask, self.header.secrets)]
 
+        # `stream_of` calls this in place of a decryption, and so finds the intact blocks without the key.
         def keep(block: Buffer) -> bytes:
             blocks.extend((block_head(memoryview(block)), memoryview(block)))
             return b""

@@ -258,6 +258,7 @@ def existing(directory: Path) -> "LocalCluster":
 def _signal(
     directory: Path, node_id: int, number: signal.Signals, becomes: str, done: str, *, as_json: bool
 ) -> None:
+    """Send a signal to a node, wait until its state is `becomes`, and report the action with the verb `done`."""
     from rafka.cli.cluster.processes import locked
 
     with locked(directory):

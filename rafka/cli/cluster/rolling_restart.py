@@ -1,6 +1,7 @@
 """`rafka cluster restart --all`: a rolling restart, during which clients keep working.
 
-`balance/nodes` decides which node is next, and when.
+The planner `next_step` of `rafka.balance.nodes` decides which node is next, and when. A node is "outdated" until it
+has been restarted. A partition is "unserved" if its leader does not serve it.
 """
 
 from collections.abc import Collection, Iterator

@@ -1,6 +1,16 @@
 """`rafka upgrade`: the steps from one version to the next, and back.
 
 The commands restart nothing, since only the operator can install a version. Each names the next step.
+
+They work on `UpgradeFacts`, one observation of the cluster, in which a release is a number that stands for a Rafka
+version, and 0 for Apache Kafka. `previous` is the release that a rollback would return to, or 0 if there is none. A
+node is
+
+ outdated      if it runs an older Rafka than this command;
+ departed      if it is a registered controller that neither votes nor follows the quorum;
+ dispensable   if it is a registered broker that is down and holds no replicas.
+
+The journal is a broker's shared write-ahead log, which it cannot use while the previous release would not read it.
 """
 
 import sys
@@ -183,6 +193,10 @@ def _backwards(facts: UpgradeFacts) -> _NextStep:
 
 
 def _restart(facts: UpgradeFacts, nodes: Sequence[int], release: int) -> _NextStep | None:
+    """Return the step that restarts one of `nodes` with `release`, or a refusal while that is unsafe.
+
+    The result is None if there is no node to restart, and nothing to wait for.
+    """
     step = facts.step(nodes)
     if step is None:
         return None
@@ -199,6 +213,7 @@ def _report(facts: UpgradeFacts, step: _NextStep, *, as_json: bool) -> None:
         {"node": node, "version": release_text(release) if release else None, "release": release or None}
         for node, release in sorted(facts.releases.items())
     ]
+    # The partitions on the node to restart whose writes with acks=all need every replica.
     scarce = [
         str(partition.place)
         for partition in facts.cluster.partitions
@@ -232,6 +247,7 @@ def _report(facts: UpgradeFacts, step: _NextStep, *, as_json: bool) -> None:
 
 
 def _if_gone(nodes: Iterable[int]) -> list[str]:
+    """Return, for each of these stopped nodes, the advice to unregister it."""
     return [
         f"node {node} is down: if it is gone for good, run `rafka unregister {node}`"
         for node in sorted(nodes)

@@ -1,4 +1,8 @@
-"""`rafka connect`: run, validate and test pipeline files, and list the types that they may name."""
+"""`rafka connect`: run, validate and test pipeline files, and list the types that they may name.
+
+A pipeline is a TOML file that names a source, some transforms and a sink. It runs as one or more tasks, each in a
+worker process that a supervisor starts and watches.
+"""
 
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
@@ -23,6 +27,7 @@ if TYPE_CHECKING:
 FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 FILES = click.argument("files", nargs=-1, required=True, type=click.Path(path_type=Path))
 LIVE_RECORDS = 10
+"""The number of records that `test` takes from a real source by default."""
 IDLE_S = 5.0
 PROBE_S = 3.0
 
@@ -100,7 +105,11 @@ def supervise(
     metrics_listen: tuple[str, int] | None,
     what: str,
 ) -> None:
-    """Run workers until they end, and publish their statuses and their lineage."""
+    """Run the supervisor's workers until they end.
+
+    Meanwhile, publish their statuses and their lineage, which is the record of what they read and write. `what`
+    names the workers in the first log line.
+    """
     from rafka.client.blocking.registrar import ProgramRegistrar
     from rafka.client.reports.pipelines import STATUS_TOPIC
     from rafka.connect.supervisor.publisher import StatusPublisher
@@ -252,6 +261,7 @@ def show_outcomes(
 
     file = pipeline.path
     results = []
+    # Each transform is wrapped so that it can afterwards report signs of a mistake in its settings.
     watched = [WatchedTransform(step) for step in pipeline.tasks[0].transforms]
     task = attrs.evolve(pipeline.tasks[0], transforms=watched)
     records = (

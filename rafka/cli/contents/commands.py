@@ -163,6 +163,7 @@ def export(
         show_json(read_toml(text))
     else:
         click.echo(text.encode(), nl=False)
+    # A kind of content that the cluster does not support at all (`lacking`) is no error.
     denied = [kind for kind in observed.unreadable if kind not in observed.lacking]
     for kind in denied:
         click.echo(printable(f"Error: the export is incomplete: {observed.unreadable[kind]}"), err=True)
@@ -182,18 +183,21 @@ def _opened(
     declared = read_files(options["paths"])
     wanted = declared.wanted(options["prefixes"])
     subjects = subjects_at(options["registry_url"], options["registry_ca"], wanted)
+    # A stored password cannot be read, so those of existing users and mirrors are set only with --set-passwords.
     with_password = {name for name, user in wanted.users.items() if user.password is not None}
-    renewed = frozenset(with_password | declared.passwordless if options["set_passwords"] else ())
+    renewed_users = frozenset(with_password | declared.passwordless if options["set_passwords"] else ())
     with admin_of(options["bootstrap"]) as admin:
-        mirrors = frozenset(wanted.mirrors if options["set_passwords"] else ())
-        session = ContentsSession(admin, subjects, wanted, options["prune"], renewed, mirrors)
+        renewed_mirrors = frozenset(wanted.mirrors if options["set_passwords"] else ())
+        session = ContentsSession(admin, subjects, wanted, options["prune"], renewed_users, renewed_mirrors)
         observed = session.observe()
-        logins = {name for name, mirror in wanted.mirrors.items() if any(mirror.secrets.values())}
-        unknown = {
-            "user": with_password.intersection(observed.users) - renewed,
-            "mirror": logins.intersection(observed.mirrors) - mirrors,
+        mirrors_with_secrets = {
+            name for name, mirror in wanted.mirrors.items() if any(mirror.secrets.values())
         }
-        if whose := " and ".join(counted(len(names), kind) for kind, names in unknown.items() if names):
+        uncompared = {
+            "user": with_password.intersection(observed.users) - renewed_users,
+            "mirror": mirrors_with_secrets.intersection(observed.mirrors) - renewed_mirrors,
+        }
+        if whose := " and ".join(counted(len(names), kind) for kind, names in uncompared.items() if names):
             click.echo(f"note: passwords cannot be compared; --set-passwords sets those of {whose}", err=True)
         yield declared, session, observed
 

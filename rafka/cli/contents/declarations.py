@@ -39,6 +39,8 @@ class Declarations:
         """The users whose password could not be read."""
         self._items: dict[ContentKind, dict[Any, Any]] = {}
         self._places: dict[tuple[ContentKind, Hashable], FilePlace] = {}
+        # For each declaration, by kind and name, the place of each word that a message may contain. The empty word
+        # has the place of the whole declaration, and serves as the fallback.
         self._parts = defaultdict[tuple[ContentKind, str], dict[str, FilePlace]](dict)
 
     def mention(self, *kinds: ContentKind) -> None:

@@ -17,6 +17,7 @@ from rafka.core.tenant.image import principals_in
 
 _BARE_KEY = re.compile(r"[\w-]+", re.ASCII)
 _WHOLE = re.compile(r"0|-?[1-9][0-9]{0,17}")
+"""An integer that TOML reads back as the same text."""
 
 
 def toml_of(scope: WantedContents, found: ObservedContents, schemas: Mapping[str, SubjectSchema]) -> str:
@@ -58,6 +59,9 @@ def _table(header: str, fields: Mapping[str, object]) -> str:
 
 
 def _settings(settings: OwnSettings, under: str = "settings.") -> dict[str, object]:
+    """Return settings as TOML fields whose keys begin with `under`, without secrets and the brokers' internal
+    state.
+    """
     return {
         under + _key(key): int(text) if _WHOLE.fullmatch(text) else text
         for key, text in sorted(settings.items())
@@ -66,6 +70,7 @@ def _settings(settings: OwnSettings, under: str = "settings.") -> dict[str, obje
 
 
 def _variable(*words: str) -> str:
+    """Return the name of an environment variable, such as PASSWORD_ALICE."""
     return re.sub(r"\W", "_", "_".join(words), flags=re.ASCII).upper()
 
 

@@ -1,7 +1,9 @@
 """Observes and changes one cluster and its schema registry, for `rafka plan`, `apply` and `export`.
 
-The comparison itself is in `rafka.contents`. Its result is a plan: the actions that would make the cluster match
-the files, and the problems that no action can solve.
+The contents of a cluster are its topics, settings, users, ACLs, quotas, tenants, schemas and mirrors.
+`rafka.contents` compares the observed contents with those that the user's files declare. Its result is a plan: the
+actions that would make the cluster match the files, the problems that no action can solve, and the deletions that
+are held back (`kept`).
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -114,6 +116,8 @@ class ContentsSession:
             self._await_brokers(observed.brokers, done)
 
         timer = retry.RetryTimer(retry.OUTAGE_S)
+        # Perform what has not been tried yet. When nothing is left, wait for temporary problems to end, unless an
+        # action has failed.
         while True:
             tried = {_identity(action) for action in (*done, *(failure.action for failure in failed))}
             temporary = [problem for problem in plan.problems if problem.is_temporary]
@@ -133,6 +137,7 @@ class ContentsSession:
             perform(pruning)
             pruning = []
             plan = plan_contents(self.wanted, self.observe(), prune=self.prune)
+        # Any other action that the last plan still has was performed, but did not have its effect.
         accounted = {_identity(action) for action in (*pruning, *(failure.action for failure in failed))}
         left = [action for action in plan.actions if _identity(action) not in accounted]
         problems = [

@@ -77,6 +77,8 @@ class _Session:
         subjects = {}
         for name, answer in answers.items():
             content = SchemaContent.from_json(answer)
+            # A reference to the latest version of an exported subject gets no version, so that it follows that
+            # subject.
             references = tuple(
                 (label, subject, None if answers.get(subject, {}).get("version") == version else version)
                 for label, subject, version in content.references

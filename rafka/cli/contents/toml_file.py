@@ -182,6 +182,7 @@ def _leaves(
 
 
 def _with_units_resolved(key: str, text: str) -> str:
+    """Convert a value such as "7d" or "10MB" into the plain number that a broker expects for the setting `key`."""
     if key.endswith(".ms") and (ms := duration_ms(text)) is not None:
         return str(round(ms)) if math.isclose(ms, round(ms)) else text  # a broker refuses it
     return without_unit(text) if "byte" in key else text
@@ -218,6 +219,11 @@ class _TomlFile:
                         add(section, self._top.within(f"{kind}s", key))
 
     def _read(self, kind: type[T], table: Mapping[str, Any], place: FilePlace) -> T:
+        """Read a table into the attrs class `kind`. Raises SettingError, with advice for two common TOML mistakes.
+
+        One is a top-level key written below a table header, which makes it part of that table. The other is an
+        unquoted name with dots, which TOML reads as nested tables.
+        """
         try:
             return self._reader.read(kind, table)
         except SettingError as error:
@@ -236,7 +242,11 @@ class _TomlFile:
     def _settings(
         self, kind: ContentKind, name: str, table: Mapping[str, Any], place: FilePlace, *under: str
     ) -> dict[str, tuple[SettingPath, str]]:
-        """Return settings with their paths. Their names have dots, with quotes or without."""
+        """Return the path and the text of each setting in `table`, by its dotted name, and record its place in the
+        file.
+
+        A name may be one quoted key, or nested keys. `under` is the path of `table`, and is not part of the names.
+        """
         settings = {}
         for path, content in _leaves(table, under):
             key = ".".join(map(str, path[len(under) :]))
@@ -278,6 +288,7 @@ class _TomlFile:
             settings[key] = text
         if admins := list(dict.fromkeys(map(principal_of, tenant.admins))):
             settings["admins"] = principals_text(admins)
+        # Without a list of users, the administrators are the tenant's users.
         users = [admin for admin in admins if admin != ANONYMOUS] if tenant.users is None else tenant.users
         if users or tenant.users is not None:
             settings["users"] = principals_text(dict.fromkeys(map(principal_of, users)))
@@ -340,6 +351,7 @@ class _TomlFile:
         rule = self._read(_Rule, table, place)
         if not (rule.operations and rule.resources):
             raise SettingError("resources" if rule.operations else "operations", "give at least one")
+        # The following calls check one field each, so that an error names that field's line.
         with _within("user"):
             arguments.principal_in(rule.user)
         with _within("host"):

@@ -1,4 +1,8 @@
-"""`rafka cost`: estimate what topics and tenants cost per month, from their sizes and a sample of their traffic."""
+"""`rafka cost`: estimate what topics and tenants cost per month, from their sizes and a sample of their traffic.
+
+A tiered topic keeps its older segments in an object store. A diskless topic writes all its records there, instead
+of replicating them between the brokers' disks.
+"""
 
 import time
 from pathlib import Path
@@ -100,6 +104,7 @@ def _measure(bootstrap: str, measure_s: float) -> "ClusterUse":
 
 
 def _subject(topic: str, by: str) -> str:
+    """Return the name of the row that a topic counts towards: its own, or that of its tenant."""
     if by == "topic":
         return topic
     return tenant_name(prefix) if (prefix := prefix_of(topic)) else NO_TENANT

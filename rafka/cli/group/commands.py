@@ -114,6 +114,7 @@ def listed(cluster: ConnectionPool) -> Iterator[tuple[str, str, str, str]]:
         answer = cluster.node(node).call(ListGroupsRequest(), ListGroupsResponse)
         check(answer.error_code, f"node {node}", None)
         for listing in answer.groups:
+            # Such a group has no consumers, and only holds a program's record for `rafka lineage`.
             if not listing.group_id.endswith(LINEAGE_SUFFIX):
                 yield listing.group_id, listing.group_state, listing.group_type, listing.protocol_type
 

@@ -19,6 +19,7 @@ from rafka.formats.table import ARCHIVES, SEPARATORS
 COLUMNS = ["topic", "partition", "offset"]
 GROUP = "group"
 NUMERIC = re.compile(r"[+-]?\d[\d.,' eE+]*")
+"""Anything that looks like a number, including those that a spreadsheet has formatted, such as 1,234 or 1.2E+15."""
 WHOLE = re.compile(r"\d{1,18}", re.ASCII)
 
 
@@ -107,6 +108,7 @@ def _cells(text: str) -> list[str]:
         return cells
     if cells[0] != text:  # a spreadsheet has kept the whole line in one cell
         return _cells(cells[0])
+    # No separator was found. The line is split at spaces only if it then looks like a row or a header, not a title.
     words = text.split()
     is_row = len(words) >= len(COLUMNS) and (
         WHOLE.fullmatch(words[1]) or words[0].casefold() in {GROUP, "topic"}

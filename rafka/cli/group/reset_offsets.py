@@ -103,6 +103,8 @@ def reset_offsets(  # noqa: PLR0913 – one parameter for each option
     at_most_one({"--execute": execute, "--dry-run": dry_run})
     at_most_one({"--topic": bool(topics), "--all-topics": all_topics})
     at_most_one({"--export": export, "--json": as_json})
+    # Each --to-... or --shift-by option that was given becomes a goal such as ResetGoal("offset", 5) or
+    # ResetGoal("earliest", 0). A flag's value is True or False, and an absent number is None.
     goals = [
         ResetGoal(option.removeprefix("to_").removesuffix("_by"), 0 if number is True else number)
         for option, number in goal_options.items()
@@ -119,20 +121,20 @@ def reset_offsets(  # noqa: PLR0913 – one parameter for each option
         committed = share_offsets(coordinator) if is_share else coordinator.committed()
         if goals:
             partitions = chosen(cluster, wanted) if wanted else sorted(committed)
-            asked = asked_by(cluster, goals[0], partitions, committed)
+            requested = asked_by(cluster, goals[0], partitions, committed)
         else:
-            asked = selected(group_offsets(cluster, to_group or "") if saved is None else saved, wanted)
+            requested = selected(group_offsets(cluster, to_group or "") if saved is None else saved, wanted)
         # A shift by 0 clamps each offset to the range of its log.
-        moved = targets(cluster, asked, asked, ResetGoal("shift"))
+        new_offsets = targets(cluster, requested, requested, ResetGoal("shift"))
         if execute and is_share:
-            coordinator.perform(lambda node: alter_start_offsets(node, name, moved.items()))
+            coordinator.perform(lambda node: alter_start_offsets(node, name, new_offsets.items()))
         elif execute:
-            check(coordinator.commit(moved), name, None)
-    warnings += shortfalls(name, asked, moved)
+            check(coordinator.commit(new_offsets), name, None)
+    warnings += shortfalls(name, requested, new_offsets)
     show(
         name,
         committed,
-        moved,
+        new_offsets,
         warnings,
         executed=execute,
         form="json" if as_json else "csv" if export else "table",
@@ -202,7 +204,11 @@ def read_topic(text: str) -> TopicChoice:
 
 
 def inactive_type(coordinator: CoordinatorConnection, *, is_named: bool) -> str | None:
-    """Return the group's type. Raises RafkaError if it has members, or does not exist and no topic was named."""
+    """Return the type of a group without members, or None if it does not exist. Raises RafkaError if it has
+    members.
+
+    A missing group is an error too, unless `is_named` says that the command names the partitions to commit.
+    """
     described = coordinator.perform(lambda node: describe_any_group(node, coordinator.group))
     if described is None:
         if not is_named:

@@ -1,7 +1,11 @@
 """`rafka mirror`: manage mirrors, which are sets of read-only topics that follow another cluster.
 
 The followed cluster is the source. The cluster of `--bootstrap`, whose brokers do the copying, is the target. A
-partition's cut is the offset at which it stopped following the source.
+partition's cut is the offset at which it stopped following the source. Each change of a mirror raises its revision,
+and `synced_revision` is the last one with which the brokers have read the source's settings and group offsets.
+
+The logic is in procedures: generators that yield a request for one of the two clusters (`at`) or a pause
+(`Patience`). `MirrorClusters.run` carries them out.
 """
 
 import time
@@ -39,6 +43,7 @@ from rafka.formats.units import counted, without_unit
 from rafka.net.compression import Compression
 
 FIRST_ROUND_POLLS = 200
+"""The most times that `create` and `alter` poll for the brokers' first contact with the source."""
 
 with_name = click.argument("name")
 with_topics = click.option(
@@ -459,18 +464,21 @@ def verify(
     with clusters_of(bootstrap, source) as clusters:
         find_source(clusters, name)
         comparisons = clusters.run(compare(name, topics, Compression()))
-        early = clusters.run(omissions.before_starts(name, topics, int(time.time() * 1000)))
+        missing_at_start = clusters.run(omissions.before_starts(name, topics, int(time.time() * 1000)))
         unreversed = [] if topics else clusters.run(omissions.unreversed(name))
+    # Add three kinds of differences that comparing the common offsets cannot show: topics that have failed over to
+    # the source and are not followed back, source records before the start of the local log, and source records
+    # after the cut.
     comparisons += [
         PartitionComparison(TopicPartition(topic, 0), 0, 0, 0, UNREVERSED) for topic in unreversed
     ]
     comparisons = [
         evolve(
             comparison,
-            offset=early[comparison.place].start,
-            difference=omissions.missing_text(early[comparison.place]),
+            offset=missing_at_start[comparison.place].start,
+            difference=omissions.missing_text(missing_at_start[comparison.place]),
         )
-        if comparison.place in early and not comparison.difference
+        if comparison.place in missing_at_start and not comparison.difference
         else comparison
         for comparison in comparisons
     ]

@@ -1,4 +1,8 @@
-"""Prints the results of the `rafka mirror` commands, as text or as JSON."""
+"""Prints the results of the `rafka mirror` commands, as text or as JSON.
+
+A mirror is a set of read-only topics that follow another cluster, the source. A partition's cut is the offset at
+which it stopped following. The brokers report an unknown offset or lag as -1, which is printed as empty.
+"""
 
 from collections.abc import Iterable, Sequence
 

@@ -1,4 +1,8 @@
-"""Names the programs and groups that use a mirror's topics, for a promotion or a failover."""
+"""Names the programs and groups that use a mirror's topics, for a promotion or a failover.
+
+A mirror is a set of topics in the target cluster that follow a source cluster. The users of a topic come from each
+cluster's lineage, the graph of what reads and writes its topics. The mirror itself is left out.
+"""
 
 from collections.abc import Collection, Sequence
 from typing import NamedTuple

@@ -1,4 +1,9 @@
-"""`rafka mirror rehearse`: a failover and a failback in the simulator."""
+"""`rafka mirror rehearse`: a failover and a failback in the simulator.
+
+A mirror is a set of read-only topics that follow a source cluster. The rehearsal measures the layout and write
+rates of the real clusters, and times three commands on a model of them: `failover` makes the topics writable after
+the source is lost, `reverse` makes the old source follow them, and `promote` moves the writes back.
+"""
 
 import click
 

@@ -41,6 +41,7 @@ class OtherCluster(NamedTuple):
 
 
 def _remember(ctx: click.Context, param: click.Parameter, text: str | None) -> None:
+    """Store an option's value in the context, where `_chosen` finds it. click handles these options first."""
     ctx.meta[f"rafka.{param.name}"] = text
 
 
@@ -114,6 +115,7 @@ def source_settings(source: OtherCluster) -> dict[str, str | None]:
 
 
 def _stores_as_text(properties: Mapping[str, str]) -> dict[str, str | None]:
+    """Return the key store and trust store as settings in PEM, since the brokers cannot read the client's files."""
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
     from rafka.tls.contexts import pem_text
@@ -166,6 +168,8 @@ class MirrorClusters:
             waited_s = time.monotonic() - began
             if waited_s > timeout_s:
                 raise RafkaError(f"gave up after {waited_s:.0f} s: {step.why}")
+            # Only the start of the reason is compared, so that a changing number later in it does not print a new
+            # line.
             if waited_s + step.ms / 1000 > NOTICE_AFTER_S and step.why[:12] != last_notice:
                 last_notice = step.why[:12]
                 sys.stderr.write(f"waiting: {step.why}\n")

@@ -1,4 +1,4 @@
-"""The library's admin client, with the timeout of --retry-for."""
+"""Opens the `Admin` client of Rafka's client library for a command, with its credentials and --retry-for."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

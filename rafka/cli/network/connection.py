@@ -148,8 +148,10 @@ class BrokerConnection:
             from rafka.cli.network import security
 
             endpoint = split_address(self.address)
+            # No response to ApiVersions has come: the listener may expect TLS.
             if not self._direct.session.is_greeted and security.wants_tls(endpoint):
                 return self._refused(NEEDS_TLS)
+            # Only ApiVersions was answered, which a listener with SASL does before it requires a login.
             has_login = self._security is not None and self._security.mechanism
             if self._answers == 1 and not has_login and (why := security.wanted_login(endpoint)):
                 return self._refused(why)

@@ -49,6 +49,8 @@ def run(source: BrokerConnection | ConnectionPool, script: Callable[[Topology], 
                 case list():
                     asked_s = time.monotonic()
                     reply = _send(source, topology, step)
+                # The script asks for a pause before it retries after an error. The reply is None to retry, or the
+                # error to give up. The first failure starts the time limit.
                 case Sleep(error=BrokerError() as error, limit_ms=int(limit_ms)):
                     if step.failures == 1:
                         timer = RetryTimer(at_most(limit_ms / 1000), asked_s)
@@ -89,6 +91,7 @@ def explained_errors() -> Iterator[None]:
 def _send(
     source: BrokerConnection | ConnectionPool, topology: Topology, steps: Sequence[RequestStep]
 ) -> list[Message | ClientError]:
+    """Send requests, and return the response or the error of each, in their order."""
     if all(step.timeout_ms is None for step in steps):
         return [_call(source, step) for step in steps]
     by_node: dict[int | None, list[RequestStep]] = {}

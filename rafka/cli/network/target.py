@@ -15,25 +15,26 @@ from rafka.cli.settings.client import ClientFile, read_command_config, security_
 
 def choose_target(ctx: click.Context, bootstrap: str | None) -> str:
     """Use the chosen credentials until the command ends; return the addresses, or "". Raises RafkaError."""
-    typed = partial(_is_typed, ctx)
+    on_command_line = partial(_is_typed, ctx)
+    # The callbacks of --profile and --command-config have stored their values, which may come from the environment.
     name, path = ctx.meta.get("rafka.profile"), ctx.meta.get("rafka.command_config")
-    if typed("profile") and not typed("command_config"):
+    if on_command_line("profile") and not on_command_line("command_config"):
         path = None
     file = read_command_config(path, partial(_warn, ctx)) if path else ClientFile()
-    if typed("profile"):
+    if on_command_line("profile"):
         profile = _profile(name)
-        servers = bootstrap if typed("bootstrap") else profile.servers
-    elif typed("command_config") and file.servers and not typed("bootstrap"):
+        servers = bootstrap if on_command_line("bootstrap") else profile.servers
+    elif on_command_line("command_config") and file.servers and not on_command_line("bootstrap"):
         profile, servers = ClientFile(), file.servers
     else:
-        if name and bootstrap and not typed("bootstrap"):
+        if name and bootstrap and not on_command_line("bootstrap"):
             _warn(ctx, f"RAFKA_BOOTSTRAP={bootstrap} overrides RAFKA_PROFILE={name}")
         elif name and file.servers and not bootstrap:
             _warn(ctx, f"RAFKA_COMMAND_CONFIG={path} overrides RAFKA_PROFILE={name}")
         profile = ClientFile() if bootstrap or file.servers else _profile(name)
         servers = bootstrap or file.servers or profile.servers
     chosen = file if path else profile
-    security = security_of(chosen, is_typed=typed("command_config") or typed("profile"))
+    security = security_of(chosen, is_typed=on_command_line("command_config") or on_command_line("profile"))
     ctx.meta["rafka.security"] = security
     if not ctx.resilient_parsing:
         ctx.find_root().with_resource(credentials.using(security, chosen.client_id))

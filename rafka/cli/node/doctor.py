@@ -1,8 +1,8 @@
-"""`rafka doctor`: measure this machine, and show which driver a broker would choose.
+"""`rafka doctor`: measure this machine, and show which I/O driver, io_uring or trio, a broker would choose.
 
-The broker's own code chooses the driver, by putting one operation through a ring. The sync latency is the median of 4
-KiB writes with fdatasync in the broker's directory: the minimum for an acknowledgement with `flush=fsync`. The command
-leaves no files, and does not create a missing data directory.
+The broker's own code chooses the driver, by trying one operation with io_uring. The sync latency is the median of 4
+KiB writes with fdatasync in the broker's directory: the minimum for an acknowledgement with `flush=fsync`. The
+command leaves no files, and does not create a missing data directory.
 """
 
 import os

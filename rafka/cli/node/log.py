@@ -250,7 +250,11 @@ def is_log(path: Path) -> bool:
 def inspected(
     directory: Path, see: Any = None, codecs: Any = None, keyring: Keyring = NO_KEYS
 ) -> "LogReport":
-    """Inspect a partition's directory. Raises RafkaError."""
+    """Read and check all files of a partition's directory. Raises RafkaError.
+
+    `see` is called with the file name, position, header and bytes of each batch. With `codecs`, the records in each
+    batch are checked too.
+    """
     from rafka.core.log.recovery.inspection import inspect
     from rafka.core.types import File
     from rafka.io.storage.script_runner import ReadOnlyRunner
@@ -332,6 +336,7 @@ def cut_at_damage(path: Path, report: "LogReport") -> None:
     from rafka.core.log.recovery.inspection import DAMAGE
     from rafka.core.types import File
 
+    # The names of the damaged files without their suffixes. For a segment and its indexes that is the base offset.
     damaged = {Path(finding.file).name.split(".")[0] for finding in report.findings if finding.kind == DAMAGE}
     if LOG_START in damaged:
         (path / LOG_START).write_bytes(log_start_text(File(path.name), report.segments[0].base_offset))
@@ -343,6 +348,7 @@ def cut_at_damage(path: Path, report: "LogReport") -> None:
             for finding in report.findings
             if finding.kind == DAMAGE and Path(finding.file).name.startswith(stem)
         ]
+        # A finding that concerns a whole file has a negative position.
         end = max(0, min(positions, default=segment.size_bytes))
         # The first segment stays even if it is empty: its name holds the log start offset.
         is_first = segment is report.segments[0]
@@ -356,6 +362,7 @@ def cut_at_damage(path: Path, report: "LogReport") -> None:
             for name in path.glob(f"{stem}.*"):
                 if name.suffix != ".log":
                     name.unlink()
+    # The producer snapshots and the epoch checkpoint may describe records that are gone now.
     for name in path.glob("*.snapshot"):
         name.unlink()
     (path / "leader-epoch-checkpoint").unlink(missing_ok=True)

@@ -1,4 +1,7 @@
-"""Turns the options --native and --websocket of `rafka run` into listener settings."""
+"""Turns the options --native and --websocket of `rafka run` into listener settings.
+
+These listeners serve Rafka's own ("native") protocol beside Kafka's, over TCP and over a WebSocket.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -17,6 +20,7 @@ def native_settings(settings: Mapping[str, str], options: Mapping[str, Any]) -> 
     """
     names = [name for name in (NATIVE, WEBSOCKET) if options[name.lower()] is not None]
     addresses = {name: _address(f"--{name.lower()}", options[name.lower()]) for name in names}
+    # The overrides for the new listeners, `listener.name.native.*` and the like, are set aside until those exist.
     prefixes = tuple(override_name("", name) for name in names)
     listener_settings = {key: text for key, text in settings.items() if key.lower().startswith(prefixes)}
     others = {key: text for key, text in settings.items() if key not in listener_settings}

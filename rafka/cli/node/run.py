@@ -214,6 +214,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
 
         start = SecureStart(settings, secure_dir, _data_dir(settings, data_dir), listen, advertise)
         settings = start.settings
+        # The two options are part of the listener settings now, so they go back to their defaults.
         listen = DEFAULT_BOOTSTRAP
         advertise = None
         on_ready = start.announce
@@ -252,7 +253,11 @@ def _check_addresses(listen: str, advertise: str | None) -> None:
 def _callbacks(
     settings: dict[str, str], options: dict[str, Any], on_ready: Callable[[str], None] | None
 ) -> dict[str, Any]:
-    """Return the launcher's arguments that start the console, and then call `on_ready`."""
+    """Return the launcher's `on_ready` and `on_tls` arguments.
+
+    If there is a web console, it is started before the caller's `on_ready`, and is told the listeners'
+    certificates.
+    """
     if (console := console_of(settings, options)) is None:
         return {"on_ready": on_ready}
     return {"on_ready": partial(_announce, [console.start, on_ready]), "on_tls": console.follow}

@@ -54,6 +54,7 @@ from rafka.io.storage.datadir import META, identity_of, random_uuid, uuid_text
 OWN_VARIABLES: Final = ("RAFKA_LISTEN", "RAFKA_DATA_DIR", "RAFKA_METRICS_LISTEN")
 """The variables whose values are already part of each worker's settings."""
 BEGIN: Final = f"from {__name__} import begin; begin()"
+"""The Python code with which a worker's process starts."""
 PR_SET_PDEATHSIG: Final = 1
 """The Linux option that signals a process when its parent ends."""
 LAST_OUTPUT_S: Final = 5.0
@@ -95,6 +96,7 @@ class Worker(SupervisedChild[Popen[bytes]]):
         return process
 
     def note_end(self, _process: Popen[bytes], _code: int, /) -> bool:
+        """Handle the end of the process, and return whether the supervisor should start it again."""
         self._forwarder.join(LAST_OUTPUT_S)
         if self.may_restart and not self.is_stopping:
             click.echo(f"worker {self._number} has died, and is started again", err=True)

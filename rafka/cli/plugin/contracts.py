@@ -39,7 +39,9 @@ from rafka.plugins import load_plugin
 FOLDER = "{folder}"
 """A placeholder in an example's settings, which is replaced by a new, empty directory."""
 ODD_VALUES: tuple[object, ...] = (b"", b"\xff\x00", "", "text", 0, 1.5, True, [], [1], {}, {"unknown": None})
+"""Values of every type, which a plug-in must either handle or refuse with the proper error."""
 RACERS = 8
+"""The number of threads that try to create the same object at once."""
 
 
 class PluginContract(Protocol):
@@ -91,7 +93,9 @@ class SourceContract:
     """The contract of a source connector."""
 
     settings: dict[str, Any] = attrs.field(factory=dict)
+    """The connector's settings, in which FOLDER may occur."""
     prepare: str | None = None
+    """A function, as MODULE:NAME, that resets the external system before each run."""
     count: int | None = None
     at_least_once: bool = False
 
@@ -113,6 +117,7 @@ class SinkContract:
 
     records: list[Any] = attrs.field(validator=_not_empty)
     contents: str
+    """A function, as MODULE:NAME, that reads back what the sink has written."""
     settings: dict[str, Any] = attrs.field(factory=dict)
     prepare: str | None = None
     at_least_once: bool = False
@@ -181,6 +186,7 @@ class TransformContract:
             with suppress(RejectedRecord):
                 results.extend(list(transform(ConnectRecord(value, topic="records"))))
             for record in results:
+                # This raises if a key or a value could not be written to a topic.
                 to_bytes(record.key), to_bytes(record.value)
         return outputs
 
@@ -216,6 +222,7 @@ class SerdeContract:
         for data in map(serde.encode, self.values):
             for position in range(min(len(data), 1000)):
                 head, rest = data[:position], data[position + 1 :]
+                # Truncate the bytes here, drop this byte, or overwrite it.
                 for damaged in (head, head + rest, head + b"\xff" + rest, head + b"\0" + rest):
                     _raises_only((ValueError,), serde.decode, damaged)
 

@@ -70,6 +70,8 @@ def add(name: str, servers: str, settings: ClientFile | None = None) -> Path:
     lines = [f"{SERVERS} = {_quoted(servers)}"]
     lines += [f"{CLIENT_ID} = {_quoted(settings.client_id)}"] if settings.client_id else []
     for key, text in settings.security.items():  # a key is quoted, because it may be the beginning of another
+        # A relative path is made absolute, since commands run in other directories. "probe" is librdkafka's word
+        # for the system's certificates, and "${" begins a reference to a config provider.
         is_path = key.endswith((".location", "file")) and text not in ("", "probe") and "${" not in text
         lines.append(f"{_quoted(key)} = {_quoted(str(Path(text).absolute()) if is_path else text)}")
     _write(path, "\n".join([*lines, ""]))

@@ -137,24 +137,27 @@ def explain(*, user: str, client_id: str, tenant: str | None, bootstrap: str, as
     A client of a tenant can have three quotas of each kind, and all three apply.
     """
     names = {USER: user.removeprefix("User:"), CLIENT_ID: client_id}
-    inside = chosen_tenant(bootstrap, tenant, f"User:{names[USER]}")
+    client_tenant = chosen_tenant(bootstrap, tenant, f"User:{names[USER]}")
     with ConnectionPool(bootstrap, []) as cluster:
         quotas = perform(cluster, lambda _: list_quotas({}))
+    # The entities whose quotas could apply to the client, in Kafka's order of precedence. For a client of a tenant,
+    # an isolated namespace, they are looked up both in the cluster and under the tenant's prefix.
     entities = candidates(names[USER], client_id)
     rows: list[Sequence[object]] = []
     for key in CLIENT_KEYS:
         key_rows: list[Sequence[object]] = []
-        for prefix in [""] if inside is None else ["", inside.prefix]:
+        for prefix in [""] if client_tenant is None else ["", client_tenant.prefix]:
             if applied := deciding(quotas, [stored_entity(candidate, prefix) for candidate in entities], key):
                 sharing = {entity_type: names[entity_type] for entity_type in applied.entity}
                 key_rows.append((key, _number(applied.values[key]), _text(applied.entity), _text(sharing)))
-        if inside is not None and key in inside.quotas:
-            key_rows.append((key, _number(inside.quotas[key]), *[f"tenant={inside.name}"] * 2))
+        if client_tenant is not None and key in client_tenant.quotas:
+            key_rows.append((key, _number(client_tenant.quotas[key]), *[f"tenant={client_tenant.name}"] * 2))
         rows += key_rows or [(key, None, None, None)]
     show_listing(("quota", "value", "set_on", "shared_by"), rows, as_json=as_json)
 
 
 def _entity(options: Mapping[str, str | bool | None], *, is_required: bool = True) -> dict[str, str | None]:
+    """Return the quota entity that the options name, as a name for each entity type. None stands for the default."""
     entity: dict[str, str | None] = {}
     for entity_type in (USER, CLIENT_ID, IP):
         name, is_default = (

@@ -1,4 +1,8 @@
-"""Reads the documents that `rafka receipt` has written, in any encoding that a shell or an editor saves."""
+"""Reads the documents that `rafka receipt` has written, in any encoding that a shell or an editor saves.
+
+A head is the signed root of a hash tree over a partition's records. A receipt proves that a record is under a head,
+and a consistency proof that a later head extends an earlier one. Both contain their head.
+"""
 
 import click
 

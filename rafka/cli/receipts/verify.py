@@ -25,6 +25,7 @@ from rafka.client.receipts import (
 from rafka.core.receipts.documents import ProofDocument
 
 UNTRUSTED: Final = 3
+"""The exit code for a document that is valid, but signed by a key that the user does not trust."""
 
 
 def _read_keys(_ctx: click.Context, _param: click.Parameter, keys: tuple[str, ...]) -> set[str]:
@@ -89,6 +90,7 @@ def verify(
             if topic_id is None and tenant_id is None:
                 _check_tenant(file, heads[0], listed)
     signers = [head["key"] for head in heads]
+    # The signatures are checked against the documents' own keys. Whether those are trusted is a separate result.
     try:
         statement = _checked(document, heads, signers)
         verify_topic(heads[0], topic_id=topic_id, tenant_id=tenant_id)

@@ -30,6 +30,7 @@ from rafka.client.offsets import EARLIEST, ISOLATION_LEVELS, LATEST, Position
 
 PARTITIONS = re.compile(r"(\d{1,10})(?:-(\d{1,10}))?", re.ASCII)
 TOO_FEW = 3
+"""The exit code if fewer records were printed than --min asks for."""
 EXAMPLES = (
     "rafka consume orders --to-end --keys",
     "rafka consume orders --tail 10 --follow",
@@ -305,6 +306,7 @@ def check_share_options(share: str | None) -> None:
         return
     if not share:
         raise click.BadParameter("it must not be empty", param_hint="--share")
+    # `refuse_idle` completes the sentence "--option goes with ...".
     setting = "no --share: use `rafka group config GROUP --set share.{}`".format
     refuse_idle(ctx, ("from_beginning",), setting("auto.offset.reset=earliest"))
     refuse_idle(ctx, ("isolation",), setting("isolation.level=read_committed"))

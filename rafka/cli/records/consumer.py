@@ -57,6 +57,7 @@ class ConsoleConsumer:
         """The metadata that the readers were last checked against. Any look-up in a poll may give the pool newer
         metadata.
         """
+        # Whether the last poll has fetched any records.
         self._is_busy = True
 
     @property
@@ -170,18 +171,20 @@ class ConsoleConsumer:
         self._check(data.error_code, reader)
         if not data.records:
             return True
+        # Move the reader to the end of the fetch order.
         self.readers[fetched_from.place] = self.readers.pop(fetched_from.place)
-        taken = reader.position
+        next_offset = reader.position
         stop_offset = None
         try:
             reader.add(data, fetched_from.leader_epoch)
-            while stop_offset is None and (taken := reader.position) < end and reader.has_records:
-                batch = reader.take_batch().between(taken, end)
+            while stop_offset is None and (next_offset := reader.position) < end and reader.has_records:
+                batch = reader.take_batch().between(next_offset, end)
                 if batch.start < batch.end and (stop_offset := self._sink(batch)) is not None:
-                    taken = stop_offset
+                    next_offset = stop_offset
         finally:  # also when the sink fails or is interrupted, because the position is then committed
-            if (taken := min(taken, end)) < reader.next_fetch:
-                reader.truncate(reader.at(taken))
+            # Drop the fetched records that the sink has not taken, so that the position is the first of them.
+            if (next_offset := min(next_offset, end)) < reader.next_fetch:
+                reader.truncate(reader.at(next_offset))
         self._is_busy = True
         self.last_read_s = time.monotonic()
         return stop_offset is None

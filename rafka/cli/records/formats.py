@@ -20,6 +20,7 @@ TemplateField = Callable[[PartitionKey, RecordRow], bytes]
 Modifiers = Mapping[str, Callable[[Any], bytes]]
 
 TOKEN = re.compile(r"%(?:([%{}])|(.?)(?:\{((?:[^{}]|\{[^{}]*\})*)\})?)", re.DOTALL)
+"""Matches an escaped `%`, `{` or `}` (group 1), or a token's letter (group 2) and its modifier in braces (group 3)."""
 BYTES: Modifiers = {
     "": lambda data: data or b"",
     "base64": lambda data: b64encode(data or b""),
@@ -55,6 +56,7 @@ FIELDS: Mapping[str, tuple[Callable[[PartitionKey, RecordRow], object], Modifier
 A record row is the tuple (key, value, headers, timestamp, offset).
 """
 ALIASES = {"v": "s", "V": "S", "d": "T", "R": "S"}
+"""Other letters for the tokens of FIELDS. `%R` is the size of the value as four big-endian bytes."""
 
 
 class Template:
@@ -73,6 +75,7 @@ class Template:
                 literals.append(b"")
             position = token.end()
         literals[-1] += unescape(text[position:])
+        # The whole template becomes one bytes format string, with a %b for each field.
         self._pattern = b"%b".join(literal.replace(b"%", b"%%") for literal in literals)
 
     def __call__(self, place: PartitionKey, rows: list[RecordRow]) -> bytes:
@@ -83,6 +86,8 @@ class Template:
         return b"".join(map(self._pattern.__mod__, zip(*columns, strict=True)))
 
     def _field(self, letter: str, modifier: str) -> TemplateField:
+        # The modifier of %h may itself be a template. It is applied to each header, whose name and value stand for
+        # %k and %s.
         if letter == "h" and "%" in modifier:
             each = Template(modifier)
             return lambda partition, row: each(

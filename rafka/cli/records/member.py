@@ -80,6 +80,7 @@ def read_generation(session: PollLoop, output: RecordPrinter, member: "GroupSess
     positions = member.resume(assigned)
     if positions is None:
         return True
+    # A committed offset that retention has passed moves up to the log start offset.
     for partition, earliest in offsets_at(cluster, positions, EARLIEST).items():
         positions[partition] = max(positions[partition], Position(earliest))
     member.positions = positions | session.starts(
@@ -98,6 +99,8 @@ def read_generation(session: PollLoop, output: RecordPrinter, member: "GroupSess
     is_more = True
     with member.periodic_commits():
         while is_more and member.may_read:
+            # A poll also returns False when `printed` has stopped the output for a rebalance. The member then joins
+            # again, unless --max is reached.
             is_more = session.poll() or (output.is_paused and output.room > 0)
             member.positions = consumer.positions
             if is_more and session.refresh_when_due():
@@ -139,7 +142,7 @@ class GroupSession(BlockingClient[GroupMemberMachine]):
 
     @property
     def may_read(self) -> bool:
-        """Whether the generation holds, and the periodic commits go on."""
+        """Whether the member may go on reading: no rebalance has begun, and the thread that commits has not failed."""
         thread = self._commit_thread
         return not self._membership.must_rejoin and thread is not None and thread.is_running
 

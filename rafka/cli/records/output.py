@@ -106,6 +106,7 @@ class RecordPrinter:
 
     def _writes(self, batch: ConsumerBatch) -> Iterator[int]:
         """Print a batch in parts, and yield the offset after each."""
+        # The fast path prints only values. It needs a batch without gaps in its offsets that fits within --max.
         if self._is_plain and len(batch) == batch.end - batch.start <= self.room:
             values = [value or b"" for value in batch.values()]
             for start in range(0, len(values), WRITE_RECORDS):

@@ -317,7 +317,10 @@ class Overrides(NamedTuple):
     encoder: RecordEncoder | None
 
     def send(self, entries: Iterable[InputRecord | list[bytes]], producer: InputProducer) -> None:
-        """Hand records to the producer. Raises InputError, or RafkaError when the broker refuses."""
+        """Hand records to the producer. Raises InputError, or RafkaError when the broker refuses.
+
+        An entry is either one parsed record, or a list of plain values, which is the fast form for ordinary lines.
+        """
         is_plain = self.key is None and not self.headers and self.timestamp is None
         for entry in entries:
             if isinstance(entry, InputRecord):

@@ -37,8 +37,11 @@ BATCH_BYTES = 900 << 10
 RECORD_OVERHEAD = 16
 """About the size of a record without its contents."""
 NO_IDS = f"the broker has none, and gets none from a controller: {CONTROLLER_HINT}"
+"""The message for a producer id that the broker cannot supply."""
 UNKNOWN = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
-"""The leader may not have heard of a new topic yet. Fresh metadata tells that from a deletion."""
+"""The errors for an unknown topic. They are retried, because the leader may not have learned of a new topic yet.
+Fresh metadata then shows whether the topic was deleted instead.
+"""
 
 
 class InputProducer(Producer):

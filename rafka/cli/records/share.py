@@ -53,6 +53,8 @@ def read_shared(
     is_acknowledged = True
     with exit_on_sigterm(), consumer:
         wants_hint = sys.stderr.isatty()
+        # `read_s` is when the wait for --timeout began. `served_s` is when the member last had records, or had
+        # partitions and no error: after too long without either, the command gives up.
         read_s = served_s = time.monotonic()
         while output.room:
             was_assigned = bool(consumer.assignment())

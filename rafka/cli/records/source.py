@@ -34,6 +34,7 @@ APPLIES_TO = {
     "cast": ("--csv",),
     "no_quotes": ("--csv",),
 }
+"""For each option, the input formats with which it may be used."""
 
 
 class InputFormat(NamedTuple):
@@ -118,6 +119,10 @@ class InputFormat(NamedTuple):
     def _of_lines(
         self, text: Iterator[bytes], name: str, notify: Callable[[str], None]
     ) -> Iterator[InputRecord | list[bytes]]:
+        """Read input as lines. Unless --lines was given, look at its start for signs of another format.
+
+        A JSON array that spans lines is read as JSON. The other signs only cause a notice.
+        """
         head = next(text)
         if head.strip() == b"[":
             head += next(text, b"")

@@ -1,4 +1,7 @@
-"""Converts the records of `produce` and `consume` between JSON and the formats of a schema registry."""
+"""Converts the records of `produce` and `consume` between JSON and the formats of a schema registry.
+
+A `RecordRow` is the tuple (key, value, headers, timestamp, offset). `part` is either "key" or "value".
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -49,6 +52,8 @@ class Transcoder:
         """
         write_key = self._writer(topic, "key", *key)
         write_value = self._writer(topic, "value", *value)
+        # A record that was copied from another topic may name its old schema in a header, so that header is
+        # removed.
         # Readers prefer an id in a header, as in a copied record, to the one that is written here.
         stale = {ID_HEADERS[part] for part, (schema, _) in (("key", key), ("value", value)) if schema}
         return lambda record, line: Record(

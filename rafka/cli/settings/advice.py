@@ -40,4 +40,5 @@ def format_advice(settings: Settings, options: Sequence[str]) -> str:
 
 def _with_directory(voter: str) -> str:
     """Append a directory id that every node derives alike, so that all of them print the same list."""
+    # The first byte is fixed so that the id's base64 text cannot begin with "-".
     return f"{voter}:{uuid_text(b'@' + hashlib.sha256(voter.encode()).digest()[:15])}"

@@ -45,4 +45,5 @@ def read_environment(variables: Mapping[str, str], warn: Callable[[str], None]) 
 
 
 def _name_of(variable: str) -> str:
+    """Return a variable's name in lower case, with one, two and three underscores replaced by `.`, `_` and `-`."""
     return re.sub("_{1,3}", lambda run: "._-"[len(run[0]) - 1], variable.lower())

@@ -45,6 +45,7 @@ def read_settings(
         named = {ALIASES.get(name, name) for name in layer}
         merged = {name: text for name, text in merged.items() if ALIASES.get(name, name) not in named} | layer
     resolved = with_references_resolved(merged)
+    # A setting under REFERENCE_OF holds a reference that the parent of a `--workers` process has already resolved.
     # A worker's settings were resolved by its parent.
     warn_of_references(
         {name: text for name, text in merged.items() if not name.startswith(REFERENCE_OF)}, warn

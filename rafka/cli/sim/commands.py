@@ -1,7 +1,11 @@
 """`rafka sim`: simulate a broker with its clients, disk and network from a seed, and check its guarantees.
 
-A profile chooses the workload and the faults. A case is a saved run with its exact faults, and a sweep runs a range
-of seeds. A guarantee's share is the fraction of a sweep's runs in which it was checked to the end.
+A profile chooses the workload and the faults, and the knobs are the settings that a seed draws within it. A case is
+a saved run with its exact faults, and a sweep runs a range of seeds, each of which gets a verdict. A life is one
+start of a broker, and a crash site is a kind of disk operation or send at which one can be killed.
+
+The output calls a guarantee a promise. Its share is the fraction of a sweep's runs in which it was checked to the
+end. Records are "excused" if their loss was legal, and an allowance is a named exception that a check has made.
 
 Exit codes: 0 no violation, 1 a violation or a share below the recorded one, 2 usage error.
 """
@@ -39,6 +43,7 @@ COMMANDS: dict[str, str] = {
 """The subcommands in other modules."""
 RESULTS_DIRECTORY = ".rafka-sim"
 BAR = 30
+"""The width of the progress bar, in characters."""
 PROFILES_HELP = {
     "calm": "no faults",
     "default": "all faults that a broker must survive without loss",
@@ -270,7 +275,10 @@ def _one(
     *,
     quiet: bool,
 ) -> tuple["Outcome", "Case | None"]:
-    """Run one seed and report its outcome. A failure that was not yet analysed also returns its case."""
+    """Run one seed and report its outcome. `known` is the content of --only: a saved case, or the allowed faults.
+
+    Return the outcome, and the case to shrink and save. That is None if the run passed, or repeated a saved case.
+    """
     from rafka.sim.run import run
     from rafka.sim.shrink import Case, case_of
 

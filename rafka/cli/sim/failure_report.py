@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from rafka.sim.shrink import Case, Shrunk
 
 TIMEOUT_S = 10
+"""The seconds between two progress lines if standard error is no terminal."""
 FAULTS_SHOWN = 12
 
 
@@ -73,20 +74,22 @@ def leave(
     from rafka.sim.shrink import EVENTS_MAX, RUNS_MAX, shrink
 
     say = _silent if quiet else click.echo
-    differs = ""
+    # The failure is first run again. If that run differs, this text says how, and shrinking would be pointless.
+    divergence = ""
     if shrinks or planted is None:
-        differs = confirm(case, outcome)
-        say(f"\n{differs or 'run again: the same run, the same violation'}")
+        divergence = confirm(case, outcome)
+        say(f"\n{divergence or 'run again: the same run, the same violation'}")
     line = _Line(quiet=quiet)
     shrunk = shrink(
         case,
         outcome,
-        runs_max=RUNS_MAX if shrinks and not differs else 0,
+        runs_max=RUNS_MAX if shrinks and not divergence else 0,
         events_max=events_max or EVENTS_MAX,
         told=lambda runs, faults, step: line.show(f"shrinking: {runs} runs, {faults} faults left ({step})"),
     )
     curve = None
-    if draws_curve and not differs:
+    # The failure curve gives, for several moments of the run, the share of new continuations that fail too.
+    if draws_curve and not divergence:
         curve = probabilities(
             case,
             outcome,
@@ -98,7 +101,7 @@ def leave(
         write_failure(folder, shrunk, curve=curve, planted=planted)
     except OSError as error:
         raise RafkaError(f"{folder}: {error.strerror}") from error
-    if shrinks and not differs:
+    if shrinks and not divergence:
         say("\n".join(_remaining_faults(shrunk)))
     for at_ns, share in curve or ():
         say(f"  from {at_ns / 1e9:8.3f} s anew: {share:4.0%} fail")

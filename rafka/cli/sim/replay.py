@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     Taken = tuple[RecordedTurn, list[Effect]]
 
 FOUND = 1
+"""The exit code for a divergence or a violation."""
 OF_FORKS = ("profile", "time_ms", "clients", "data_dir", "out")
 """The options that need --fork."""
 
@@ -139,6 +140,7 @@ def replay(  # noqa: PLR0913 – one parameter for each option
         refuse_idle(ctx, OF_FORKS, "--fork")
     try:
         fault_profile = _profile(profile)
+        # The chain is the sequence of segment files that hold the chosen life.
         chain = life_in(directory, life, key)
         _compare(chain.header, any_code=any_code)
         run = Replay(chain, check)
@@ -165,6 +167,7 @@ def _profile(name: str) -> "Profile":
     from rafka.sim.profile import ProfileError, profile_of
 
     profile = profile_of(name)
+    # Such a profile tries a power loss at every point of a new run, which cannot start from a replayed state.
     if profile.faults.get(EVERYWHERE):
         raise ProfileError(f"{name} crashes a run of its own everywhere, and no fork")
     return profile

@@ -1,5 +1,9 @@
 """`rafka sim zoo`: plant each known bug in the broker, and see after how many seeds the simulator finds it.
 
+The zoo is a collection of deliberate bugs that tests the simulator itself. To plant one is to patch it into the
+broker's code, a hunt runs seeds until a check fails, and a catch is the result of a hunt. The seed that found each
+bug is recorded, and a bug is "lost" if it was found before but is not now.
+
 Exit codes: 0 every bug that was found before is found again, 1 one is not, 2 usage error.
 """
 
@@ -97,10 +101,10 @@ def zoo(  # noqa: PLR0913 – one parameter for each option
     if recorded:
         refuse_idle(ctx, ("seeds",), "a hunt from seed 1 on, without --recorded")
     need_writable(table)
-    known = known_bugs()
-    absent = [name for name in TABLE if workload_named(name).unavailable()]
-    wanted = only or [name for name, bug in BUGS.items() if bug.profile not in absent]
-    names = [name for name in wanted if name in known or not recorded]
+    earlier_catches = known_bugs()
+    unavailable_workloads = [name for name in TABLE if workload_named(name).unavailable()]
+    wanted = only or [name for name, bug in BUGS.items() if bug.profile not in unavailable_workloads]
+    names = [name for name in wanted if name in earlier_catches or not recorded]
     if not names:
         raise click.UsageError(f"{', '.join(only)} was not found before: hunt without --recorded")
     catches = hunt_all(names, seeds, jobs, _result_printer(len(names), quiet=as_json), again=recorded)
@@ -111,15 +115,17 @@ def zoo(  # noqa: PLR0913 – one parameter for each option
             Path(table).write_text(markdown(catches), "utf-8")
         except OSError as error:
             raise RafkaError(f"{table}: {error.strerror}") from error
-    met = {name for name, found in known.items() if recorded or found.seed <= seeds}
-    lost = [catch.bug for catch in catches if catch.bug in met and not catch.is_found]
+    expected = {name for name, found in earlier_catches.items() if recorded or found.seed <= seeds}
+    lost = [catch.bug for catch in catches if catch.bug in expected and not catch.is_found]
     if as_json:
         show_json(as_dict(catches, lost))
     else:
         for line in lines(catches):
             click.echo(line)
         for name in lost:
-            click.echo(f"LOST {name}: it was found at seed {known[name].seed} by {known[name].caught_by}")
+            click.echo(
+                f"LOST {name}: it was found at seed {earlier_catches[name].seed} by {earlier_catches[name].caught_by}"
+            )
     ctx.exit(LOST if lost else 0)
 
 

@@ -1,4 +1,8 @@
-"""`rafka slo`: run the probe, which writes and reads through every broker, and report on its measurements."""
+"""`rafka slo`: run the probe, which writes and reads through every broker, and report on its measurements.
+
+The probe stores its measurements in a topic. A report adds them up in a `LevelLedger`, which gives one service
+level for the cluster and one for each tenant. A level's `subject` is the tenant's name, or empty for the cluster.
+"""
 
 from pathlib import Path
 

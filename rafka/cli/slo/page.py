@@ -12,6 +12,7 @@ from rafka.cli.slo.period import second_text
 from rafka.slo.report import DAY_MS, LevelLedger, ServiceLevel
 
 LEFT, TOP, WIDTH, HEIGHT = 64, 8, 816, 96
+"""The position and size of a chart's plot area, in SVG units."""
 OUTAGES_MAX = 100
 STYLE = """
 :root { color-scheme: light dark; --good: #2b8a67; --bad: #d1352b; --dim: #8b9099; --line: #3572d4 }
@@ -60,6 +61,7 @@ class _BarChart:
     """An SVG chart with one bar for each time step of the report, on a scale from `low` to `high`."""
 
     def __init__(self, ledger: LevelLedger, level: ServiceLevel, low: float, high: float) -> None:
+        # The labels are ISO times, cut to the date or to the minute.
         cut = slice(0, 10) if ledger.step_ms >= DAY_MS else slice(0, 16)
         self._names = [second_text(step.start_ms)[cut].replace("T", " ") for step in level.steps]
         self._low = low
@@ -106,6 +108,7 @@ def _section(ledger: LevelLedger, level: ServiceLevel) -> Iterator[str]:
 
 
 def _states(ledger: LevelLedger, level: ServiceLevel) -> str:
+    """Draw each step's available, unknown and down time as one stacked bar."""
     chart = _BarChart(ledger, level, 0, 1)
     chart.line("axis", 0, "0%")
     chart.line("axis", 1, "100%")
@@ -130,8 +133,10 @@ def _states(ledger: LevelLedger, level: ServiceLevel) -> str:
 
 
 def _budget(ledger: LevelLedger, level: ServiceLevel) -> str:
+    """Draw the error budget, the downtime that the objective allows, as it shrinks from step to step."""
     chart = _BarChart(ledger, level, min(0, level.budget_left_ms), level.budget_ms)
     for ms in {0, level.budget_ms, min(0, level.budget_left_ms)}:
+        # The zero line gets no label if it lies between the other two.
         is_apart = ms in (level.budget_ms, min(0, level.budget_left_ms))
         chart.line("axis", ms, span_text(ms) if is_apart else "")
     for step, spent in enumerate(accumulate(figures.down_ms for figures in level.steps)):
@@ -153,6 +158,7 @@ def _latency(ledger: LevelLedger, level: ServiceLevel) -> str:
         if (ms := figures.latency_ms(percentile)) is not None
     }
     highest = max(times.values(), default=limit)
+    # The scale includes the limit only if that leaves the bars a readable height.
     high = max(highest, limit) if limit <= 4 * highest else highest
     chart = _BarChart(ledger, level, 0, high)
     chart.line("axis", 0, "0")

@@ -1,7 +1,8 @@
 """Reads the committed records that a query of `rafka sql` needs, either up to an end or continuously.
 
 The records of each topic go into a spool, the local buffer from which DuckDB reads the topic as a table. The spool
-also infers the table's columns from the records that it sees.
+also infers the table's columns from the records that it sees. To sample is to show it records for that purpose
+only, without adding rows. A query is "bound" once every column that it names is known.
 """
 
 from collections.abc import Sequence
@@ -24,6 +25,7 @@ from rafka.sql.session import SqlSession, UnknownField
 SAMPLE_OFFSETS = 20
 """How far back in each partition the columns are looked for when the bounds hold no record."""
 FIRST_CHECK_ROWS = 1000
+"""The number of rows after which reading first checks whether the query's LIMIT is met."""
 VIEW_SAMPLE_OFFSETS = 10_000
 """How far back the types of a continuous query's tables are looked for."""
 

@@ -69,6 +69,8 @@ def execute(
         if verb == "show":
             _show(catalog, list(definitions.values()), as_json=form == "json")
         elif verb in ("drop", "stop"):
+            # The verb "drop" is DROP VIEW, and "stop" is DROP INSERT INTO. `is_lenient` means IF EXISTS or IF NOT
+            # EXISTS.
             if existing and existing.is_view == (verb == "drop"):
                 catalog.drop(existing)
                 _report(name, "dropped", as_json=form == "json")

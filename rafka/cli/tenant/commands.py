@@ -1,6 +1,10 @@
 """`rafka tenant`: manage tenants, which are isolated namespaces within one cluster.
 
-A tenant is a config resource, so the commands create, change and delete it with IncrementalAlterConfigs.
+A tenant is a config resource, so the commands create, change and delete it with IncrementalAlterConfigs. Setting
+its `id` to "new" creates a tenant, and deleting `id` deletes it.
+
+A user who loses its tenant is locked out, since it would otherwise see the whole cluster. The tenant resource with
+the empty name lists such users as its keys, and deleting a key releases the user.
 """
 
 from collections.abc import Iterable, Sequence

@@ -1,4 +1,4 @@
-"""Finds the tenant that a command about a user concerns."""
+"""Finds the tenant, an isolated namespace of the cluster, that a command about a user concerns."""
 
 import click
 

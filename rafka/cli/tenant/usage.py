@@ -60,6 +60,8 @@ def usage(
             period.end_ms, period.now_ms, (start_ms // DAY_MS + 1) * DAY_MS if daily else period.end_ms
         )
         totals = [Size(used[key]) if "bytes" in key else used[key] for key in TOTALS]
+        # A quantity that is held over time, such as storage, is summed in unit-milliseconds and shown in
+        # unit-hours.
         hours = [round(used[key] / HOUR_MS, None if "bytes" in key else 3) for key in HELD]
         if name in tenants or not tenants:
             rows.append([name, number, second_text(start_ms), second_text(end_ms), *totals, *hours])
@@ -100,6 +102,8 @@ def _read(bootstrap: str, period: ReportPeriod, *, is_daily: bool) -> tuple["Usa
         ledger = read(offset)
         if not ledger.is_certain and offset > first:
             ledger = read(first)
+    # The topic covers the start of the period if retention has deleted nothing, or if it still has an earlier
+    # record.
     reaches_back = first == 0 or offset > first or (ledger.first_ms or sys.maxsize) < period.start_ms
     if history.has_gaps:
         return ledger, f"compaction has deleted records from {USAGE_TOPIC}; set its cleanup.policy=delete"

@@ -18,8 +18,11 @@ TEXT_MIN = 16
 """Text is not squeezed into fewer cells."""
 NUMBER = re.compile(r"-?[\d,]*(\.\d+)?( ?(%|[kMGT]?B|ms|s))?")
 HEADING_BREAKS = re.compile(r"(?<=[ _])")
+"""The positions at which a heading may wrap: after a space or an underscore."""
 WORD_BREAKS = re.compile(r"(?<= )|(?<=,)(?!\d)")
+"""The positions for step 1: after a space, or after a comma that is not inside a number."""
 NAME_BREAKS = re.compile(r"(?<=[ /_])|(?<=[,.:-])(?!\d)|(?<=[^\W\d]{16})(?=[^\W\d])")
+"""The positions for step 2: also after punctuation that no digit follows, and inside a run of over 16 letters."""
 
 
 class Column:

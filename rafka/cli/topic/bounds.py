@@ -47,30 +47,35 @@ def bounds(*, bootstrap: str, as_json: bool) -> None:
     before a limit was set keeps its value until that value is changed.
     """
     with ConnectionPool(bootstrap) as cluster:
-        shared = _cluster_bounds(cluster)
+        cluster_bounds = _cluster_bounds(cluster)
         tenants = perform(cluster, lambda _: tenant_settings(None)) if _sees_tenants(cluster) else []
         by_tenant = {tenant.prefix: bounds_in(tenant.topic_bounds, tenant.name) for tenant in tenants}
-        listed = [_row(bound) for bound_list in (shared, *by_tenant.values()) for bound in bound_list]
-        outside = [
+        bound_rows = [
+            _row(bound) for bound_list in (cluster_bounds, *by_tenant.values()) for bound in bound_list
+        ]
+        # Each topic is checked against the cluster's bounds, of which those of its tenant override some.
+        violation_rows = [
             [topic, values[bound.name], *_row(bound)]
-            for topic, values in (_topic_values(cluster, [row[0] for row in listed]) if listed else ())
-            for bound in overridden(shared, by_tenant.get(prefix_of(topic), []))
+            for topic, values in (
+                _topic_values(cluster, [row[0] for row in bound_rows]) if bound_rows else ()
+            )
+            for bound in overridden(cluster_bounds, by_tenant.get(prefix_of(topic), []))
             if bound.name in values and not bound.admits(values[bound.name])
         ]
     if as_json:
         show_json(
             {
-                "bounds": [dict(zip(_BOUND_COLUMNS, row, strict=True)) for row in listed],
-                "outside": [dict(zip(_TOPIC_COLUMNS, row, strict=True)) for row in outside],
+                "bounds": [dict(zip(_BOUND_COLUMNS, row, strict=True)) for row in bound_rows],
+                "outside": [dict(zip(_TOPIC_COLUMNS, row, strict=True)) for row in violation_rows],
             }
         )
-    elif not listed:
+    elif not bound_rows:
         click.echo(f"no topic policy: set {' or '.join(BOUND_SETTINGS)}")
     else:
-        show_table(_BOUND_COLUMNS, listed)
+        show_table(_BOUND_COLUMNS, bound_rows)
         click.echo()
-        if outside:
-            show_table(_TOPIC_COLUMNS, outside)
+        if violation_rows:
+            show_table(_TOPIC_COLUMNS, violation_rows)
         else:
             click.echo("all topics comply with the topic policy")
 
@@ -102,6 +107,7 @@ def _cluster_bounds(cluster: ConnectionPool) -> list[TopicBound]:
 
 
 def _sees_tenants(cluster: ConnectionPool) -> bool:
+    """Whether any topic's name has the prefix of a tenant, as it has for a client outside all tenants."""
     return any(prefix_of(topic.name or "") for topic in cluster.described.topics)
 
 

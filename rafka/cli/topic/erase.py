@@ -1,4 +1,9 @@
-"""`rafka erase`: remove the records of some keys from every copy of a topic, and report the progress of each copy."""
+"""`rafka erase`: remove the records of some keys from every copy of a topic, and report the progress of each copy.
+
+An erasure is one stored request to remove records, which the brokers then carry out. A copy is any place where the
+cluster keeps the topic's records, such as a replica or the object store. The lineage, the graph of what reads and
+writes each topic, shows where else the records have gone.
+"""
 
 import binascii
 import os
@@ -126,6 +131,10 @@ def _decoded(key: str) -> bytes:
 def _await_copies(
     cluster: ConnectionPool, topic: str, count: int, wait_ms: int
 ) -> tuple[int, list[ErasedCopy]]:
+    """Wait until no copy is pending for the topic's first `count` erasures, or the time is up.
+
+    Return the number of erasures that the status covers, and the state of each copy.
+    """
     deadline = time.monotonic() + wait_ms / 1000
     pause_s = 0.05
     while True:
@@ -145,6 +154,10 @@ def _report(
     *,
     as_json: bool,
 ) -> None:
+    """Print the state of each copy, and exit with PENDING unless all are done.
+
+    `keys` has each key of the command, with whether a record had it, or None if that is not known.
+    """
     rows = [
         {"copy": copy.name, "state": "pending" if copy.pending else "done", "why": copy.pending or None}
         for copy in copies

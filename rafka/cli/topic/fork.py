@@ -1,4 +1,8 @@
-"""`rafka topic fork`: a writable copy of a tiered topic that shares its objects."""
+"""`rafka topic fork`: create a writable copy of a tiered topic, which shares the parent's segments in the store.
+
+The brokers make the fork when a topic is created with the setting FORK_OF. The command then waits until the fork
+has its records, and compares its end offsets with the parent's.
+"""
 
 import click
 
@@ -59,9 +63,9 @@ def fork(
     with ConnectionPool(bootstrap, [parent]) as cluster:
         if not cluster.any.has(TIERING):
             raise RafkaError(f"the broker runs a version without forks: {TIERING.remedy}")
-        written = _offsets(cluster, parent, LATEST)
+        high_watermarks = _offsets(cluster, parent, LATEST)
         cluster.isolation = READ_COMMITTED
-        stable = _offsets(cluster, parent, LATEST)
+        last_stable_offsets = _offsets(cluster, parent, LATEST)
         left_behind = _left_behind(cluster, parent, {key for key, _ in settings})
         result = create_topic(cluster.any, name, None, replication_factor, settings)
         check(result.error_code, name, result.error_message)
@@ -71,7 +75,7 @@ def fork(
         raise RafkaError(
             f"{name} is created, but still waits for the records of {parent}; `rafka health` says why: {error}"
         ) from error
-    if short := [index for index, end in stable.items() if ends[index] < end]:
+    if short := [index for index, end in last_stable_offsets.items() if ends[index] < end]:
         raise RafkaError(
             f"{name} lacks the newest records of {counted(len(short), 'partition')}, because {parent} was deleted or "
             "has lost them meanwhile: delete it, unless its older records will do"
@@ -91,7 +95,7 @@ def fork(
         click.echo(
             f"warning: {name} does not get these settings of {parent}: {', '.join(left_behind)}", err=True
         )
-    if left_out := sum(max(end - ends[index], 0) for index, end in written.items()):
+    if left_out := sum(max(end - ends[index], 0) for index, end in high_watermarks.items()):
         click.echo(f"warning: left out {counted(left_out, 'offset')} from an open transaction on", err=True)
 
 

@@ -1,4 +1,9 @@
-"""`rafka transform`: write, try, deploy and run Wasm transforms."""
+"""`rafka transform`: write, try, deploy and run Wasm transforms.
+
+A transform is a WebAssembly module that reads the records of one topic and writes records to others. The catalog
+stores the modules and their definitions in the cluster, and `rafka transform run` runs each as a connector
+pipeline.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
@@ -18,6 +23,7 @@ if TYPE_CHECKING:
 TEMPLATES = Path(__file__).with_name("templates")
 COLUMNS = ("name", "state", "input", "outputs", "lag", "written", "rejected", "module", "error")
 WORST_FIRST = ("failed", "restarting", "waiting", "rejecting", "starting", "running")
+"""The states of a transform's instances, of which `list` shows the worst."""
 
 
 @click.group(
@@ -277,6 +283,7 @@ def logs(name: str, follow: bool, tail: int | None, bootstrap: str, as_json: boo
     from rafka.cli.terminal.text import printable
 
     def show(time_ms: int, line: str) -> None:
+        # The time is clamped to the range that `datetime` accepts.
         moment = datetime.fromtimestamp(min(max(0, time_ms / 1000), 1 << 37), UTC).isoformat(
             timespec="milliseconds"
         )
@@ -286,6 +293,7 @@ def logs(name: str, follow: bool, tail: int | None, bootstrap: str, as_json: boo
             click.echo(f"{moment} {printable(line)}")
 
     with _catalog(bootstrap) as catalog, closing(catalog.logs(name)) as lines:
+        # `lines` yields None when it has reached the present end, which ends this first pass.
         earlier = deque(iter(lines.__next__, None), tail)
         if not earlier and name not in catalog.definitions:
             raise _unknown(name, catalog)

@@ -213,6 +213,7 @@ def _set_password(
         refuse_idle(click.get_current_context(), ("file_format",), "--output")
     secret = choose_password(file, is_generated=options["generate"] or output is not None)
     security = credentials.current()
+    # `max` picks SCRAM-SHA-512 over SCRAM-SHA-256.
     preferred = security.mechanism if security and security.mechanism in wanted else max(wanted)
     with ExitStack() as stack:
         if output is not None:

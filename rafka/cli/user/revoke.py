@@ -1,4 +1,8 @@
-"""`rafka user revoke`: end a user's sessions and tokens."""
+"""`rafka user revoke`: end a user's sessions and tokens.
+
+The cluster stores the time of each user's last revocation, or 0 if there is none. A broker has applied a new
+revocation once it reports a later time than the one before.
+"""
 
 from contextlib import suppress
 from typing import TypeVar
@@ -41,15 +45,15 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
         raise click.UsageError(printable(str(error))) from error
     with ConnectionPool(bootstrap, []) as cluster:
         description = _run(cluster.any, describe_user(principal))
-        before = description.revoked_at_ms
+        previous_revocation_ms = description.revoked_at_ms
         is_known = (
             forget or description.credentials or description.tokens or _has_sessions(cluster, principal)
         )
-        attempt = revocation(principal, before, forget=forget)
+        attempt = revocation(principal, previous_revocation_ms, forget=forget)
         cluster.persist(lambda: _run(cluster.any, attempt()))
-        for node in () if forget else _unconfirmed(cluster, principal, before):
+        for node in () if forget else _unconfirmed(cluster, principal, previous_revocation_ms):
             click.echo(f"warning: broker {node} has not confirmed it, and may still serve the user", err=True)
-    if forget and not before:
+    if forget and not previous_revocation_ms:
         click.echo(f"warning: {printable(principal)} had no revocation: check the name", err=True)
     elif not is_known:
         why = "no SCRAM credential, delegation token or open connection"

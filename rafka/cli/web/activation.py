@@ -154,7 +154,11 @@ def client_listener(settings: Settings) -> Listener:
 def _access(
     settings: Settings, bootstrap: str, tls: "TlsListeners | None"
 ) -> "tuple[dict[str, object], BrokerTrust | None]":
-    """Return the address and client properties for the broker's listener. They hold none of the broker's identities."""
+    """Return the fields that tell the console's process how to reach the broker, and the `BrokerTrust` if it has
+    TLS.
+
+    The client properties hold none of the broker's own keys or passwords.
+    """
     listener = client_listener(settings)
     security = {"security.protocol": listener.protocol}
     trust = None
@@ -172,11 +176,13 @@ def _access(
     if "SASL" in listener.protocol:
         enabled = entries((settings.of_listener(listener.name, ENABLED_MECHANISMS) or "").upper())
         # Each login replaces the user and the password.
+        # `max` prefers SCRAM-SHA-512, then SCRAM-SHA-256, then PLAIN, which is their reverse alphabetical order.
         security |= {"sasl.mechanism": max("PLAIN", *enabled), "sasl.username": "-", "sasl.password": "-"}
     return {"bootstrap": bootstrap, "security": security, "trusted": trust and trust.news()}, trust
 
 
 def _refuse(listening: socket.socket, problem: str) -> None:
+    """Accept one connection, and answer it with status 503 and the reason why the console does not run."""
     try:
         with listening.accept()[0] as sock:
             sock.settimeout(REFUSAL_S)

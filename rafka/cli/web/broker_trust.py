@@ -31,9 +31,12 @@ class BrokerTrust:
         self._has_peers = settings.membership.is_clustered
         on_disk = partial(read_stores, self._listener)
         self._sources: list[Callable[[], Stores]] = [served, on_disk] if served else [on_disk]
+        # The stores that were last read from each source, and the certificates that `news` has already returned.
         self._stores: dict[int, Stores] = {}
         self._told: set[bytes] = set()
         trust = server_trust_of(self._listener, stores=self._sources[0]())
+        # A lone broker whose certificate does not name the host is "pinned": the console trusts exactly that
+        # certificate, and does not check the host name.
         self._is_pinned = not self._has_peers and not trust.trial.names(host)
         self._takes_store = trust.is_covered and not self._is_pinned
         self.properties = {HOST_CHECK: ""} if self._is_pinned else {}

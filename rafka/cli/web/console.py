@@ -97,6 +97,7 @@ class ConsoleOptions(NamedTuple):
                 registry_app(access, allows_anonymous=self.anonymous, has_subject_acls=self.subject_acls),
                 sock,
             )
+            # Unless another registry is named, the console and the HTTP API use the one in this process.
             if url is None and self.registry_ca is None:
                 url = sites[options.REGISTRY].url
                 forwards = True
