@@ -115,7 +115,7 @@ def with_new_topic(command: F) -> F:
     return replicas(settings(command))
 
 
-def _ask_again_for(ctx: click.Context, parameter: click.Parameter, seconds: float | None) -> None:
+def _set_retry_time(ctx: click.Context, parameter: click.Parameter, seconds: float | None) -> None:
     """Set the retry time until the command ends."""
     del parameter
     if seconds is not None:
@@ -197,7 +197,7 @@ def with_broker(command: F) -> F:
         envvar="RAFKA_RETRY_FOR",
         show_envvar=True,
         expose_value=False,
-        callback=_ask_again_for,
+        callback=_set_retry_time,
         help="How long to retry while a broker is unavailable; 120 by default.",
     )
     return with_bootstrap(retry(with_json(command)))

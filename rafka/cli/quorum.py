@@ -182,7 +182,9 @@ def remove_voter(wire: BrokerConnection, node: int) -> bool:
     if voter is None:
         return False
     silent = [other for other in status.silent if other != node]
-    if 2 * len(silent) >= len(status.voters) - 1 > 0:
+    # A silent voter is one that has stopped fetching. The remaining voters need a majority that is not silent.
+    remaining = len(status.voters) - 1
+    if remaining > 0 and 2 * len(silent) >= remaining:
         raise RafkaError(
             f"node {node} is needed: of the other voters {are_silent(silent)}, and the rest are not a majority: "
             "first start or remove the silent voters"

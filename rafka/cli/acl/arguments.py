@@ -86,9 +86,9 @@ def resource_of(text: str) -> tuple[ResourceType, str]:
         raise click.UsageError(
             f"{text!r} is not a resource: give a topic, cluster, or one of {forms}, subject:NAME"
         )
-    return resource_type, principal_in(
-        name
-    ) if resource_type is ResourceType.USER and name != WILDCARD else name
+    if resource_type is ResourceType.USER and name != WILDCARD:
+        return resource_type, principal_in(name)
+    return resource_type, name
 
 
 def acls_of(
@@ -136,9 +136,8 @@ def check_effective(acl: Acl, *, is_prefix: bool = False) -> None:
     """Refuse an ACL that a broker would accept, but that no request could match. Raises a usage error."""
     resource_type, name = acl.resource_type, acl.name
     registry = registry_of(acl)
-    for principal in (
-        (acl.principal, name) if resource_type is ResourceType.USER and name != WILDCARD else (acl.principal,)
-    ):
+    names_a_user = resource_type is ResourceType.USER and name != WILDCARD
+    for principal in (acl.principal, name) if names_a_user else (acl.principal,):
         if why := why_unmatched(principal):
             raise click.UsageError(why)
     deletes_any_topic = (acl.operation, resource_type) == (AclOperation.DELETE, ResourceType.CLUSTER)

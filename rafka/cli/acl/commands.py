@@ -216,7 +216,8 @@ def remove(  # noqa: PLR0913 – the command's options
 
     If one of them does not exist, the others are removed and the exit code is 1.
     """
-    if words["action"] is not None if everything else not words["resources"]:
+    has_action = words["action"] is not None
+    if (everything and has_action) or (not everything and not words["resources"]):
         raise click.UsageError("give either ACTION and RESOURCE, or --all")
     if everything:
         refuse_idle(click.get_current_context(), ("groups", "ids", "prefix", "hosts", "deny"), "an ACTION")

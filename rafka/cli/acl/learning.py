@@ -25,9 +25,10 @@ def least_rights(
     warnings = set()
     tenant = prefix_of_principal(principal)
     for entry in entries:
-        if entry.event == LOST or (
-            entry.event in events and entry.result == UNLISTED and entry.principal in ("", principal)
-        ):
+        # The audit log marks the events that it has lost, and those that it has only counted because there were
+        # too many. A count without a principal may include this one.
+        is_only_counted = entry.event in events and entry.result == UNLISTED
+        if entry.event == LOST or (is_only_counted and entry.principal in ("", principal)):
             warnings.add("the audit log has gaps in this time, so permissions may be missing")
         elif entry.event in events and entry.principal == principal and entry.operation:
             operation, resource_type = _OPERATIONS.get(entry.operation), _KINDS.get(entry.resource_type)

@@ -18,7 +18,7 @@ from rafka.core.security.audit.entry import AuditEntry, parse_entry
 
 _RECENT_MAX = 100_000
 """The number of recent entries that are remembered in order to drop duplicates."""
-_PLACE = AUDIT_TOPIC, 0
+_AUDIT_PARTITION = AUDIT_TOPIC, 0
 
 
 def read_records(
@@ -33,8 +33,10 @@ def read_records(
     batches: list[ConsumerBatch] = []
     with ConnectionPool(cluster.any.address, [AUDIT_TOPIC]) as pool:
         consumer = ConsoleConsumer(pool, batches.append, StopCondition(to_end=not follows), [AUDIT_TOPIC])
-        start = Start(EARLIEST if since_ms is None else since_ms).offsets(pool, [_PLACE])[_PLACE]
-        consumer.assign({_PLACE: Position(start, NO_EPOCH)})
+        start = Start(EARLIEST if since_ms is None else since_ms).offsets(pool, [_AUDIT_PARTITION])[
+            _AUDIT_PARTITION
+        ]
+        consumer.assign({_AUDIT_PARTITION: Position(start, NO_EPOCH)})
         while consumer.poll():
             yield from (Record(*row) for batch in batches for row in batch.rows())
             batches.clear()

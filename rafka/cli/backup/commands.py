@@ -233,7 +233,7 @@ def verify(
             nonlocal done_bytes
             done_bytes += sum(len(view) for view, _ in batches)
             progress.tell(f"{size_text(done_bytes)} of {size_text(plan.size_bytes)}")
-            yield from ()
+            yield from ()  # `replay` expects a generator, although this callback does no I/O
 
         reader.run(replay(plan, take))
     if as_json:

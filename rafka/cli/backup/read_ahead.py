@@ -37,13 +37,13 @@ class ReadAhead:
         self._points: Sequence[PointId] = ()
         # The index in `_points` of each restore point's object, and of the one that was read last. The initial
         # value makes the first read count as a jump.
-        self._places: dict[str, int] = {}
-        self._last_place = -POINTS_AHEAD - 1
+        self._index_by_name: dict[str, int] = {}
+        self._last_index = -POINTS_AHEAD - 1
 
     def follow(self, points: Sequence[PointId]) -> None:
         """Take the restore points of a backup, oldest first."""
         self._points = points
-        self._places = {point.name: index for index, point in enumerate(points)}
+        self._index_by_name = {point.name: index for index, point in enumerate(points)}
 
     def perform(self, get: GetObject) -> DiskEvent:
         """Make one attempt at a read. A `READ_AHEAD` request only starts the read, and is answered with no bytes."""
@@ -51,18 +51,19 @@ class ReadAhead:
             self._begin(get)
             return Loaded(File(get.name), get.token, b"")
         begun = self._begun.pop((get.name, get.position, get.length), None)
-        if (index := self._places.get(get.name)) is not None:
-            self._guess(index)
+        if (index := self._index_by_name.get(get.name)) is not None:
+            self._prefetch_neighbours(index)
         return self._perform(get) if begun is None else begun.result()
 
-    def _guess(self, index: int) -> None:
+    def _prefetch_neighbours(self, index: int) -> None:
         """Prefetch the restore points that follow this one in the direction of the walk, unless the caller jumped."""
-        stride = index - self._last_place
-        self._last_place = index
-        if 0 < abs(stride) <= POINTS_AHEAD:
-            first = index + 1 if stride > 0 else max(index - POINTS_AHEAD, 0)
-            points = self._points[first : first + POINTS_AHEAD if stride > 0 else index]
-            for point in points if stride > 0 else reversed(points):
+        stride = index - self._last_index
+        self._last_index = index
+        if 0 < stride <= POINTS_AHEAD:
+            for point in self._points[index + 1 : index + 1 + POINTS_AHEAD]:
+                self._begin(GetObject(point.name, 0, FIRST_BYTES))
+        elif -POINTS_AHEAD <= stride < 0:
+            for point in reversed(self._points[max(index - POINTS_AHEAD, 0) : index]):
                 self._begin(GetObject(point.name, 0, FIRST_BYTES))
 
     def _begin(self, get: GetObject) -> None:

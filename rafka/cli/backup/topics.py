@@ -194,7 +194,7 @@ def restore_topics(
         logs[key].study(batches)
         for view, header in batches:
             topics[key[0]].codecs[header.codec] += 0 if header.is_control else len(view)
-        yield from ()
+        yield from ()  # `replay` expects a generator, although this callback does no I/O
 
     reader.run(replay(plan, study))
     unfinished = []

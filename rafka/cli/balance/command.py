@@ -152,13 +152,15 @@ def check_counts(replicas_min: int, replicas_max: int | None, topics: tuple[str,
         raise click.UsageError("--topic goes with --replicas or --replicas-max")
 
 
-def simulate_plan(admin: "Admin", found: "BalanceProposal", seed: int, *, as_json: bool) -> dict[str, object]:
+def simulate_plan(
+    admin: "Admin", proposal: "BalanceProposal", seed: int, *, as_json: bool
+) -> dict[str, object]:
     """Run the plan in the simulator and report the outcome. Raises RafkaError if it cannot be simulated."""
     from rafka.cli.balance import simulation
 
     if sys.stderr.isatty():
         click.echo("simulating, which may take a minute", err=True)
-    outcome = simulation.simulate(admin, found, seed)
+    outcome = simulation.simulate(admin, proposal, seed)
     if not as_json:
         simulation.show(outcome)
     return simulation.as_json(outcome)
@@ -172,18 +174,18 @@ def confirmed() -> bool:
     return False
 
 
-def carry_out(admin: "Admin", found: "BalanceProposal") -> None:
+def carry_out(admin: "Admin", proposal: "BalanceProposal") -> None:
     """Run all reassignments, elect the preferred leaders and remove the throttle. Raises RafkaError."""
     from rafka.balance.executor import PlanExecutor
     from rafka.cli.terminal.progress import ProgressLine, RateEstimate
 
-    executor = PlanExecutor(found.moves, found.begun)
-    pace = RateEstimate(found.done_bytes, found.copied_bytes, found.seconds)
+    executor = PlanExecutor(proposal.moves, proposal.begun)
+    pace = RateEstimate(proposal.done_bytes, proposal.copied_bytes, proposal.seconds)
     try:
         with ProgressLine("copied") as progress:
-            for act in executor.acts(found.rate):
+            for act in executor.acts(proposal.rate):
                 admin.perform(act, "moving partitions")
-                progress.tell(progress_text(executor, found.copied_bytes, pace))
+                progress.tell(progress_text(executor, proposal.copied_bytes, pace))
     except KeyboardInterrupt:
         click.echo(
             f"\n{len(executor.begun)} reassignments continue in the cluster, {len(executor.waiting)} have not begun. "
@@ -193,10 +195,10 @@ def carry_out(admin: "Admin", found: "BalanceProposal") -> None:
         raise
 
 
-def progress_text(work: "PlanExecutor", total: int, pace: "RateEstimate") -> str:
+def progress_text(executor: "PlanExecutor", total: int, pace: "RateEstimate") -> str:
     """Return the progress text: bytes copied, their total, and the remaining time."""
-    done = work.copied_bytes
-    progress = f"{size_text(done)} of {size_text(total)}, {work.left} partitions to go"
+    done = executor.copied_bytes
+    progress = f"{size_text(done)} of {size_text(total)}, {executor.left} partitions to go"
     if 0 < total <= done:
         return f"{progress}, catching up with producers"
     left_s = pace.left_s(done)

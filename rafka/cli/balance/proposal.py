@@ -232,17 +232,17 @@ def _has_too_many(partition: PlanPartition, options: BalanceOptions) -> bool:
     return is_meant and options.replicas_max is not None and len(partition.replicas) > options.replicas_max
 
 
-def show_proposal(found: BalanceProposal) -> None:
+def show_proposal(proposal: BalanceProposal) -> None:
     """Print the change for each broker, the moves and their cost."""
-    for node, count in found.kept_by_absent().items():
+    for node, count in proposal.kept_by_absent().items():
         click.echo(
             f"broker {node} is down, and keeps its {count} replicas: --drain {node} gives them to others"
         )
-    if found.is_empty:
+    if proposal.is_empty:
         click.echo("nothing to do: replicas, bytes and leaders are even")
         return
-    if found.moves:
-        show_brokers(found)
+    if proposal.moves:
+        show_brokers(proposal)
         rows = [
             (
                 f"{move.topic}-{move.index}",
@@ -250,36 +250,36 @@ def show_proposal(found: BalanceProposal) -> None:
                 _nodes(move.after),
                 size_text(move.copied_bytes),
             )
-            for move in found.moves[:SHOWN]
+            for move in proposal.moves[:SHOWN]
         ]
         show_table(["partition", "from", "to", "to copy"], rows)
-        if len(found.moves) > SHOWN:
-            click.echo(f"and {len(found.moves) - SHOWN} more: --json shows all")
+        if len(proposal.moves) > SHOWN:
+            click.echo(f"and {len(proposal.moves) - SHOWN} more: --json shows all")
     summary = []
-    if found.moves:
-        summary.append(f"{len(found.moves)} partitions to move")
-    if found.begun:
-        summary.append(f"{len(found.begun)} moves under way")
-    if misled := found.standing.misled:
+    if proposal.moves:
+        summary.append(f"{len(proposal.moves)} partitions to move")
+    if proposal.begun:
+        summary.append(f"{len(proposal.begun)} moves under way")
+    if misled := proposal.standing.misled:
         summary.append(f"{misled} preferred leaders to elect")
-    summary += [f"{size_text(found.copied_bytes - found.done_bytes)} to copy"]
-    if found.seconds:
-        summary += [f"about {time_text(found.seconds)} at {size_text(found.rate)}/s for each broker"]
-    elif found.copied_bytes:
+    summary += [f"{size_text(proposal.copied_bytes - proposal.done_bytes)} to copy"]
+    if proposal.seconds:
+        summary += [f"about {time_text(proposal.seconds)} at {size_text(proposal.rate)}/s for each broker"]
+    elif proposal.copied_bytes:
         summary += ["without a throttle"]
     click.echo(", ".join(summary))
 
 
-def show_brokers(found: BalanceProposal) -> None:
+def show_brokers(proposal: BalanceProposal) -> None:
     """Print each broker's current and planned load."""
-    after = {(move.topic, move.index): move.after for move in found.moves}
-    partitions = found.standing.partitions
+    after = {(move.topic, move.index): move.after for move in proposal.moves}
+    partitions = proposal.standing.partitions
     current = _loads((partition.replicas, partition.size_bytes) for partition in partitions)
     planned = _loads(
         (after.get((partition.topic, partition.index), partition.replicas), partition.size_bytes)
         for partition in partitions
     )
-    nodes = sorted({broker.node_id for broker in found.standing.brokers} | set(current))
+    nodes = sorted({broker.node_id for broker in proposal.standing.brokers} | set(current))
     rows = [(node, *map(_change, _texts(current[node]), _texts(planned[node]))) for node in nodes]
     show_table(["broker", "replicas", "leaders", "size"], rows)
 
@@ -289,8 +289,11 @@ def _loads(replicas: Iterable[tuple[tuple[int, ...], int]]) -> dict[int, list[in
     loads: dict[int, list[int]] = defaultdict(lambda: [0, 0, 0])
     for nodes, size_bytes in replicas:
         for node in nodes:
-            for column, more in enumerate((1, node == nodes[0], size_bytes)):
-                loads[node][column] += more
+            load = loads[node]
+            load[0] += 1
+            if node == nodes[0]:
+                load[1] += 1
+            load[2] += size_bytes
     return loads
 
 

@@ -18,21 +18,21 @@ REFUSED = "library: not sent", "library: poll raises"
 """The prefixes of the simulator's counters for errors that would reach an application."""
 
 
-def simulate(admin: Admin, found: BalanceProposal, seed: int) -> BalanceOutcome:
+def simulate(admin: Admin, proposal: BalanceProposal, seed: int) -> BalanceOutcome:
     """Run a plan in the simulator. Raises RafkaError if the cluster is too large or too degraded."""
-    topics = sorted({partition.topic for partition in found.standing.partitions})
+    topics = sorted({partition.topic for partition in proposal.standing.partitions})
     min_isr = admin.perform(lambda _: min_in_sync(topics), "looking at topics")
-    return simulate_plan(scenario_of(found.standing, found.moves, min_isr, found.rate), seed)
+    return simulate_plan(scenario_of(proposal.standing, proposal.moves, min_isr, proposal.rate), seed)
 
 
-def refused(told: BalanceOutcome) -> int:
+def refused(result: BalanceOutcome) -> int:
     """Count the errors that clients would have shown to their callers."""
-    return sum(count for name, count in told.outcome.checked.items() if name.startswith(REFUSED))
+    return sum(count for name, count in result.outcome.checked.items() if name.startswith(REFUSED))
 
 
-def as_json(told: BalanceOutcome) -> dict[str, object]:
+def as_json(result: BalanceOutcome) -> dict[str, object]:
     """Return the outcome of the simulation as JSON data."""
-    scenario, outcome = told.scenario, told.outcome
+    scenario, outcome = result.scenario, result.outcome
     return {
         "seed": outcome.seed,
         "violation": outcome.violation or None,
@@ -40,17 +40,17 @@ def as_json(told: BalanceOutcome) -> dict[str, object]:
         "partitions": len(scenario.parts),
         "moves": len(scenario.parts_to_move),
         "scale": scenario.scale,
-        "virtual_ms": told.moved_ms,
+        "virtual_ms": result.moved_ms,
         "faults": sum(outcome.fired.values()),
-        "too_few_in_sync_ms": told.lacking_ms,
-        "client_errors": refused(told),
+        "too_few_in_sync_ms": result.lacking_ms,
+        "client_errors": refused(result),
         "hash": outcome.trace_hash,
     }
 
 
-def show(told: BalanceOutcome) -> None:
+def show(result: BalanceOutcome) -> None:
     """Print the scope and the outcome of the simulation."""
-    scenario, outcome = told.scenario, told.outcome
+    scenario, outcome = result.scenario, result.outcome
     click.echo(
         f"simulated with seed {outcome.seed}: {len(scenario.nodes)} brokers, "
         f"{_share(len(scenario.parts), scenario.partitions)} "
@@ -61,9 +61,13 @@ def show(told: BalanceOutcome) -> None:
             "there " + ", ".join(f"node-{n} is broker {node}" for n, node in enumerate(scenario.nodes, 1))
         )
     faults = sum(outcome.fired.values())
-    took = "did not end" if told.moved_ms is None else f"took {told.moved_ms / 1000:.1f} s of virtual time"
-    click.echo(f"the moves {took}, while {faults} faults struck; clients were told of {refused(told)} errors")
-    longest = sorted(told.lacking_ms.items(), key=lambda entry: (-entry[1], entry[0]))
+    took = (
+        "did not end" if result.moved_ms is None else f"took {result.moved_ms / 1000:.1f} s of virtual time"
+    )
+    click.echo(
+        f"the moves {took}, while {faults} faults struck; clients were told of {refused(result)} errors"
+    )
+    longest = sorted(result.lacking_ms.items(), key=lambda entry: (-entry[1], entry[0]))
     lacking = ", ".join(f"{name} for {lacked_ms / 1000:.1f} s" for name, lacked_ms in longest[:SHOWN])
     more = f" and {len(longest) - SHOWN} more" if len(longest) > SHOWN else ""
     click.echo(f"fewer in sync than min.insync.replicas: {lacking or 'none'}{more}")

@@ -63,7 +63,7 @@ class BundleArchive:
                 self.missing[name] = str(error)
                 continue
             self.room -= size
-            if copy.header.secrets:
+            if copy.header.secrets:  # only an encrypted segment has this field
                 self.needs_broker_key = True
                 self._write(name, copy.unchanged(self.mask), ZIP_STORED)
             else:

@@ -21,8 +21,8 @@ _FORMS = [
         rf"""({_WORDS}\\?["']? ?[=:] ?).+""",  # to the end of the line, since quoting varies
         r"(LoginModule ).+",
         r"(\bBearer )[\w.~+/=-]+",
-        r"(://)[^\s/]{1,1000}(?=@)",
-        r"()\beyJ[\w-]{8,}[\w.-]*",
+        r"(://)[^\s/]{1,1000}(?=@)",  # the user and password of a URL
+        r"()\beyJ[\w-]{8,}[\w.-]*",  # a JSON Web Token
     )
 ]
 """The forms of secrets in free text. Group 1 of each pattern is kept, and the rest of the match is hidden."""

@@ -100,14 +100,14 @@ def up(
     show_bootstrap(local, as_json=as_json)
 
 
-def show_bootstrap(found: "LocalCluster", *, as_json: bool) -> None:
+def show_bootstrap(local: "LocalCluster", *, as_json: bool) -> None:
     """Print the bootstrap servers."""
     from rafka.cli.terminal.output import show_json
 
     if as_json:
-        show_json({"cluster_id": found.cluster_id, "bootstrap_servers": found.bootstrap})
+        show_json({"cluster_id": local.cluster_id, "bootstrap_servers": local.bootstrap})
     else:
-        click.echo(f"bootstrap.servers={found.bootstrap}")
+        click.echo(f"bootstrap.servers={local.bootstrap}")
 
 
 @cluster.command(short_help="Stop all nodes and keep their data.", examples=["rafka cluster down"])

@@ -101,7 +101,7 @@ class LocalCluster:
         state_and_start = _process(node.pid)
         if state_and_start is None or state_and_start[1] != node.began:
             return STOPPED
-        if state_and_start[0] in "Tt":
+        if state_and_start[0] in "Tt":  # stopped by a signal or by a debugger
             return PAUSED
         return RUNNING if self._ready(node).exists() else STARTING
 
@@ -127,12 +127,12 @@ class LocalCluster:
         while True:
             for node in nodes:
                 if self.state(node) == STOPPED:  # the others may wait for it
-                    raise RafkaError(f"node {node.id} has stopped: {self._last_words(node)}")
+                    raise RafkaError(f"node {node.id} has stopped: {self._last_log_line(node)}")
             waiting = [node for node in nodes if not self._ready(node).exists()]
             if not waiting:
                 return
             if time.monotonic() > deadline:
-                last_line = self._last_words(waiting[0])
+                last_line = self._last_log_line(waiting[0])
                 raise RafkaError(f"node {waiting[0].id} does not serve after {READY_S:.0f} s: {last_line}")
             time.sleep(0.02)
 
@@ -154,9 +154,7 @@ class LocalCluster:
         deadline = time.monotonic() + END_S
         self._tell_to_end(nodes)
         while waiting := [node for node in waiting if self.state(node) != STOPPED]:
-            if not has_lost_majority and 2 * sum(self.state(node) != STOPPED for node in self.nodes) <= len(
-                self.nodes
-            ):
+            if not has_lost_majority and not self._has_running_majority():
                 has_lost_majority = True
                 self._tell_to_end(waiting)
             if time.monotonic() > deadline and not forced:
@@ -166,6 +164,10 @@ class LocalCluster:
                         os.kill(node.pid, signal.SIGKILL)
             time.sleep(0.02)
         return forced
+
+    def _has_running_majority(self) -> bool:
+        running = sum(self.state(node) != STOPPED for node in self.nodes)
+        return 2 * running > len(self.nodes)
 
     def _tell_to_end(self, nodes: list[NodeProcess]) -> None:
         for node in nodes:
@@ -186,7 +188,7 @@ class LocalCluster:
     def _ready(self, node: NodeProcess) -> Path:
         return self.directory / f"node-{node.id}.ready"
 
-    def _last_words(self, node: NodeProcess) -> str:
+    def _last_log_line(self, node: NodeProcess) -> str:
         lines = (self.directory / f"node-{node.id}.log").read_text("utf-8", "replace").strip().splitlines()
         return lines[-1] if lines else "its log file is empty"
 
@@ -238,8 +240,10 @@ def _process(pid: int) -> tuple[str, int] | None:
         text = (PROC / str(pid) / "stat").read_text("utf-8", "replace")
     except OSError:
         return None
-    fields = text.rpartition(")")[2].split()  # its name may hold anything
-    return None if fields[0] in "ZX" else (fields[0], int(fields[19]))
+    # The command name, in parentheses, may hold anything. After it, field 0 is the state and field 19 the start time.
+    fields = text.rpartition(")")[2].split()
+    is_dead = fields[0] in "ZX"
+    return None if is_dead else (fields[0], int(fields[19]))
 
 
 def _process_by_ps(pid: int) -> tuple[str, int] | None:

@@ -22,29 +22,28 @@ IN_SYNC_S: Final = 600.0
 """The time that a node may take to catch up."""
 
 
-def restart_all(found: LocalCluster) -> Iterator[NodeProcess]:
+def restart_all(cluster: LocalCluster) -> Iterator[NodeProcess]:
     """Restart all nodes, the stopped ones first, and yield each afterwards.
 
     Raises RafkaError if a node does not start or catch up in time. The remaining nodes are then left running.
     """
-    missing = [node for node in found.nodes if found.state(node) != RUNNING]
-    outdated = {node.id for node in found.nodes if node not in missing}
-    found.end(missing)
+    missing = [node for node in cluster.nodes if cluster.state(node) != RUNNING]
+    outdated = {node.id for node in cluster.nodes if node not in missing}
+    cluster.end(missing)
     for stopped in missing:
-        found.start(stopped)
-    found.wait_until_ready(missing)
+        cluster.start(stopped)
+    cluster.wait_until_ready(missing)
     yield from missing
-    _, facts = _wait_for_step(found, outdated, None)
+    _, facts = _wait_for_step(cluster, outdated, None)
     _warn(facts)
-    excused = {
-        (partition.topic, partition.partition) for partition in facts.unserved
-    }  # the restart may be their remedy
-    while (node := _wait_for_step(found, outdated, excused)[0]) is not None:
+    # Partitions that were unserved from the start must not hold up the restart, which may be their remedy.
+    excused = {(partition.topic, partition.partition) for partition in facts.unserved}
+    while (node := _wait_for_step(cluster, outdated, excused)[0]) is not None:
         outdated.remove(node.id)
-        if found.end([node]):
+        if cluster.end([node]):
             click.echo(f"node {node.id} had to be killed", err=True)
-        found.start(node)
-        found.wait_until_ready([node])
+        cluster.start(node)
+        cluster.wait_until_ready([node])
         yield node
 
 
@@ -70,10 +69,11 @@ def _wait_for_step(
                 for partition in facts.unserved
                 if excused is not None and (partition.topic, partition.partition) not in excused
             ]
+            # The nodes are presented as plain brokers, so that the planner leaves the voters as they are.
             nodes = [
                 PlannedNode(node.id, is_controller=False, is_outdated=node.id in outdated)
                 for node in cluster.nodes
-            ]  # as plain brokers, so that the voters stay as they are
+            ]
             step = next_step(NodeGoal(nodes, may_interrupt=True), evolve(facts, unserved=unserved))
             if step is None or step.action is NodeAction.RESTART:
                 return None if step is None else cluster.node(step.node), facts

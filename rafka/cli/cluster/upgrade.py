@@ -105,12 +105,15 @@ def finalize(*, yes: bool, wait_s: float, bootstrap: str, as_json: bool) -> None
     facts, step = _awaited(bootstrap, wait_s, is_rollback=False)
     if facts.outdated:
         why = f"{_nodes(facts.outdated)} must be upgraded first, or unregistered"
-        _refuse("finalized", [why, *_if_gone({*facts.dispensable, *facts.departed} & {*facts.outdated})])
+        _refuse(
+            "finalized",
+            [why, *_advice_to_unregister({*facts.dispensable, *facts.departed} & {*facts.outdated})],
+        )
     if not facts.previous:
         _done({"finalized": False}, "no upgrade is under way", as_json=as_json)
         return
     if step.reasons:
-        _refuse("finalized", [*step.reasons, *_if_gone(facts.dispensable)])
+        _refuse("finalized", [*step.reasons, *_advice_to_unregister(facts.dispensable)])
     closing = f"only a backup leads back to {_version(facts.previous)} afterwards"
     if not yes and not sys.stdin.isatty():
         raise RafkaError(f"{closing}: pass --yes to finalize")
@@ -159,8 +162,10 @@ def _awaited(bootstrap: str, wait_s: float, *, is_rollback: bool) -> tuple[Upgra
     rechecked_node = None
     while True:
         facts = persist(observe, lambda: None, wait_s)
-        step = _backwards(facts) if is_rollback else _forwards(facts)
+        step = _next_rollback_step(facts) if is_rollback else _next_upgrade_step(facts)
         why = next(iter(step.reasons), step.absence)
+        # `racks` has a key for every registered broker. A node that is only a controller may have been upgraded
+        # without having registered its new version yet, so look once more before naming it.
         if wait_s and not why and step.node not in (None, rechecked_node, *facts.cluster.racks):
             rechecked_node = step.node
             time.sleep(min(wait_s, REGISTRATION_S))
@@ -168,7 +173,7 @@ def _awaited(bootstrap: str, wait_s: float, *, is_rollback: bool) -> tuple[Upgra
             return facts, step
 
 
-def _forwards(facts: UpgradeFacts) -> _NextStep:
+def _next_upgrade_step(facts: UpgradeFacts) -> _NextStep:
     """Return the next step of an upgrade."""
     if not facts.previous and not facts.outdated:
         return _NextStep("none", "none, as no upgrade is under way")
@@ -184,7 +189,7 @@ def _forwards(facts: UpgradeFacts) -> _NextStep:
     )
 
 
-def _backwards(facts: UpgradeFacts) -> _NextStep:
+def _next_rollback_step(facts: UpgradeFacts) -> _NextStep:
     """Return the next step of a rollback."""
     done = _NextStep("none", f"none, as the brokers run {_version(facts.previous)}")
     if facts.obstacles or not facts.previous:
@@ -237,7 +242,7 @@ def _report(facts: UpgradeFacts, step: _NextStep, *, as_json: bool) -> None:
             [{"node": node, "version": _version(release)} for node, release in sorted(facts.releases.items())]
         )
         click.echo("\n".join(["", *_rollback_lines(facts), f"next step: {step.text}"]))
-        for hint in _if_gone(facts.dispensable):
+        for hint in _advice_to_unregister(facts.dispensable):
             click.echo(f"warning: {hint}", err=True)
         if scarce:
             why = f"{len(scarce)} partition(s) can spare no replica, such as {scarce[0]}"
@@ -246,7 +251,7 @@ def _report(facts: UpgradeFacts, step: _NextStep, *, as_json: bool) -> None:
         sys.exit(1)
 
 
-def _if_gone(nodes: Iterable[int]) -> list[str]:
+def _advice_to_unregister(nodes: Iterable[int]) -> list[str]:
     """Return, for each of these stopped nodes, the advice to unregister it."""
     return [
         f"node {node} is down: if it is gone for good, run `rafka unregister {node}`"

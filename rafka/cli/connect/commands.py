@@ -162,10 +162,11 @@ def run(
     from rafka.connect.supervisor.supervision import ConnectSupervisor
 
     pipelines, cluster = _pipelines(files), cluster_at(bootstrap)
-    if instance and (
-        single := next((pipeline for pipeline in pipelines if pipeline.tasks[0].reads is None), None)
-    ):
-        raise click.UsageError(f"--instance goes with pipelines that read topics, and {single.name} does not")
+    without_input_topic = next((pipeline for pipeline in pipelines if pipeline.tasks[0].reads is None), None)
+    if instance and without_input_topic:
+        raise click.UsageError(
+            f"--instance goes with pipelines that read topics, and {without_input_topic.name} does not"
+        )
     settings = RunSettings(cluster, str(instance), log)
     supervisor = ConnectSupervisor(pipelines, settings, once=once)
     supervise(supervisor, cluster, metrics_listen, ", ".join(pipeline.name for pipeline in pipelines))

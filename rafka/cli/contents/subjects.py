@@ -136,21 +136,21 @@ class _Session:
         elif edit.compatibility is not None:
             await request("PUT", _config_path(action.name), {"compatibility": edit.compatibility})
         else:
-            await self._found(
-                "DELETE", (subject_path if action.verb == "delete" else _config_path)(action.name)
-            )
+            # Delete either the subject, or only its own compatibility level.
+            path = subject_path(action.name) if action.verb == "delete" else _config_path(action.name)
+            await self._request_or_none("DELETE", path)
 
     async def _validate(self, action: ContentsAction) -> None:
         assert isinstance(action.edit, SubjectEdit)
         schema = action.edit.schema
         if schema is not None and (body := await self._body(schema)) is not None:
             path = f"/compatibility{subject_path(action.name)}/versions?verbose=true"
-            answer = await self._found("POST", path, body)
+            answer = await self._request_or_none("POST", path, body)
             if answer and not answer["is_compatible"]:
                 why = "; ".join(answer.get("messages") or ())
                 raise RegistryError(RegistryCode.INCOMPATIBLE, f"the registry would refuse it: {why}")
 
-    async def _found(self, method: str, path: str, body: object = None) -> Any:
+    async def _request_or_none(self, method: str, path: str, body: object = None) -> Any:
         """Send a request and return its result, or None if the registry answers 404."""
         try:
             return await self._client.request(method, path, body)
@@ -160,36 +160,38 @@ class _Session:
             return None
 
     async def _compatibility(self, subject: str) -> str | None:
-        answer = await self._found("GET", f"{_config_path(subject)}?defaultToGlobal=false")
+        answer = await self._request_or_none("GET", f"{_config_path(subject)}?defaultToGlobal=false")
         level: str | None = (answer or {}).get("compatibilityLevel")
         return level
 
-    async def _version_of(self, subject: str, around: tuple[str, ...] = ()) -> int | None:
+    async def _version_of(self, subject: str, referrers: tuple[str, ...] = ()) -> int | None:
         """Return the version that holds a subject's wanted schema, or the latest version if the files declare none.
 
-        `around` names the subjects that refer to this one, and stops a cycle of references.
+        `referrers` names the subjects that refer to this one, and stops a cycle of references.
         """
         answer = None
         if (schema := self._wanted.schemas.get(subject)) is None:
-            answer = await self._found("GET", f"{subject_path(subject)}/versions/latest")
-        elif subject not in around and (body := await self._body(schema, (*around, subject))):
+            answer = await self._request_or_none("GET", f"{subject_path(subject)}/versions/latest")
+        elif subject not in referrers and (body := await self._body(schema, (*referrers, subject))):
             try:
-                answer = await self._found("POST", subject_path(subject), body)
+                answer = await self._request_or_none("POST", subject_path(subject), body)
             except RegistryError as error:
                 if error.code != RegistryCode.INVALID_SCHEMA:
                     raise
         return None if answer is None else int(answer["version"])
 
-    async def _body(self, schema: SubjectSchema, around: tuple[str, ...] = ()) -> object | None:
+    async def _body(self, schema: SubjectSchema, referrers: tuple[str, ...] = ()) -> object | None:
         """Return a schema as requests have it; None while one that it refers to is not registered."""
         references = []
         for name, subject, pinned_version in schema.references:
             if pinned_version is None:
-                version = await self._version_of(subject, around)
+                version = await self._version_of(subject, referrers)
             else:
                 version = (
                     pinned_version
-                    if await self._found("GET", f"{subject_path(subject)}/versions/{pinned_version}")
+                    if await self._request_or_none(
+                        "GET", f"{subject_path(subject)}/versions/{pinned_version}"
+                    )
                     else None
                 )
             if version is None:

@@ -64,6 +64,7 @@ def list_groups(*, types: tuple[str, ...], lag: bool, bootstrap: str, as_json: b
     """List groups with their states and types."""
     with ConnectionPool(bootstrap, None if lag else []) as cluster:
         groups = cluster.persist(lambda: sorted(listed(cluster)))
+        # Each row is (name, state, type, protocol). An older broker reports no type, and has only classic groups.
         groups = [row for row in groups if not types or (row[2].lower() or "classic") in types]
         rows = [(*row, *(summary(cluster, row[0]) if lag else ())) for row in groups]
     lag_columns = ["members", "lag"] if lag else []
@@ -90,7 +91,8 @@ def summary(cluster: ConnectionPool, name: str) -> tuple[int | None, int | None]
         for partition, progress in report.partitions.items()
         if progress.committed is not None and partition.topic in cluster.topics
     ]
-    return len(report.group.members), report.total if lags and None not in lags else None
+    total_lag = report.total if lags and None not in lags else None
+    return len(report.group.members), total_lag
 
 
 def lag_of(cluster: ConnectionPool, name: str, *, skips_offline: bool) -> GroupLag | None:
@@ -147,11 +149,11 @@ def describe(*, names: tuple[str, ...], everyone: bool, bootstrap: str, as_json:
         raise RafkaError(f"there is no group {', '.join(missing)}: see `rafka group list`")
 
 
-def show_group(name: str, found: GroupLag, *, as_json: bool) -> None:
+def show_group(name: str, report: GroupLag, *, as_json: bool) -> None:
     """Print a group's facts, members and partitions."""
-    described = found.group
-    coordinator = found.coordinator
-    rows = list(lag_rows(found))
+    described = report.group
+    coordinator = report.coordinator
+    rows = list(lag_rows(report))
     facts = {
         "group": name,
         "state": described.state,
@@ -178,7 +180,7 @@ def show_group(name: str, found: GroupLag, *, as_json: bool) -> None:
     for fact, text in facts.items():
         click.echo(f"{fact:<12} {'-' if text is None else text}")
     if described.type == SHARE:
-        show_shared(found)
+        show_shared(report)
     elif rows:
         click.echo()
         show_table(COLUMNS, [list(row.values()) for row in rows], keys=2, ids=["member_id"])
@@ -209,9 +211,9 @@ def delete_one(cluster: ConnectionPool, name: str) -> DeletableGroupResult:
     ).results[0]
 
 
-def lag_rows(found: GroupLag) -> Iterator[LagRow]:
+def lag_rows(report: GroupLag) -> Iterator[LagRow]:
     """Yield a row for each partition that is committed or assigned, and one for each member without any."""
-    for partition, progress in found.partitions.items():
+    for partition, progress in report.partitions.items():
         yield dict(
             zip(
                 COLUMNS,
@@ -219,7 +221,7 @@ def lag_rows(found: GroupLag) -> Iterator[LagRow]:
                 strict=True,
             )
         )
-    for member in found.group.members:
+    for member in report.group.members:
         if not member.partitions:
             yield dict(zip(COLUMNS, (*[None] * 5, *_member_cells(member)), strict=True))
 
@@ -228,19 +230,19 @@ def _member_cells(member: MemberDescription | None) -> tuple[str | None, ...]:
     return (None,) * 3 if member is None else (member.client_id, member.host.lstrip("/"), member.member_id)
 
 
-def show_shared(found: GroupLag) -> None:
+def show_shared(report: GroupLag) -> None:
     """Print a share group's partitions and its members apart, since a partition may have many members."""
-    if found.partitions:
+    if report.partitions:
         click.echo()
         rows = [
             (*partition, progress.committed, progress.end, progress.lag)
-            for partition, progress in found.partitions.items()
+            for partition, progress in report.partitions.items()
         ]
         show_table(["topic", "partition", "start", "end", "lag"], rows, keys=2)
-    if found.group.members:
+    if report.group.members:
         click.echo()
         members = [
             (*_member_cells(member), ",".join(map(str, member.partitions)) or None)
-            for member in found.group.members
+            for member in report.group.members
         ]
         show_table([*COLUMNS[5:], "partitions"], members, ids=["member_id"])

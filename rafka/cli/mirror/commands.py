@@ -79,16 +79,20 @@ def _settings(rate: str | None, pairs: Iterable[str]) -> dict[str, str | None]:
 
 
 def _change(
-    name: str, action: MirrorAction, settings: dict[str, str | None] | None = None, *, is_tried: bool = False
+    name: str,
+    action: MirrorAction,
+    settings: dict[str, str | None] | None = None,
+    *,
+    awaits_source: bool = False,
 ) -> MirrorProcedure[MirrorStatus]:
     """Alter a mirror, and return its status afterwards.
 
-    With `is_tried`, wait a while until the brokers have contacted the source with the new settings, so that the
+    With `awaits_source`, wait a while until the brokers have contacted the source with the new settings, so that the
     status shows any problem.
     """
     revision = yield from at(MirrorSide.TARGET, alter_mirror, name, action, settings)
     status = yield from status_of(name, revision=revision)
-    for _ in range(FIRST_ROUND_POLLS if is_tried and status.state == "mirroring" else 0):
+    for _ in range(FIRST_ROUND_POLLS if awaits_source and status.state == "mirroring" else 0):
         if status.synced_revision >= revision or status.own_problems:
             break
         yield Patience("the brokers are asking the source")
@@ -205,7 +209,7 @@ def create(  # noqa: PLR0913 – options
         | _settings(rate, pairs)
     )
     with clusters_of(bootstrap) as clusters:
-        status = clusters.run(_change(name, MirrorAction.CREATE, settings, is_tried=True))
+        status = clusters.run(_change(name, MirrorAction.CREATE, settings, awaits_source=True))
     _report(status, "created", as_json=as_json)
     warn(_unmatched(status))
 
@@ -236,7 +240,7 @@ def alter(
             settings |= source_settings(source._replace(servers=servers))
         if not settings:
             raise click.UsageError("nothing to change: give --set, --delete, --rate or new credentials")
-        status = clusters.run(_change(name, MirrorAction.ALTER, settings, is_tried=True))
+        status = clusters.run(_change(name, MirrorAction.ALTER, settings, awaits_source=True))
     _report(status, "altered", as_json=as_json)
     warn(_unmatched(status) if "topics.include" in settings else ())
 

@@ -14,10 +14,8 @@ from rafka.core.errors import RafkaError
 @contextmanager
 def admin_of(bootstrap: str) -> Iterator[Admin]:
     """Open an admin client for the duration of the block. Raises RafkaError."""
-    with (
-        suppress(Unavailable),
-        ConnectionPool(bootstrap, []),
-    ):  # detects a port that is no broker's, which the library would keep retrying
+    # Connect once directly, to fail at once at a port that is no broker's. The library would keep retrying there.
+    with suppress(Unavailable), ConnectionPool(bootstrap, []):
         pass
     limit_ms = int(max(retry.OUTAGE_S, retry.ANSWER_MIN_S) * 1000)
     try:

@@ -17,7 +17,7 @@ TLS_RECORDS = (0x15, 0x16)
 """The first byte of an alert, and of a handshake."""
 
 
-def wants_tls(place: tuple[str, int]) -> bool:
+def wants_tls(address: tuple[str, int]) -> bool:
     """Whether the server at an address answers a TLS handshake."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False  # the probe sends no data, and ends at the first response
@@ -27,18 +27,18 @@ def wants_tls(place: tuple[str, int]) -> bool:
     with suppress(ssl.SSLWantReadError):
         session.do_handshake()
     try:
-        with socket.create_connection(place, TIMEOUT_S) as connection:
+        with socket.create_connection(address, TIMEOUT_S) as connection:
             connection.sendall(outgoing.read())
             return connection.recv(1)[:1] in [bytes([record_type]) for record_type in TLS_RECORDS]
     except OSError:
         return False
 
 
-def wanted_login(place: tuple[str, int]) -> str:
+def wanted_login(address: tuple[str, int]) -> str:
     """Return the settings that a listener with SASL needs; "" for one without."""
     security = credentials.current()
     try:
-        with closing(DirectConnection(place, credentials.client_id(), TIMEOUT_S, security)) as connection:
+        with closing(DirectConnection(address, credentials.client_id(), TIMEOUT_S, security)) as connection:
             connection.handshake()
             (answer,) = connection.exchange(sasl_probe())
     except (OSError, EOFError, RafkaError):

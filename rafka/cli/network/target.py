@@ -15,7 +15,7 @@ from rafka.cli.settings.client import ClientFile, read_command_config, security_
 
 def choose_target(ctx: click.Context, bootstrap: str | None) -> str:
     """Use the chosen credentials until the command ends; return the addresses, or "". Raises RafkaError."""
-    on_command_line = partial(_is_typed, ctx)
+    on_command_line = partial(_is_on_command_line, ctx)
     # The callbacks of --profile and --command-config have stored their values, which may come from the environment.
     name, path = ctx.meta.get("rafka.profile"), ctx.meta.get("rafka.command_config")
     if on_command_line("profile") and not on_command_line("command_config"):
@@ -48,7 +48,7 @@ def _profile(name: str | None) -> ClientFile:
     return store.read(name) if name else ClientFile()
 
 
-def _is_typed(ctx: click.Context, parameter: str) -> bool:
+def _is_on_command_line(ctx: click.Context, parameter: str) -> bool:
     return ctx.get_parameter_source(parameter) is ParameterSource.COMMANDLINE
 
 

@@ -128,22 +128,22 @@ def nearest_existing(path: Path, exists: Callable[[Path], bool] = Path.is_dir) -
     return next(candidate for candidate in (path, *path.parents) if exists(candidate))
 
 
-def free_bytes(place: Path) -> int | None:
+def free_bytes(directory: Path) -> int | None:
     """Return the disk space available to this user; None if it is unknown."""
     try:
-        room = os.statvfs(place)
+        room = os.statvfs(directory)
     except (OSError, AttributeError):  # not a Unix
         return None
     return room.f_bavail * room.f_frsize
 
 
-def sync_latency_ms(place: Path) -> tuple[float | None, str | None]:
+def sync_latency_ms(directory: Path) -> tuple[float | None, str | None]:
     """Return the median time of a 4 KiB write and fdatasync in ms, or None and the error."""
     try:
-        with tempfile.TemporaryFile(dir=place) as file:
+        with tempfile.TemporaryFile(dir=directory) as file:
             return round(median(timed_sync(file.fileno()) for _ in range(SYNCS)), 3), None
     except OSError as error:
-        return None, f"{place}: {error.strerror}"
+        return None, f"{directory}: {error.strerror}"
 
 
 def timed_sync(fd: int) -> float:

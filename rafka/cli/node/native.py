@@ -35,4 +35,6 @@ def _address(option: str, text: str) -> tuple[str | None, int]:
         parsed_host, number = split_address(f"{host or '*'}:{port}")
     except ValueError as error:
         raise click.BadParameter(f"{text!r} is neither a port nor host:port", param_hint=option) from error
-    return (parsed_host if host else "" if colon else None), number
+    if host:
+        return parsed_host, number
+    return ("" if colon else None), number

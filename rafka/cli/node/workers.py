@@ -148,6 +148,7 @@ class Workers:
             try:
                 return _serve(supervisor, workers, reporter)
             finally:
+                # The first worker may be the controller, which the others need for their controlled shutdown.
                 supervisor.stop(workers[1:])
                 supervisor.stop(workers[:1])
                 remove_ready_file(ready_file)
@@ -157,7 +158,7 @@ def _serve(supervisor: Supervisor, workers: list[Worker], reporter: StartupRepor
     """Return the exit code at the first signal, or when a worker ends before all have served."""
     is_announced = False
     while not supervisor.stop_requests:
-        supervisor.tend()
+        supervisor.tend()  # starts the workers that are due, and notices those that have ended
         if any(worker.has_ended for worker in workers):
             return 1
         if not is_announced and all(worker.ready.exists() for worker in workers):

@@ -95,7 +95,7 @@ class SourceContract:
     settings: dict[str, Any] = attrs.field(factory=dict)
     """The connector's settings, in which FOLDER may occur."""
     prepare: str | None = None
-    """A function, as MODULE:NAME, that resets the external system before each run."""
+    """A function, as `module:name` or `file.py:name`, that resets the external system before each run."""
     count: int | None = None
     at_least_once: bool = False
 
@@ -117,7 +117,7 @@ class SinkContract:
 
     records: list[Any] = attrs.field(validator=_not_empty)
     contents: str
-    """A function, as MODULE:NAME, that reads back what the sink has written."""
+    """A function, as `module:name` or `file.py:name`, that reads back what the sink has written."""
     settings: dict[str, Any] = attrs.field(factory=dict)
     prepare: str | None = None
     at_least_once: bool = False

@@ -236,8 +236,11 @@ def consume(  # noqa: PLR0913 – one parameter for each option
     window = Window(*map(options.pop, Window._fields))
     check_share_options(share)
     window.check(partitions, group)
-    if least and least > min(limit or least, least if window.follow else window.tail or least):
-        raise click.UsageError("--min is more than --max or --tail allows")
+    if least:
+        # --tail limits the number of records only without --follow.
+        tail = None if window.follow else window.tail
+        if least > min(limit or least, tail or least):
+            raise click.UsageError("--min is more than --max or --tail allows")
     subscription = Subscription(topics, partitions, is_regex=regex)
     output = printer_of(limit, names_topic=len(topics) > 1 or bool(subscription.patterns), **options)
     with subscription.connect(bootstrap) as cluster, output.progress:

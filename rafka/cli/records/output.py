@@ -118,7 +118,7 @@ class RecordPrinter:
         for start in range(0, len(rows), WRITE_RECORDS):
             part = rows[start : start + WRITE_RECORDS]
             self.show(batch.place, part)
-            yield part[-1][4] + 1
+            yield part[-1][4] + 1  # a row is (key, value, headers, timestamp, offset)
 
     def select(self, batch: ConsumerBatch, most: int | None = None) -> list[RecordRow]:
         """Return the records whose key or value matches --grep, decoded. Raises ClientError, RafkaError."""

@@ -70,7 +70,7 @@ class SchemaChoice(NamedTuple):
         --registry on the command line without a schema option means `--schema latest`.
         """
         ctx = click.get_current_context()
-        chosen = self._replace(schema=LATEST) if not self.is_used and _is_registry_typed() else self
+        chosen = self._replace(schema=LATEST) if not self.is_used and _has_registry_option() else self
         if chosen.schema is None:
             refuse_idle(ctx, ("message",), "--schema")
         if chosen.key_schema is None:
@@ -98,7 +98,7 @@ class DecodingChoice(NamedTuple):
         """Return the decoder, if any. --registry alone on the command line means --decode. Raises a usage error or
         RafkaError.
         """
-        values = self.decode or (_is_registry_typed() and not self.decode_keys)
+        values = self.decode or (_has_registry_option() and not self.decode_keys)
         is_used = values or self.decode_keys
         _check_registry(self.registry_url, "--decode or --decode-keys", is_used=is_used)
         if not is_used:
@@ -106,7 +106,7 @@ class DecodingChoice(NamedTuple):
         return _transcoder(self.registry_url, self.registry_ca).decoder(keys=self.decode_keys, values=values)
 
 
-def _is_registry_typed() -> bool:
+def _has_registry_option() -> bool:
     return click.get_current_context().get_parameter_source("registry_url") is ParameterSource.COMMANDLINE
 
 

@@ -52,11 +52,9 @@ def read_settings(
     )
     for sentence in exposed_secrets(merged, resolved):
         warn(sentence)
-    for name in (
-        candidate
-        for candidate in FREE_TEXT
-        if resolved.get(candidate) and resolved[candidate] == merged[candidate]
-    ):
+    for name in FREE_TEXT:
+        if not resolved.get(name) or resolved[name] != merged[name]:  # unset, or taken from a reference
+            continue
         text = merged[name].strip()
         if advice := next((why for sign, why in MISTAKES.items() if re.search(sign, text)), None):
             warn(f"{name} is read as {text!r}: {advice}")

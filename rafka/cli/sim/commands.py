@@ -209,7 +209,10 @@ def sim(  # noqa: PLR0913 – one parameter for each option
         return
     if (seed is None) == (seeds is None):
         raise click.UsageError("give one of --seed and --seeds")
-    refuse_idle(ctx, *((OF_MANY, "--seeds") if seeds is None else (OF_ONE, "--seed")))
+    if seeds is None:
+        refuse_idle(ctx, OF_MANY, "--seeds")
+    else:
+        refuse_idle(ctx, OF_ONE, "--seed")
     if not as_json:
         refuse_idle(ctx, ("summary",), "--json")
     from rafka.sim.runs.campaign import Job
@@ -217,14 +220,14 @@ def sim(  # noqa: PLR0913 – one parameter for each option
     job = Job(profile, time_ms, clients, nodes)
     chosen_profile = _profile(job.of_seed(seed or 0))
     if seed is not None:
-        saved = _known(ctx, only, seed)
+        saved = _saved_faults(ctx, only, seed)
         need_writable(history_file)
         need_writable(timeline)
-        outcome, case = _one(
+        outcome, case = _run_one_seed(
             seed, chosen_profile, time_ms, clients, saved, history_file, timeline, quiet=as_json
         )
         folder = Path(out) / f"rafka-sim-{seed}"
-        _end(outcome, case, folder, shrinks=shrink, draws_curve=curve, as_json=as_json)
+        _finish_one_seed(outcome, case, folder, shrinks=shrink, draws_curve=curve, as_json=as_json)
         ctx.exit(0 if outcome.is_ok else VIOLATED)
     assert seeds is not None
     ctx.exit(
@@ -253,7 +256,7 @@ def _profile(job: "Job") -> "Profile":
 # ---- one seed --------------------------------------------------------------------------------------------
 
 
-def _known(ctx: click.Context, only: str | None, seed: int) -> "Case | list[str] | None":
+def _saved_faults(ctx: click.Context, only: str | None, seed: int) -> "Case | list[str] | None":
     """Read the file of --only, which holds either a list of the allowed faults or a whole case."""
     from rafka.cli.sim.failure_report import case_in
     from rafka.sim.shrink import Case
@@ -264,7 +267,7 @@ def _known(ctx: click.Context, only: str | None, seed: int) -> "Case | list[str]
     return saved
 
 
-def _one(
+def _run_one_seed(
     seed: int,
     profile: "Profile",
     time_ms: int | None,
@@ -290,7 +293,7 @@ def _one(
         _write_history(Path(history_file), outcome)
     if not quiet:
         _show(outcome)
-        _show_idle(known.only if isinstance(known, Case) else known, outcome)
+        _show_unfired(known.only if isinstance(known, Case) else known, outcome)
     case = (
         known
         if isinstance(known, Case)
@@ -303,7 +306,7 @@ def _one(
     return outcome, None if outcome.is_ok or case is known else case
 
 
-def _end(
+def _finish_one_seed(
     outcome: "Outcome",
     case: "Case | None",
     folder: Path,
@@ -386,7 +389,7 @@ def _show(outcome: "Outcome") -> None:
         click.echo(f"promised: {promised}")
 
 
-def _show_idle(only: "Sequence[str] | None", outcome: "Outcome") -> None:
+def _show_unfired(only: "Sequence[str] | None", outcome: "Outcome") -> None:
     """List the requested faults that did not fire."""
     struck = {decision.key for decision in outcome.decisions}
     idle = [key for key in only or () if key not in struck]

@@ -46,7 +46,10 @@ def raft(
     """
     if (seed is None) == (seeds is None):
         raise click.UsageError("give one of --seed and --seeds")
-    refuse_idle(ctx, *((("jobs",), "--seeds") if seeds is None else (("tell",), "--seed")))
+    if seeds is None:
+        refuse_idle(ctx, ("jobs",), "--seeds")
+    else:
+        refuse_idle(ctx, ("tell",), "--seed")
     if seed is not None:
         ctx.exit(_one(seed, time_ms, tells=tell, as_json=as_json))
     assert seeds is not None

@@ -142,7 +142,7 @@ def replay(  # noqa: PLR0913 – one parameter for each option
         fault_profile = _profile(profile)
         # The chain is the sequence of segment files that hold the chosen life.
         chain = life_in(directory, life, key)
-        _compare(chain.header, any_code=any_code)
+        _check_same_code(chain.header, any_code=any_code)
         run = Replay(chain, check)
         turns = _shown(run.turns(until_turn=until[0], until_ms=until[1]), show, as_json=as_json)
         failure, real_s, forked = _execute(run, turns, data_dir, fork=fork)
@@ -150,15 +150,15 @@ def replay(  # noqa: PLR0913 – one parameter for each option
         raise click.UsageError(str(error)) from error
     outcome = None
     if forked is not None and seed is not None:
-        outcome = _go_on(forked, seed, fault_profile, time_ms, clients, out)
+        outcome = _run_fork(forked, seed, fault_profile, time_ms, clients, out)
     if show and (show[0] > run.turn or show[-1] < run.first):
         asked = f"{show[0]}..{show[-1]}"
         click.echo(f"--show {asked} shows nothing: turns {run.first} to {run.turn} were replayed", err=True)
     if as_json:
-        show_json(_table(run, failure, real_s) | _fork_table(outcome))
+        show_json(_summary_as_json(run, failure, real_s) | _fork_as_json(outcome))
     else:
-        _say(run, failure, real_s)
-        _say_fork(run, outcome, out)
+        _print_summary(run, failure, real_s)
+        _print_fork_summary(run, outcome, out)
     ctx.exit(0 if failure is None and (outcome is None or outcome.is_ok) else FOUND)
 
 
@@ -173,7 +173,7 @@ def _profile(name: str) -> "Profile":
     return profile
 
 
-def _go_on(
+def _run_fork(
     fork: "Fork", seed: int, profile: "Profile", time_ms: int | None, clients: int | None, out: str
 ) -> "Outcome":
     """Continue the node in the simulator, and write a failure folder if the run fails."""
@@ -209,7 +209,7 @@ def _folder(out: str, seed: int) -> Path:
     return Path(out) / f"rafka-fork-{seed}"
 
 
-def _compare(header: "RecordingHeader", *, any_code: bool) -> None:
+def _check_same_code(header: "RecordingHeader", *, any_code: bool) -> None:
     """Refuse a recording made by other code, which would diverge for that reason alone."""
     here = about()
     if header.source == here["source"] or any_code:
@@ -238,7 +238,7 @@ def _execute(
 
             forked = fork_at(turns, run, data_dir)
         else:
-            deque(turns, maxlen=0)
+            deque(turns, maxlen=0)  # consuming the iterator replays the turns
     except ReplayFailure as error:
         failure = error
     finally:
@@ -270,7 +270,7 @@ def _show(turn: "RecordedTurn", effects: "list[Effect]", *, as_json: bool) -> No
         click.echo(f"  > {text}")
 
 
-def _table(run: "Replay", failure: "ReplayFailure | None", real_s: float) -> dict[str, object]:
+def _summary_as_json(run: "Replay", failure: "ReplayFailure | None", real_s: float) -> dict[str, object]:
     header = run.chain.header
     return {
         "life": header.life,
@@ -291,7 +291,7 @@ def _table(run: "Replay", failure: "ReplayFailure | None", real_s: float) -> dic
     }
 
 
-def _say(run: "Replay", failure: "ReplayFailure | None", real_s: float) -> None:
+def _print_summary(run: "Replay", failure: "ReplayFailure | None", real_s: float) -> None:
     header = run.chain.header
     start = "a frozen machine" if header.frozen else "the start of the process"
     click.echo(
@@ -329,14 +329,14 @@ def _say(run: "Replay", failure: "ReplayFailure | None", real_s: float) -> None:
                 click.echo(f"it was recorded with {name} {recorded}, and here is {here[name.lower()]}")
 
 
-def _fork_table(outcome: "Outcome | None") -> dict[str, object]:
+def _fork_as_json(outcome: "Outcome | None") -> dict[str, object]:
     if outcome is None:
         return {}
     names = ("seed", "profile", "violation", "trace_hash", "events", "virtual_ns", "real_s", "lives")
     return {"fork": {name: getattr(outcome, name) for name in (*names, "fired", "checked", "excused")}}
 
 
-def _say_fork(run: "Replay", outcome: "Outcome | None", out: str) -> None:
+def _print_fork_summary(run: "Replay", outcome: "Outcome | None", out: str) -> None:
     if outcome is None:
         return
     click.echo(

@@ -137,5 +137,5 @@ class TopicHistory:
                 if batch.header.base_timestamp <= until_ms:
                     rows = batch.rows(codecs, offset, end)
                     self.has_gaps |= len(rows) < end - offset
-                    yield from (row[1] or b"" for row in rows)
+                    yield from (row[1] or b"" for row in rows)  # the second field of a row is its value
                 offset = end

@@ -67,7 +67,8 @@ class SpoolFiller:
         rows = batch.rows()
         topic, partition = batch.place
         since, until = self._bounds.since, self._bounds.until
-        if since is not None or until is not None:  # times need not rise with offsets
+        # Each record's timestamp, row[3], is checked, since timestamps need not rise with offsets.
+        if since is not None or until is not None:
             rows = [row for row in rows if (since or 0) <= row[3] < (NO_END if until is None else until)]
         self._session.spools[topic].add(partition, rows)
 

@@ -17,7 +17,7 @@ with_tenant = click.option(
 
 def chosen_tenant(bootstrap: str, name: str | None, principal: str | None) -> Tenant | None:
     """Return the tenant that `--tenant` names, or else the one that a user belongs to. Raises RafkaError."""
-    if not (principal if name is None else name):
+    if name == "" or (name is None and not principal):  # --tenant '' asks for no tenant
         return None
     with ConnectionPool(bootstrap, []) as cluster:
         if name:

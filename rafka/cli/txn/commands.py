@@ -139,12 +139,29 @@ def abort_hanging(cluster: ConnectionPool, topics: Sequence[str], *, execute: bo
         click.echo("no transaction hangs")
 
 
-def listed_row(one: TransactionDescription) -> tuple[object, ...]:
+def listed_row(transaction: TransactionDescription) -> tuple[object, ...]:
     """Return the cells of LISTED."""
-    open_s = max(0, int(time.time() - one.started_ms / 1000)) if one.is_open and one.started_ms else None
-    return one.transactional_id, one.state, open_s, one.producer_id, one.producer_epoch, one.coordinator
+    open_s = (
+        max(0, int(time.time() - transaction.started_ms / 1000))
+        if transaction.is_open and transaction.started_ms
+        else None
+    )
+    return (
+        transaction.transactional_id,
+        transaction.state,
+        open_s,
+        transaction.producer_id,
+        transaction.producer_epoch,
+        transaction.coordinator,
+    )
 
 
-def hanging_row(one: ActiveProducer) -> tuple[object, ...]:
+def hanging_row(producer: ActiveProducer) -> tuple[object, ...]:
     """Return the cells of HANGING."""
-    return *one.place, one.start_offset, one.producer_id, one.producer_epoch, iso(one.last_timestamp)
+    return (
+        *producer.place,
+        producer.start_offset,
+        producer.producer_id,
+        producer.producer_epoch,
+        iso(producer.last_timestamp),
+    )

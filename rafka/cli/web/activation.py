@@ -166,9 +166,8 @@ def _access(
         from rafka.cli.web.broker_trust import BrokerTrust
 
         for advertised in settings.advertised_listeners:
-            if (
-                advertised.name == listener.name and advertised.host and advertised.port
-            ):  # the name in the certificate
+            # The certificate has the advertised name, so the console must dial that.
+            if advertised.name == listener.name and advertised.host and advertised.port:
                 bootstrap = join_address(advertised.host, advertised.port)
         served = None if tls is None else lambda: tls.by_name[listener.name].contexts.stores
         trust = BrokerTrust(settings, listener.name, split_address(bootstrap.split(",")[0])[0], served)

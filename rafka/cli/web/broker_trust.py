@@ -33,7 +33,7 @@ class BrokerTrust:
         self._sources: list[Callable[[], Stores]] = [served, on_disk] if served else [on_disk]
         # The stores that were last read from each source, and the certificates that `news` has already returned.
         self._stores: dict[int, Stores] = {}
-        self._told: set[bytes] = set()
+        self._returned: set[bytes] = set()
         trust = server_trust_of(self._listener, stores=self._sources[0]())
         # A lone broker whose certificate does not name the host is "pinned": the console trusts exactly that
         # certificate, and does not check the host name.
@@ -50,8 +50,8 @@ class BrokerTrust:
             with suppress(ConfigError):  # the broker reports it
                 if (stores := source()) != self._stores.get(index):
                     self._stores[index] = stores
-                    new |= self._wanted(server_trust_of(self._listener, stores=stores)) - self._told
-        self._told |= new
+                    new |= self._wanted(server_trust_of(self._listener, stores=stores)) - self._returned
+        self._returned |= new
         return pem_text(sorted(new)) if new else ""
 
     def _wanted(self, trust: ServerTrust) -> set[bytes]:

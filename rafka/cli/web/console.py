@@ -308,7 +308,7 @@ def console(
                 name: stack.enter_context(listen(*address)) for name, address in addresses.items() if address
             }
             log_lines = partial(_last_lines, log_file) if log_file else None
-            sites = chosen.sites(access, sockets, log_lines, _typed_profile(), others)
+            sites = chosen.sites(access, sockets, log_lines, _profile_on_command_line(), others)
         for site in sites.values():
             options.check_exposure(site, access, anonymous=chosen.anonymous)
         for settings, anonymous in further:
@@ -317,7 +317,7 @@ def console(
         serve(list(sites.values()), lambda: print(lines, flush=True))
 
 
-def _typed_profile() -> str:
+def _profile_on_command_line() -> str:
     """Return the name in --profile, if that alone chooses the cluster."""
     ctx = click.get_current_context()
     typed = [
