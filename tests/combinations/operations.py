@@ -160,7 +160,10 @@ def restore_topic(scenario):
         admin_of=lambda _: nullcontext(admin),
         _producer=producer,
         live_erasures=lambda *_: [],
-        time=SimpleNamespace(time=lambda: site.hosts[0].process.now.wall / 1000),
+        time=SimpleNamespace(
+            time=lambda: site.hosts[0].process.now.wall / 1000,
+            sleep=lambda seconds: scenario.world.pass_time(int(seconds * 1000)),
+        ),
     ):
         (restored,) = restore_command.restore_topics(reader, catalogue, catalogue.points[-1], names, "", [])
     assert any("mirror.state" in note for note in restored.notes) == (TopicKind.MIRRORED in scenario.kinds)

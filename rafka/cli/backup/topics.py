@@ -12,7 +12,7 @@ value.
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import Final
 
 import attrs
@@ -24,7 +24,7 @@ from rafka.cli.network.admin import admin_of
 from rafka.cli.network.scripts import explained_errors
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.client.blocking import Admin, Producer
-from rafka.client.errors import BrokerError
+from rafka.client.errors import BrokerError, NotThere
 from rafka.client.settings import CODECS
 from rafka.core.backup.catalogue import Catalogue
 from rafka.core.backup.committed import CommittedRecords
@@ -62,6 +62,8 @@ _WHILE_FILLED: Final = {
 }
 """The permissive settings that a new topic has until all its records are written."""
 _RECORD_BYTES_MAX: Final = 30 << 20
+_METADATA_POLL_S: Final = 0.1
+_METADATA_POLLS: Final = 100
 
 
 @attrs.define
@@ -142,8 +144,16 @@ class NewTopic:
 
     def suspend_retention(self, admin: Admin) -> None:
         """Remember the topic's retention time, which may be the cluster's default, and disable retention by time."""
-        self.retention_ms = int(admin.describe_configs(self.name)[RETENTION].value or -1)
+        self.retention_ms = self._await_retention(admin)
         self.is_retention_suspended = self._widen(admin, RETENTION, "-1")
+
+    def _await_retention(self, admin: Admin) -> int:
+        """Return the new topic's retention time. The broker that is asked may not have learned of the topic yet."""
+        for _ in range(_METADATA_POLLS):
+            with suppress(NotThere):
+                return int(admin.describe_configs(self.name)[RETENTION].value or -1)
+            time.sleep(_METADATA_POLL_S)
+        raise RafkaError(f"a broker does not learn of the new topic {self.name}: `rafka health` says why")
 
     def finish(self, admin: Admin) -> None:
         """Give it the old topic's settings, unless retention would then delete some of its records at once."""
