@@ -252,6 +252,7 @@ class _DecodeSource(_Source):
         return self.execute("decode")
 
     def tags(self, tagged: list[Field]) -> None:
+        """Generate the function that reads a tagged section. Unknown tags are skipped."""
         self.indent = 0
         self.block("def tags(m, buf, pos, t):")
         self.line("size = len(buf)")
@@ -454,6 +455,7 @@ class _EncodeSource(_Source):
         self.line(f"raise LocalProtocolError({f'{self.cls.__name__}: {why}'!r})")
 
     def tags(self, tagged: list[Field]) -> None:
+        """Generate the function that writes a tagged section, with the fields that differ from their defaults."""
         self.indent = 0
         self.names["bytearray"] = bytearray
         self.block("def tags(m, target):")
@@ -506,6 +508,7 @@ class _EncodeSource(_Source):
         elif field.kind == "records":
             self.names["joined"] = _joined
             content = f"joined({value})"
+        # A unique variable name for the content, whose length must be written first.
         v = f"v{len(self.names)}_{len(self.lines)}"
         if field.nullable:
             self.line(f"{v} = b'' if {value} is None else {content}")
@@ -576,8 +579,9 @@ class _EncodeSource(_Source):
 
     def numbers(self, field: Field, value: str, form: str) -> None:
         """Write an array of fixed-width elements; a short one with its length in one call."""
-        size, bias = ("B", 1) if field.compact else ("i", 0)
-        few = tuple(partial(struct.Struct(f">{size}{n}{form}").pack, n + bias) for n in range(_FEW))
+        # A compact length is stored plus one, since 0 means null.
+        length_format, bias = ("B", 1) if field.compact else ("i", 0)
+        few = tuple(partial(struct.Struct(f">{length_format}{n}{form}").pack, n + bias) for n in range(_FEW))
         self.flush()
         self.block(f"if (v := {value}) is None:")
         if field.nullable:

@@ -18,6 +18,7 @@ FORMATS: Final = {
     "float64": "d",
     "uuid": "16s",
 }
+"""The `struct` format of each fixed-width type."""
 
 
 def _within(version: int, versions: str) -> bool:

@@ -66,6 +66,7 @@ class ClientMetricsManager:
     _instances: OrderedDict[Uuid, ClientInstance] = field(factory=OrderedDict)
     """The least recently seen first."""
     _series_count: int = 0
+    # A copy of the subscriptions in the metadata, and a counter that grows whenever they change.
     _subscriptions: dict[str, dict[str, str]] = field(factory=dict)
     _version: int = 0
     _sweep_ms: int = 0
@@ -82,6 +83,7 @@ class ClientMetricsManager:
         instance = self._instance(request.client_instance_id, client, now_ms)
         code = self._admit(request, instance, now_ms) or self._take(request, instance)
         instance.is_terminating |= request.terminating
+        # After these errors a client must fetch its subscription again, and may do so at once.
         if code in (ErrorCode.UNKNOWN_SUBSCRIPTION_ID, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE):
             instance.next_get_ms = 0
         return PushTelemetryResponse(error_code=code)
@@ -124,6 +126,7 @@ class ClientMetricsManager:
             checksum = crc32c(
                 instance_id + f"{requested.interval_ms} {','.join(requested.prefixes)}".encode()
             )
+            # The checksum is shifted so that the id is a non-negative int32.
             instance = ClientInstance(client_id, requested, checksum >> 1, self._version)
             self._instances[instance_id] = instance
         self._instances.move_to_end(instance_id)
@@ -153,6 +156,7 @@ class ClientMetricsManager:
         )
 
     def _admit(self, request: PushTelemetryRequest, instance: ClientInstance, now_ms: int) -> ErrorCode:
+        """Check the timing, subscription id, compression and size of a push."""
         if instance.is_terminating:
             return ErrorCode.INVALID_REQUEST
         if now_ms < instance.next_push_ms and not request.terminating:

@@ -21,6 +21,7 @@ FIELDS_MAX: Final = 40_000
 _VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
 _FIXED_SIZES: Final = {_FIXED64: 8, _FIXED32: 4}
 _DELTA: Final = 1
+"""AGGREGATION_TEMPORALITY_DELTA."""
 
 
 @value
@@ -37,7 +38,16 @@ class DataPoint:
 
 
 def data_points(payload: Buffer) -> Iterator[DataPoint]:
-    """Yield the points of a payload. Raises: TooLarge after FIELDS_MAX fields, CorruptRecord if it is malformed."""
+    """Yield the points of a payload. Raises: TooLarge after FIELDS_MAX fields, CorruptRecord if it is malformed.
+
+    The field numbers that are read:
+
+        MetricsData      1 resource_metrics
+        ResourceMetrics  2 scope_metrics
+        ScopeMetrics     2 metrics
+        Metric           1 name, 5 gauge, 7 sum
+        Sum              2 aggregation_temporality, 3 is_monotonic
+    """
     for resource_metrics in _Protobuf(memoryview(payload), iter(range(FIELDS_MAX))).messages(1):
         for scope_metrics in resource_metrics.messages(2):
             for metric in scope_metrics.messages(2):
@@ -96,11 +106,16 @@ class _Protobuf:
 
 
 def _unsigned(data: memoryview, position: int) -> tuple[int, int]:
+    """Read an unsigned varint, by undoing the zigzag decoding of the reader for Kafka's records."""
     signed, position = read_varint(data, position)
     return (signed << 1) ^ (signed >> 63), position
 
 
 def _points(name: str, data: _Protobuf, *, is_counter: bool, is_delta: bool) -> Iterator[DataPoint]:
+    """Yield the points of a `Gauge` or a `Sum`, which are its field 1.
+
+    A `NumberDataPoint` has the fields 4 as_double, 6 as_int and 7 attributes. An attribute has 1 key and 2 value.
+    """
     for point in data.messages(1):
         number = point.fixed64(4, "<d")
         if number is None:
@@ -113,7 +128,7 @@ def _points(name: str, data: _Protobuf, *, is_counter: bool, is_delta: bool) -> 
 
 
 def _scalar(any_value: _Protobuf | None) -> str:
-    """Return an `AnyValue` as text: a boolean, an integer, a double or a string."""
+    """Return an `AnyValue` as text. Its fields are 1 string, 2 boolean, 3 integer and 4 double."""
     if any_value is None:
         return ""
     if 2 in any_value.varints:

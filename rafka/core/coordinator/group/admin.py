@@ -1,4 +1,11 @@
-"""The admin requests ListGroups, DescribeGroups and DeleteGroups. Sources: KIP-518, KIP-848, KIP-1043."""
+"""The admin requests ListGroups, DescribeGroups and DeleteGroups, for the groups of one partition of
+__consumer_offsets.
+
+`groups` are the classic groups, and "modern" ones are consumer, share and streams groups. A deletion only adds
+tombstones to `update.rows`, the records that the coordinator will append.
+
+Sources: KIP-518, KIP-848, KIP-1043.
+"""
 
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
@@ -25,7 +32,10 @@ if TYPE_CHECKING:
 
 CLASSIC: Final = "classic"
 EVERYTHING: Final = sum(1 << operation for operation in (3, 6, 8, 10, 11))
-"""READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS and ALTER_CONFIGS (Kafka's `AclOperation`). Every client has them all."""
+"""The bit mask of authorized operations with READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS and ALTER_CONFIGS set.
+
+The numbers are those of Kafka's `AclOperation`. The coordinator itself reports all of them for every client.
+"""
 REPEATED_MAX: Final = 1_000
 """Characters of a group id quoted in an error message, which has the same length limit as the id itself."""
 
@@ -34,6 +44,7 @@ def list_groups(
     request: ListGroupsRequest, groups: dict[str, Group], modern: Iterable["ModernGroup"]
 ) -> ListGroupsResponse:
     """List the groups that match the state and type filters, ignoring case. An empty filter matches all."""
+    # The state NotReady of a streams group is also accepted in the spelling NOT_READY.
     states = {state.lower().replace("not_ready", "notready") for state in request.states_filter}
     types = {group_type.lower() for group_type in request.types_filter}
     rows = [

@@ -197,10 +197,14 @@ class Group:
         for member in self.members.values():
             subscription = member.metadata(self.protocol)
             try:
+                # The first two bytes are the version. The topics are part of version 0, which every later version
+                # extends.
                 parsed, _ = codec(ConsumerProtocolSubscription, 0).decode(subscription, 2)
             except RemoteProtocolError:
                 return None
             topics.update(dict.fromkeys(parsed.topics))
+        # The id of a tenant's group has the tenant's prefix, and so do its topics, but not in the members'
+        # metadata.
         prefix = prefix_of(self.group_id)
         return [prefix + name for name in topics]
 

@@ -1,6 +1,10 @@
 """Splits a request that names groups of several shards into one request per shard, and merges the responses.
 
-Also builds the response for an unavailable shard, since every API puts the error code in a different field.
+A shard holds the groups of one partition of __consumer_offsets. The APIs of "modern" groups (consumer, share and
+streams groups) are passed on to `modern/fan_out.py`.
+
+This module also builds the response for an unavailable shard, since every API puts the error code in a different
+field.
 """
 
 from collections.abc import Iterable

@@ -53,7 +53,11 @@ class Join:
 
 
 def on_join(rebalancer: Rebalancer, join: Join, update: GroupUpdate) -> None:
-    """Park a join, answer it, or refuse it. The group exists, and group id and session timeout are valid."""
+    """Decide a join. The group exists, and the group id and the session timeout are valid.
+
+    The join is refused, answered at once, or parked: kept in `member.joining` until the join phase of the rebalance
+    ends. `update` collects the replies and the records to write.
+    """
     group, request = join.group, join.request
     group.is_restored = False
     names = [protocol.name for protocol in request.protocols]
@@ -77,6 +81,7 @@ def on_join(rebalancer: Rebalancer, join: Join, update: GroupUpdate) -> None:
 
 
 def _has_room(group: Group, member_id: str, size_max: int) -> bool:
+    """Whether group.max.size admits a member. During a rebalance, only the members that have rejoined count."""
     if group.state is GroupState.EMPTY:
         return size_max > 0
     if group.state is GroupState.PREPARING and len(group.members) >= size_max:
@@ -86,6 +91,7 @@ def _has_room(group: Group, member_id: str, size_max: int) -> bool:
 
 
 def _join_unknown(rebalancer: Rebalancer, join: Join, update: GroupUpdate) -> None:
+    """Handle a join without a member id: a returning static member, or a new member, which may first get its id."""
     group, instance_id = join.group, join.request.group_instance_id
     if instance_id is not None and instance_id in group.instances:
         _replace_static(rebalancer, join, group.instances[instance_id], update)
@@ -119,6 +125,10 @@ def _add(rebalancer: Rebalancer, join: Join, member_id: str, update: GroupUpdate
 
 
 def _join_again(rebalancer: Rebalancer, join: Join, update: GroupUpdate) -> None:
+    """Handle a join of a current member. It starts a rebalance, unless it repeats a join that changes nothing.
+
+    The leader of a stable group always starts one, since it may want to assign the partitions differently.
+    """
     group, member = join.group, join.group.members[join.request.member_id]
     is_same = member.protocols == join.protocols()
     is_leader = group.leader == member.member_id
@@ -181,6 +191,7 @@ def _replace_static(rebalancer: Rebalancer, join: Join, old_id: str, update: Gro
 def _keep_place(
     rebalancer: Rebalancer, join: Join, member: Member, old_leader: str, update: GroupUpdate
 ) -> None:
+    """Answer a returning static member with the current generation, and store its new member id."""
     group = join.group
     update.rows.append(group_row(group.group_id, group.stored()))
     rebalancer.start_session(group, member, update)

@@ -1,10 +1,12 @@
 """OffsetFetch: one group up to version 7, many from 8 on (KIP-709), topics by id from 10 on.
 
 A partition without a committed offset, or of an unknown group, gets offset -1 and no error. A null topic list means
-all topics of the group. With require_stable the runtime first waits for pending commits, and a partition with an
-offset in an open transaction gets UNSTABLE_OFFSET_COMMIT.
+all topics of the group. With require_stable, the request reaches this module only after the commits in progress
+have ended, and a partition with an offset in an open transaction gets UNSTABLE_OFFSET_COMMIT.
 
-Repeated groups and partitions are answered once: with its metadata, an offset is a thousand times its request's size.
+Repeated groups and partitions are answered once. An offset with its metadata can be a thousand times as large as
+the entry that asks for it, so repetitions could make a huge response.
+
 A topic may be deleted while the group has no coordinator. Its offsets do not apply to a new topic of the same name.
 """
 
@@ -147,6 +149,7 @@ def _partition(
 
 
 def _old_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic:
+    """Convert a topic's result to the form of versions up to 7."""
     rows = [
         OffsetFetchResponsePartition(
             partition_index=row.partition_index,

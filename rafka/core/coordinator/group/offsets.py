@@ -64,6 +64,7 @@ class CommittedOffsets:
     def fold(self, group_id: str, key: OffsetKey, committed: OffsetCommitValue | None) -> None:
         """Apply one record that is not part of a transaction."""
         if self.pending.has(group_id, key):
+            # A tombstone drops the offsets of open transactions too. A later plain commit only outranks them.
             if committed is None:
                 self.pending.remove(group_id, key)
             else:
@@ -226,7 +227,7 @@ def delete(
     if subscribed is None:
         return OffsetDeleteResponse(error_code=ErrorCode.NON_EMPTY_GROUP)
     decided = []
-    doomed: dict[OffsetKey, None] = {}
+    to_delete: dict[OffsetKey, None] = {}
     for topic in request.topics:
         verdicts: Verdicts = []
         for partition in topic.partitions:
@@ -238,10 +239,10 @@ def delete(
             elif topic.name in subscribed:
                 code = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
             elif is_stored or offsets.pending.has(request.group_id, (topic.name, index)):
-                doomed[topic.name, index] = None
+                to_delete[topic.name, index] = None
             verdicts.append((index, code))
         decided.append((topic.name, verdicts))
-    update.rows += [offset_row(request.group_id, *key, None) for key in doomed]
+    update.rows += [offset_row(request.group_id, *key, None) for key in to_delete]
     answers = []
     for name, verdicts in _in_response_order(decided):
         rows = [
@@ -261,6 +262,8 @@ def expired(
     group: "Group | ModernGroup", offsets: CommittedOffsets, settings: GroupSettings, wall_ms: int
 ) -> list[OffsetKey]:
     """Return the partitions whose offsets have expired (KIP-211)."""
+    # `empty_since` stays -1 where the retention counts from each offset's commit. Nothing expires during a
+    # rebalance, or if the subscriptions cannot be read.
     subscribed: Collection[str] = []
     empty_since = -1
     if not isinstance(group, Group):

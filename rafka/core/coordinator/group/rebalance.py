@@ -35,7 +35,11 @@ NEW_MEMBER_JOIN_TIMEOUT_MS: Final = 300_000
 
 @mutable
 class GroupUpdate:
-    """The records and replies collected while one request or one tick is decided."""
+    """The output that is collected while one request, or one round of timers, is handled.
+
+    `rows` are the records to append to __consumer_offsets. The `replies` to clients and the `calls` to other
+    brokers are sent once those are committed.
+    """
 
     now: Now
     rows: list[ShardRecord] = field(factory=list)
@@ -53,7 +57,7 @@ class GroupUpdate:
 
 @mutable
 class Rebalancer:
-    """Drives the rebalances of all groups of one shard."""
+    """Drives the rebalances of all classic groups of one shard, that is, one partition of __consumer_offsets."""
 
     settings: GroupSettings
     alarms: Alarms[Hashable] = field(factory=Alarms)

@@ -31,7 +31,9 @@ OFFSET_VALUE_VERSION_WITH_EXPIRY: Final = 1
 
 _INDEX: Final = Struct(">i")
 _BEFORE_METADATA: Final = Struct(">hqi")
+"""The start of an offset's value: version, offset and leader epoch."""
 _AFTER_METADATA: Final = Struct(">q3s16s")
+"""The end of an offset's value: commit timestamp, `_TOPIC_ID_TAG` and topic id."""
 _TOPIC_ID_TAG: Final = bytes((1, 0, 16))
 """The number of tagged fields, and the tag and size of the only one."""
 
@@ -50,6 +52,7 @@ def commit_rows(
     group_id: str, topic: str, topic_id: Uuid, offsets: Iterable[OffsetCommitRequestPartition], wall_ms: int
 ) -> list[ShardRecord]:
     """Return the same records as `offset_row` for the offsets of one topic, but faster. The offsets have no expiry."""
+    # The keys differ only in their last field, the partition index.
     prefix = offset_row(group_id, topic, 0, None)[0][: -_INDEX.size]
     suffix = _AFTER_METADATA.pack(wall_ms, _TOPIC_ID_TAG, topic_id)
     rows: list[ShardRecord] = []
@@ -75,6 +78,7 @@ def key_of(key: bytes) -> OffsetCommitKey | GroupMetadataKey | None:
     """Decode a key; None if it is of a type that classic groups do not have, or malformed."""
     record_type = int.from_bytes(key[:2], "big")
     try:
+        # Type 0 is an older number for the same key.
         if record_type in (0, OFFSET_KEY):
             return decode(OffsetCommitKey, 0, key[2:])
         if record_type == GROUP_KEY:

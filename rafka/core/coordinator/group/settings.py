@@ -1,4 +1,4 @@
-"""The settings of a group shard, and its view of the topics."""
+"""The settings of a group shard, and its view of the topics. A shard serves one partition of __consumer_offsets."""
 
 from typing import Protocol
 

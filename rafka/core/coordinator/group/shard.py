@@ -166,6 +166,7 @@ class GroupShard:
         if code is not ErrorCode.NONE:
             update.replies.append(join_refusal(address, code, request.member_id))
             return
+        # A modern group that has passed the checks is empty, and gives its id to the new classic group.
         if (modern := self._modern(request.group_id)) is not None:
             self._store().remove(modern, update)
         group = self.groups.setdefault(request.group_id, Group(request.group_id))
@@ -213,8 +214,9 @@ class GroupShard:
     def _is_as_expected(self, request: OffsetCommitRequest) -> bool:
         """Whether each partition still has the `expected_offset` of the request, and no commit for it is pending.
 
-        A mirror sets `expected_offset` so that it does not overwrite an offset that a consumer has committed
-        meanwhile.
+        This tagged field is Rafka's own. A mirror, which copies offsets from another cluster, sets it so that it
+        does not overwrite an offset that a consumer has committed meanwhile. -1 expects no offset, and the default
+        of -2 expects nothing.
         """
         group_id = request.group_id
         for topic in request.topics:
@@ -303,8 +305,10 @@ class GroupShard:
         return next((group for row, group in replaced if row is record), None)
 
     def _adopt_offsets(self, group_id: str) -> None:
-        """Ensure that offsets have an owner: an empty classic group exists for them exactly if no other group has
-        the id.
+        """Keep the invariant that committed offsets belong to exactly one group.
+
+        Offsets without any group get an empty classic group. Where a modern group has the id, a classic group that
+        is empty or was only loaded from its record is dropped.
         """
         classic = self.groups.get(group_id)
         if self._modern(group_id) is None:
@@ -335,6 +339,7 @@ class GroupShard:
         return update.decision()
 
     def _allow_for_pause(self, now: Now) -> None:
+        """Begin a grace period if the next alarm is so late that the node was probably paused."""
         due = self.rebalancer.alarms.next()
         if due is None or due <= self._grace_until or now.mono - due < LATE_NS:
             return
@@ -384,6 +389,7 @@ class GroupShard:
                     update.rows.append(row)
                 if len(update.rows) >= limit:
                     break
+            # The group's offsets that outlive the tombstones of this check.
             remaining = len(self.offsets.partitions_of(group.group_id)) - (len(update.rows) - start)
             if not isinstance(group, Group):
                 if group.is_empty and remaining == 0 and group.commits_offsets:

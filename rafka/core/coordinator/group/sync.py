@@ -1,4 +1,11 @@
-"""SyncGroup, Heartbeat and LeaveGroup. Source: Kafka's GroupMetadataManager."""
+"""SyncGroup, Heartbeat and LeaveGroup for classic groups.
+
+The handlers change the group in memory, and put their replies and records into the `GroupUpdate`. The `Rebalancer`
+runs the phases and timers. A SyncGroup is "parked" in `member.syncing` until the leader's assignment has come.
+Clearing `is_restored` marks that the group in memory may now differ from its stored record.
+
+Source: Kafka's GroupMetadataManager.
+"""
 
 from rafka.core.api.heartbeat_request import HeartbeatRequest
 from rafka.core.api.leave_group_request import LeaveGroupRequest, MemberIdentity

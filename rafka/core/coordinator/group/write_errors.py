@@ -1,6 +1,7 @@
-"""The error response for a decision whose records, or the records that it depends on, were not committed.
+"""Turns a group coordinator's response into an error response, after a write to __consumer_offsets has failed.
 
-Errors in the response are replaced too: UNKNOWN_MEMBER_ID may be true only on this coordinator.
+The response was built in advance, and waited for its own records or for earlier ones that it depends on. Errors in
+it are replaced too: UNKNOWN_MEMBER_ID, for example, may be true only in the state that was not committed.
 """
 
 from rafka.core.api.delete_groups_response import DeleteGroupsResponse

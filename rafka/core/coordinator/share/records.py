@@ -1,8 +1,11 @@
 """The records of __share_group_state, in the bytes that Kafka 4.4 writes, and the state that they add up to.
 
-A key is an int16 type and a message, and a value an int16 version and a message. A snapshot (type 0) replaces a share
-partition's state, or removes it if it has no value. An update (type 1) is merged into the state.
-Source: Kafka's `ShareCoordinatorRecordHelpers`, `ShareGroupOffset`.
+A share partition is one topic partition as one share group consumes it. Its state is a start offset, and ranges of
+later offsets with their delivery states and counts.
+
+A key is an int16 type and a message, and a value an int16 version and a message. A snapshot (type 0) replaces a
+share partition's state, or removes it if it has no value. An update (type 1) is merged into the state. Source:
+Kafka's `ShareCoordinatorRecordHelpers`, `ShareGroupOffset`.
 """
 
 from typing import Final, NamedTuple

@@ -1,4 +1,10 @@
-"""The share coordinator as the coordinator runtime sees it. Source: Kafka's `ShareCoordinatorService`."""
+"""Adapts the share coordinator to the runtime that all coordinators run on.
+
+The runtime keeps one shard, a state machine, for each partition of __share_group_state that this broker leads. This
+class creates the shards, splits a request among them, and merges their responses.
+
+Source: Kafka's `ShareCoordinatorService`.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -53,12 +59,12 @@ class ShareCoordinatorService:
         )
 
     def needs_stable_read(self, request: object) -> bool:
-        """Return False: a shard tracks its pending writes."""
+        """Return False: a request need not wait for uncommitted writes, because a shard takes them into account."""
         del request
         return False
 
     def reveals_pending_writes(self, response: object) -> bool:
-        """Return True: every request is decided on the pending writes."""
+        """Return True: any response may show uncommitted writes, and so is held until they are committed."""
         del response
         return True
 

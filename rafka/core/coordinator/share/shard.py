@@ -181,6 +181,7 @@ class ShareShard:
         self._snapshot(key, fresh, now)
 
     def _read(self, key: SharePartitionKey, state: StoredShareState, data: ReadData, now: Now) -> Message:
+        """Return a share partition's state. A higher leader epoch is stored, which fences the earlier leaders."""
         if data.leader_epoch > state.leader_epoch:
             self._update(key, state._replace(leader_epoch=data.leader_epoch), [], now)
         return READ_STATE.result(
@@ -191,6 +192,7 @@ class ShareShard:
         )
 
     def _write(self, key: SharePartitionKey, state: StoredShareState, data: WriteData, now: Now) -> None:
+        # The start offset never goes back. At the same start offset, the larger count is the newer one.
         start, complete = max(
             (state.start_offset, state.delivery_complete_count),
             (data.start_offset, data.delivery_complete_count),
@@ -277,7 +279,11 @@ class ShareShard:
                 self._snapshot(key, None, now)
 
     def _snapshot_cold(self, now: Now) -> None:
-        """Rewrite the snapshots from before the last round, unless pruning would gain nothing by it."""
+        """Write new snapshots for the share partitions whose last one is older than the previous round.
+
+        This lets `_prune` delete the log up to them. Nothing is written if that part of the log has only one record
+        for each share partition.
+        """
         has_garbage = self._end_offset - self._first_needed_offset() > len(self.states)
         size_bytes = 0
         for key, offset in self._snapshot_offsets.items():
@@ -291,6 +297,7 @@ class ShareShard:
         self._schedule(self._snapshot_cold, self.settings.cold_snapshot_interval_ms, now)
 
     def _prune(self, now: Now) -> ShardCall | None:
+        """Ask this broker to delete the records before the oldest snapshot that is still needed."""
         self._schedule(self._prune, self.settings.prune_interval_ms, now)
         offset = self._first_needed_offset()
         if offset <= self._pruned_before:

@@ -1,4 +1,8 @@
-"""DescribeTransactions and ListTransactions (KIP-664, KIP-994, KIP-1152)."""
+"""DescribeTransactions and ListTransactions (KIP-664, KIP-994, KIP-1152).
+
+A shard holds the transactional ids of one partition of __transaction_state. Each shard lists its own ids, and the
+broker merges the listings.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Final
@@ -20,6 +24,7 @@ A usual pattern needs a few thousand steps for any number of ids. A pattern that
 refused.
 """
 _NAMES: Final = [status.name.title().replace("_", "") for status in TransactionStatus]
+"""Kafka's name of each transaction state, such as PrepareCommit, indexed by the state's number."""
 
 
 def describe_transactions(

@@ -1,17 +1,24 @@
 """IncrementalAlterConfigs (KIP-339) and AlterConfigs: settings of topics, brokers, groups and client metrics.
 
-Each resource is altered atomically, and all changes are written in one batch. AlterConfigs replaces all
-overrides of a resource. A broker's settings can be altered if they are `dynamic`: those that give topics
-their defaults, those that `node/config/dynamic.py` applies, and those of `config/inert.py`.
+The handlers run on the controller, and return the response with the metadata records to write. A helper returns
+either its result or a `Refusal`, which is an error code with a message. A resource's overrides are the settings
+that are set on it. A broker's settings have three layers: this broker's dynamic ones, the cluster-wide ones, and
+the static ones from its start.
+
+Each resource is altered atomically, and all changes are written in one batch. AlterConfigs replaces all overrides
+of a resource. A broker's settings can be altered if they are `dynamic`: those that give topics their defaults,
+those that `node/config/dynamic.py` applies, and those of `config/inert.py`.
+
+Rafka adds two resource types: TENANT, for an isolated namespace of the cluster, and RECEIPT_FACTS, by which brokers
+store the keys and offsets of `receipts.py`.
 
 An invalid broker setting gets INVALID_REQUEST, an invalid topic setting INVALID_CONFIG, as in Kafka.
 
-With ELR enabled, min.insync.replicas must be set cluster-wide and cannot be set for one broker. Changing it
-clears the ELRs, which were computed for the old minimum (KIP-966). Unlike in Kafka, a partition that is under
-the new minimum keeps its ELR: its members could otherwise not lead again, and a reassignment would delete them.
+With ELR enabled, min.insync.replicas must be set cluster-wide and cannot be set for one broker. Changing it clears
+the ELRs, which were computed for the old minimum (KIP-966). Unlike in Kafka, a partition that is under the new
+minimum keeps its ELR: its members could otherwise not lead again, and a reassignment would delete them.
 
-Source: `ConfigAdminManager`, `ConfigurationControlManager` and `ControllerConfigurationValidator` of Kafka
-4.4.
+Source: `ConfigAdminManager`, `ConfigurationControlManager` and `ControllerConfigurationValidator` of Kafka 4.4.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -204,8 +211,10 @@ def _altered(
             return Refusal(ErrorCode.INVALID_CONFIG, f"{key} may have {STRING_LENGTH_MAX} bytes at most.")
     if resource_type == TOPIC and context.image.topic(name) is None:
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
+    # The audit log's topic refuses changes that could lose its records.
     if resource_type == TOPIC and (protected := refusal_of_configs(name, after, context)) is not None:
         return protected
+    # The topic is, or was, a mirror of a topic in another cluster.
     if resource_type == TOPIC and MIRROR_STATE in after:
         from rafka.core.metadata.mirrors.guards import refusal_of_settings
 
@@ -216,6 +225,7 @@ def _altered(
     key = _broker_key(name) if resource_type == BROKER else name
     records = config_changes(resource_type, key, _own(resource, context), after)
     if resource_type == TOPIC:
+        # Switching off receipts or tiering needs further records.
         records += forgotten_starts(name, after, context.image)
         records += tiering_end_records(name, after, context.image)
     # Opaque settings are deleted only by name: a legacy AlterConfigs client has never seen them.

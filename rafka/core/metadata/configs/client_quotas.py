@@ -1,4 +1,8 @@
-"""AlterClientQuotas and DescribeClientQuotas (KIP-546). The image keeps the latest record of each quota.
+"""AlterClientQuotas and DescribeClientQuotas (KIP-546).
+
+The metadata image keeps the latest record of each quota, in `image.carried`. A client may belong to a tenant, an
+isolated namespace of the cluster. Its entities are then stored with the tenant's prefix, and it sees no others. A
+`Refusal` is an error code with a message.
 
 Source: `ClientQuotaControlManager` and the answers of Kafka 4.4.
 """
@@ -92,6 +96,7 @@ def _records(entity: QuotaEntity, entry: Alteration, context: ControllerContext)
         problem = problem or wrong_quota(op.key, op.value, keys_of(entity))
     if problem is not None:
         return Refusal(ErrorCode.INVALID_REQUEST, problem)
+    # Every node must run a version that has quotas, and a tenant may store only a limited number of them.
     if settings and (refusal := capability_refusal(QUOTAS, context)) is not None:
         return refusal
     added = sum(stored_quota(context.image, entity, op.key) is None for op in settings)

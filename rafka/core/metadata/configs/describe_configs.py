@@ -1,11 +1,13 @@
 """DescribeConfigs and ListConfigResources: each setting with its effective value and source.
 
-A topic shows its whole table, a broker the settings that it obeys; the broker named "" shows the cluster-wide
-dynamic defaults. A group or a client metrics subscription of any name can be described. A secret is
-marked sensitive and has no value. A text that was resolved from a reference shows the reference.
+A topic shows all topic settings, and a broker the settings that it obeys. The broker named "" shows the
+cluster-wide dynamic defaults. A group or a client metrics subscription of any name can be described. A setting's
+origins are its values in each layer that has it, the effective one first; Kafka calls them synonyms.
 
-Source: `ConfigHelper` and `KafkaApis.handleListConfigResources` of Kafka 4.4; KIP-133, KIP-226, KIP-569,
-KIP-1142.
+A secret is marked sensitive and has no value. A value that was resolved from a reference, such as `${file:...}`, is
+shown as the reference.
+
+Source: `ConfigHelper` and `KafkaApis.handleListConfigResources` of Kafka 4.4; KIP-133, KIP-226, KIP-569, KIP-1142.
 """
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
@@ -75,6 +77,7 @@ class _TopicEntries:
         overrides = self.context.image.own_config(topic)
         choice = tuple(overrides.items()), tuple(keys)
         if choice not in self._arrays:
+            # Without `keys`, Rafka's own settings in SHOWN_IF_SET appear only if the topic overrides them.
             wanted = set(keys) or (TOPIC_SETTINGS.keys() - SHOWN_IF_SET).union(overrides)
             diskless = is_diskless(overrides)
             pairs = [
@@ -82,6 +85,8 @@ class _TopicEntries:
                 for name in filter(wanted.__contains__, TOPIC_SETTINGS)
             ]
             entries, pieces = list(map(itemgetter(0), pairs)), list(map(itemgetter(1), pairs))
+            # If every entry could be encoded, the array carries its bytes, and the response's encoder only copies
+            # them.
             if all(pieces):
                 entries = EncodedArray(entries, self.context.version, b"".join(pieces))
             self._arrays[choice] = entries
@@ -183,6 +188,7 @@ def _values(
             origins = broker_origins(setting, layers)
             if origins or setting.name in BROKER_SETTINGS:  # a setting without effect is shown once it is set
                 yield setting, origins[0].value if origins else None, origins
+        # The settings for one listener, `listener.name.NAME.*`, each with the general setting as a further origin.
         for name, value in layers.static.items():
             if (override := override_of(name, BROKER_SETTINGS)) is not None:
                 general = override.setting

@@ -1,4 +1,8 @@
-"""The controller's rules for the settings of a diskless topic, whose records are written to the object store."""
+"""The controller's rules for the settings of a diskless topic, whose records are written to the object store.
+
+A topic cannot become diskless or stop being so, and a diskless topic is always tiered. `refusal_of_operation` and
+`refusal_of_combination` supply the errors, from the table of operations that each kind of topic forbids.
+"""
 
 from collections.abc import Mapping
 

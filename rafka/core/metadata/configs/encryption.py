@@ -1,5 +1,8 @@
 """Decides which keys a topic is encrypted with, and keeps nodes that cannot encrypt away from such topics.
 
+A topic's setting ENCRYPTION_KEY names the key for new records. A key's id is its name, a colon and a fingerprint.
+The setting KEY_IDS lists the ids of all keys that the topic's records may need, the current one first.
+
 A node that is set up for encryption registers the feature ENCRYPTION_FEATURE, and one more feature for each of its
 key ids. These features are never finalized. From them the controller can see that all brokers have the same key,
 without having the key itself. It then records the key's id in the topic's settings. A broker that registers later
@@ -38,6 +41,7 @@ TOPIC_KEYS_MAX: Final = 256
 _KEY_FEATURE: Final = f"{ENCRYPTION_FEATURE}.key."
 _TOPICS_NAMED: Final = 3
 _PERMANENT: Final = conflicts_of({TopicKind.ENCRYPTED}, TopicOperation.ENCRYPTION_OFF)[0].reason
+"""The error message for an attempt to switch encryption off."""
 
 
 def keyring_of(settings: Settings) -> Keyring:
@@ -96,6 +100,7 @@ def with_encryption(
     )
     if isinstance(current, Refusal):
         return current
+    # A request may shorten KEY_IDS, to retire old keys.
     kept = entries(own[KEY_IDS]) if own.get(KEY_IDS) else previous_ids
     if not {current, *previous_ids}.issuperset(kept):
         return _invalid(f"Only the controller adds to {KEY_IDS}: set {ENCRYPTION_KEY} instead.")

@@ -46,9 +46,11 @@ def group_values(image: Image, group_id: str) -> Iterator[tuple[Setting, str, li
     broker = layers.merged()
     for name, setting in GROUP_SETTINGS.items():
         origins = [Origin(name, overrides[name], DYNAMIC_GROUP)] if name in overrides else []
+        # A synonym is the broker setting that supplies the default.
         if setting.synonyms:
             origins += broker_origins(BROKER_SETTINGS[setting.synonyms[0]], layers)
         else:
             origins.append(Origin(name, setting.default or "", DEFAULT))
+        # An internal setting is shown only if it has been set.
         if origins[0].source != DEFAULT or name not in INTERNAL_GROUP_SETTINGS:
             yield setting, group_text(setting, overrides, broker), origins

@@ -71,6 +71,7 @@ def protection_gaps(image: Image, settings: Settings) -> Iterator[ProtectionGap]
     """Compare the settings of this node and of the other registered ones."""
     nodes = {**dict(_registered(image)), image.node_id: _own(settings)}
     for name in sorted({name for node in nodes.values() for name in node.values}):
+        # For a listener's protocol, the role that needs it is to have that listener.
         role = name if name.startswith(_LISTENER) else _NEEDED_ON.get(name)
         values = grouped(
             (node.values.get(name, _default(name)), str(node_id))
@@ -88,7 +89,8 @@ def protection_gaps(image: Image, settings: Settings) -> Iterator[ProtectionGap]
 def _ignored(image: Image, *, has_bounds: bool) -> Iterator[ProtectionGap]:
     """Yield the protections in use that an older controller ignores. Nothing keeps such a controller out.
 
-    `has_bounds` says whether any node has topic ceilings or floors in its static settings.
+    A capability is a feature of Rafka that only some versions have. `has_bounds` says whether any node's static
+    settings put maximums or minimums on topic settings.
     """
     for capability in CAPABILITIES:
         older = [

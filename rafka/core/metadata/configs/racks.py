@@ -1,7 +1,8 @@
 """Keeps the replicas of every partition in as many racks as min.insync.racks asks for.
 
-A partition whose replicas lie in too few racks would refuse every acks=all write. No request may therefore create
-such a partition: not by placing replicas, not by raising the setting, and not by removing its limit.
+min.insync.racks is Rafka's counterpart of min.insync.replicas: an acks=all write needs in-sync replicas in that
+many racks. A partition whose replicas lie in too few racks would refuse every such write. No request may therefore
+create such a partition: not by placing replicas, not by raising the setting, and not by removing its limit.
 
 The limit is a cluster-wide cap on min.insync.racks, which lets writes continue while a rack is lost.
 `automatic_limit` maintains it.
@@ -142,10 +143,11 @@ def _consequences(needs: list[tuple[TopicImage, int]], image: Image) -> Iterator
 
 
 def _demoted(topic: TopicImage, partition: PartitionImage) -> PartitionChangeRecord:
-    """Move a partition's ELR to its last known ELR, because its ISR is now large enough.
+    """Move a partition's ELR to its last known ELR, because its ISR suffices under the lower minimum.
 
-    That ISR may consist of a lost rack that is not fenced yet. Its leader then never confirms the ISR, and the
-    former ELR members can still be elected.
+    The ISR may then commit records that the ELR lacks. The members are not dropped altogether, because the ISR may
+    consist of a lost rack that is not fenced yet. In that case its leader never confirms the ISR, and the former
+    ELR members can still be elected.
     """
     former = (*partition.elr, *partition.last_known_elr)
     return PartitionChangeRecord(

@@ -35,6 +35,7 @@ def has_receipts(image: Image, topic: str) -> bool:
 
 def tree_start(image: Image, topic: str, index: int) -> int | None:
     """Return the offset at which a partition's tree begins; None until its leader has proposed one."""
+    # The image keeps the ConfigRecords of unknown settings verbatim, in `carried`.
     record = image.carried.get(config_key(TOPIC, topic, f"{_START}{index}"))
     text = record.value if isinstance(record, ConfigRecord) and has_receipts(image, topic) else None
     return int(text) if text and re.fullmatch(_NUMBER, text) else None

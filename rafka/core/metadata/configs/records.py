@@ -14,8 +14,9 @@ def fold_config(
 ) -> bool:
     """Apply a ConfigRecord to `configs`, and return whether the setting now has a value there.
 
-    The setting is removed if its value is null or invalid, if `settings` does not know it, or if it is per
-    listener.
+    `configs` has the overrides of each resource of one type, by resource name. `settings` is the table of that
+    type's valid settings, or None to accept any. The setting is removed if its value is null or invalid, if the
+    table does not know it, or if it is per listener.
     """
     overrides = configs.get(record.resource_name, {})
     text = record.value if settings is None else None  # without a table, any value is kept

@@ -39,5 +39,6 @@ def refusal_of_tiering(topic: str, own: Mapping[str, str], context: ControllerCo
             f"{DELETE_ON_DISABLE}=true. To keep them and upload no more, set {COPY_DISABLE}=true instead."
         )
     else:
+        # The last check concerns only the audit log's topic, which refuses changes that could lose its records.
         return refusal_of_configs(topic, own, context)
     return Refusal(ErrorCode.INVALID_CONFIG, message)

@@ -1,5 +1,8 @@
 """Enforces the bounds (ceilings and floors) that the cluster and a tenant put on the settings of topics.
 
+A tenant is an isolated namespace whose topics share a name prefix, and its bounds override the cluster's. The
+topics that the brokers themselves use have no bounds.
+
 Only what a request changes is checked. A topic that is older than a bound therefore keeps its values, and its other
 settings can still be altered. A value that a client names is refused if it is out of bounds. A default that is out
 of bounds is replaced by the bound.

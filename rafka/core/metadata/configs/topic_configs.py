@@ -1,4 +1,8 @@
-"""Validates a topic's overrides and describes its settings for CreateTopics (KIP-525)."""
+"""Validates a topic's overrides and describes its settings for CreateTopics (KIP-525).
+
+The overrides are the settings that are set on the topic itself. A check returns a `Refusal`, an error code with a
+message, instead of raising.
+"""
 
 from collections.abc import Mapping
 
@@ -35,6 +39,7 @@ def checked(topic: str, given: Mapping[str, str], context: ControllerContext) ->
         check_together(overrides, effective(overrides, context.image.layers()))
     except ConfigError as error:
         return refused(error)
+    # Each feature checks its own settings. Then the features must go together, and all nodes must support them.
     refusal = refusal_of_receipts(topic, overrides) or refusal_of_tiering(topic, overrides, context)
     refusal = refusal or refusal_of_kinds(overrides) or topic_refusal(topic, overrides, context)
     return refusal or with_encryption(topic, overrides, context)

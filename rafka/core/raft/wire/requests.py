@@ -1,11 +1,15 @@
 """Converts Raft requests to and from Kafka's messages (rafka.core.api); see also `responses.py`.
 
-A request for any partition but `__cluster_metadata` 0 gets INVALID_REQUEST. A request with another cluster id
-gets INCONSISTENT_CLUSTER_ID; a request without one is accepted.
+Rafka's Raft state machine has message classes of its own, in `raft`. Each begins with the sender's id, the
+receiver's id, a correlation id and an epoch. A replica's key is its node id with its directory id. The aliases
+`*_in` are the modules of Kafka's requests, and `piece_in` is that of FetchSnapshot.
 
-Fields that older versions lack get defaults: the addressee is the receiver, the sender's directory id is 0,
-and a version 0 Vote is never a pre-vote.
-Source: KIP-595, 630, 853, 996, 1166; Kafka's `RaftUtil`, `KafkaRaftClient.hasValidClusterId`.
+A request for any partition but `__cluster_metadata` 0 gets INVALID_REQUEST. A request with another cluster id gets
+INCONSISTENT_CLUSTER_ID; a request without one is accepted.
+
+Fields that older versions lack get defaults: the addressee is the receiver, the sender's directory id is 0, and a
+version 0 Vote is never a pre-vote. Source: KIP-595, 630, 853, 996, 1166; Kafka's `RaftUtil`,
+`KafkaRaftClient.hasValidClusterId`.
 """
 
 from collections.abc import Callable
@@ -257,6 +261,7 @@ def _fetch_in(
     )
     if min(numbers) < 0:
         return ErrorCode.INVALID_REQUEST
+    # Version 15 has moved the replica's id into `replica_state`.
     replica_id = body.replica_id if body.replica_id >= 0 else body.replica_state.replica_id
     return raft.FetchRequest(
         replica_id,

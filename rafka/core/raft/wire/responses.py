@@ -1,10 +1,12 @@
 """Converts Raft responses to and from Kafka's messages; see also `requests.py`.
 
-Fields that Kafka's response lacks are taken from the request. Errors about the whole request (wrong cluster
-or topic) are top-level; errors of the Raft machine are in the partition entry, with the known leader and
-epoch. Batches and completed snapshots are checked by CRC, and damage is treated as a CORRUPT_MESSAGE
-response.
-Source: KIP-595, 630, 853; Kafka's `RaftUtil`.
+Rafka's Raft state machine has message classes of its own, in `raft`. The aliases `*_out` are the modules of Kafka's
+responses. A "piece" is the part of a snapshot that one FetchSnapshot response carries.
+
+Fields that Kafka's response lacks are taken from the request. Errors about the whole request (wrong cluster or
+topic) are top-level; errors of the Raft machine are in the partition entry, with the known leader and epoch.
+Batches and completed snapshots are checked by CRC, and damage is treated as a CORRUPT_MESSAGE response. Source:
+KIP-595, 630, 853; Kafka's `RaftUtil`.
 """
 
 from collections.abc import Callable
@@ -200,6 +202,7 @@ def failed(
 def _no_piece(
     request: raft.FetchSnapshotRequest, leader_id: int, epoch: int, code: ErrorCode
 ) -> raft.Response:
+    """Return a FetchSnapshot response with an error and no bytes."""
     return raft.FetchSnapshotResponse(
         *_frame(request, epoch), leader_id, request.snapshot, request.position, 0, b"", None, code
     )
@@ -269,6 +272,7 @@ def _fetch_snapshot_in(
         return _no_piece(request, leader.leader_id, leader.leader_epoch, code)
     data = bytes(_joined(partition.unaligned_records))
     voters: VoterSet | None = None
+    # With the last piece, the whole snapshot is checked, and its voters are read for the state machine.
     if partition.position + len(data) >= partition.size:
         try:
             voters = read_snapshot(bytes(before[: partition.position]) + data).voters

@@ -28,6 +28,7 @@ RENEW_PERCENT: Final = 85
 RENEW_MS_MIN: Final = 1_100
 """Kafka refuses a second re-authentication within a second."""
 _SERVER_FIRST: Final = re.compile(rb"r=([!-+\--~]+),s=([^,]+),i=(\d{1,9})(?:,|\Z)")
+"""SCRAM's server-first-message: the nonce, the salt in base64, and the number of iterations."""
 
 
 @value
@@ -77,6 +78,7 @@ class ScramClient:
         self._nonce = nonce.encode()
         extensions = "".join(f",{name}={text}" for name, text in credentials.extensions)
         self._first = f"n={escape_name(credentials.username)},r={nonce}{extensions}".encode()
+        # The server signature that the broker's last message must contain. None until the proof has been sent.
         self._verifier: bytes | None = None
 
     def first(self) -> bytes:

@@ -19,7 +19,9 @@ from rafka.core.stored.user_scram_credential_record import UserScramCredentialRe
 SALT_BYTES: Final = 24
 _FIELD_NAMES: Final = ("name", "password", "salt", "saltedpassword", "iterations")
 _FIELD: Final = re.compile(r'\s*+(\w++)=(?:"([^"]*+)"|([^,]*+))(?:,|\Z)')
+"""One `name=value` of --add-scram: the name, and the value with quotes (group 2) or without (group 3)."""
 _SEPARATOR: Final = re.compile(r"(?<=\])[\s,;]*+(?=SCRAM-SHA-)", re.IGNORECASE)
+"""The gap between two credentials in sasl.scram.initial.users."""
 _FORM: Final = (
     "write SCRAM-SHA-256=[name=alice,password=secret], with double quotes around a value that has a comma"
 )
@@ -28,7 +30,7 @@ _FORM: Final = (
 def credential_record(
     name: str, scram: ScramMechanism, salt: bytes, salted_password: bytes, iterations: int
 ) -> UserScramCredentialRecord:
-    """Return the record of a credential. It does not hold the salted password, which suffices for a login."""
+    """Return the record of a credential. It leaves out the salted password, with which anyone could log in."""
     return UserScramCredentialRecord(
         name=name,
         mechanism=scram.number,

@@ -23,7 +23,9 @@ _TOKEN: Final = re.compile(
     | (?P<quoted>"(?:[^"\\\r\n]|\\.)*+" | '(?:[^'\\\r\n]|\\.)*+')""",
     re.VERBOSE | re.DOTALL,
 )
+"""White space or a comment, which match no named group, or else a sign, a word or a quoted string."""
 _ESCAPE: Final = re.compile(r"\\(?:([0-3][0-7]{0,2}|[4-7][0-7]?)|(.))", re.DOTALL)
+"""A backslash with an octal number (group 1), or with any other character (group 2)."""
 _CONTROLS: Final = dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True))
 _QUOTING: Final = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n", "\r": "\\r"})
 

@@ -11,10 +11,13 @@ from joserfc.errors import JoseError, SecurityWarning
 
 RSA_BITS_MIN: Final = 2048
 THUMBPRINTS: Final = ("x5t", "x5t#S256")
+"""The fields that identify a key by a hash of its certificate."""
 MALFORMED: Final = (JoseError, ValueError, TypeError, LookupError, AttributeError, RecursionError)
 """joserfc raises built-in errors for JSON of an unexpected shape."""
 _NUMBERS: Final = ("n", "e", "x", "y")
+"""The fields that hold the numbers of RSA (n, e) and elliptic-curve (x, y) keys."""
 _BASE64URL: Final = str.maketrans("+/", "-_", "= \t\r\n")
+"""Converts ordinary base64, which some issuers publish, to the URL-safe form without padding."""
 
 
 class KeySet(NamedTuple):

@@ -28,8 +28,9 @@ ALGORITHMS: Final = [
     "Ed25519",
 ]
 FRESH_NS: Final = 1_000_000_000
-"""Keys of this age are not fetched again for an unknown key id, which bounds the issuer's load."""
+"""For this long after a fetch, an unknown key id causes no new one. This bounds the load on the issuer."""
 KEYS_TRIED_MAX: Final = 8
+"""The most keys that are tried on one token, which matters if the token names none."""
 SECONDS_MAX: Final = 1 << 40
 GROUPS_MAX: Final = 500
 GROUP_CHARS_MAX: Final = 1024
@@ -121,6 +122,7 @@ class JwtValidator:
             raise LoginFailure("the token is not valid yet")
         return Subject(
             f"User:{name}",
+            # A token that has expired, but is accepted within the clock skew, is valid until the end of that skew.
             expires_ms=expires_ms if expires_ms > now.wall else expires_ms + skew_ms,
             groups=_groups(claims, settings.groups_claim, settings.groups_delimiter),
             issued_ms=_time_ms(claims, "iat"),
@@ -128,7 +130,11 @@ class JwtValidator:
 
 
 def _groups(claims: Mapping[str, Any], claim: str, delimiter: str) -> UserGroups:
-    """Read the claim of this name, or else at this path with dots. It is a list of names, or a text."""
+    """Return the user's groups as principals, from the claim of this name, or else at this path with dots.
+
+    The claim is a list of names, or a text. An empty result means that the user has no groups. None means that they
+    are unknown: the claim cannot be read, or the issuer has left it out or put it elsewhere.
+    """
     path = [claim] if claim in claims else claim.split(".")
     elsewhere = claims.get("_claim_names")  # OpenID Connect Core, section 5.6.2
     if not claim or (isinstance(elsewhere, dict) and (claim in elsewhere or path[0] in elsewhere)):
@@ -151,7 +157,11 @@ def _groups(claims: Mapping[str, Any], claim: str, delimiter: str) -> UserGroups
 
 
 def _split(text: str, delimiter: str) -> list[str] | None:
-    """Return the names in a text; None if it may be a list in another form, whose denials would be missed."""
+    """Return the group names in a text, or None if it cannot be read with certainty.
+
+    Without a delimiter, the text is one name. If it looks like a list in some other form, taking it for one name
+    would miss the deny rules for its groups. An LDAP name has commas too, but counts as one name.
+    """
     if text.lstrip().startswith("["):
         return None
     if delimiter:

@@ -20,8 +20,10 @@ SCRAM_MESSAGE_MAX: Final = 4096
 INVALID_JWT: Final = '{"status":"invalid_token"}'
 _NAME: Final = r"(?:[^\x00,=]|=2C|=3D)+"
 _NONCE: Final = r"[!-+\--~]++"
+"""Printable ASCII without the comma."""
 _EXTENSIONS: Final = r"(?:,[A-Za-z]++=[^\x00,]++)*"
 _GS2_HEADER: Final = rf"(?P<header>[ny],(?:a=(?P<authzid>{_NAME}))?,)"
+"""The start of a client's first message: its channel-binding flag, and an optional authorization id (RFC 5801)."""
 _CLIENT_FIRST: Final = re.compile(
     rf"{_GS2_HEADER}(?P<bare>n=(?P<name>{_NAME}),r=(?P<nonce>{_NONCE})(?P<extensions>{_EXTENSIONS}))"
 )

@@ -27,6 +27,7 @@ _MODULES: Final = {
     OAUTHBEARER: "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
 }
 _USER: Final = "user_"
+"""The prefix of the JAAS options that define users, as in user_alice="secret"."""
 
 
 @value
@@ -97,6 +98,7 @@ def _module_of(mechanism: str) -> str:
 
 
 def _is_for(entry: JaasEntry, mechanism: str) -> bool:
+    """Whether a JAAS entry names the login module of a mechanism, with or without its Java package."""
     return f".{_module_of(mechanism)}".endswith(f".{entry.module}")
 
 
@@ -135,6 +137,7 @@ def peer_scopes(settings: Settings) -> dict[str, MechanismScope]:
                 why = f"the listener {listener} does not offer it"
                 raise ConfigError(setting, mechanism, why, f"add it to {names.ENABLED_MECHANISMS}")
             scope = MechanismScope(settings, listener, mechanism)
+            # Every node logs in at controllers. A node that is only a controller needs no login for brokers.
             if peer_kind == CONTROLLER_PEER or BROKER in settings.membership.roles or _has_login(scope):
                 scopes[peer_kind] = scope
     return scopes

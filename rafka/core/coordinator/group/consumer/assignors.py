@@ -16,6 +16,7 @@ from rafka.core.types import TopicIdPartition, Uuid
 PartitionRacks = Mapping[Uuid, Sequence[Sequence[str]]]
 """For each subscribed topic, the racks of each of its partitions."""
 TargetAssignment = dict[str, list[TopicIdPartition]]
+"""The partitions of each member, by member id."""
 
 
 @value
@@ -33,6 +34,7 @@ def assign_range(members: Mapping[str, MemberSubscription], topics: PartitionRac
     """Give each subscriber a range of each topic, so that topics of equal size are co-partitioned."""
     target: TargetAssignment = {member_id: [] for member_id in members}
     for subscribers, topic_ids in _pools(members):
+        # Static members come first, ordered by instance id, so that a restart does not change their ranges.
         subscribers.sort(
             key=lambda subscriber: (
                 members[subscriber].instance_id is None,
@@ -63,6 +65,8 @@ def assign_uniform(members: Mapping[str, MemberSubscription], topics: PartitionR
         quotas = {member_id: owned[member_id] for member_id in subscribers}
         loads.update(quotas)
         pools.append((partitions, quotas))
+    # Each member starts with the number of partitions that it has now. `loads` is its total over all pools. The
+    # partitions without an owner are added first, and then the loads are evened out.
     for partitions, quotas in pools:
         _fill(quotas, loads, len(partitions) - sum(quotas.values()))
     while sum(_level(quotas, loads) for _, quotas in pools):
@@ -84,20 +88,21 @@ ASSIGNORS: Final[
 
 def _pools(members: Mapping[str, MemberSubscription]) -> list[tuple[list[str], list[Uuid]]]:
     """Return each distinct list of subscribers with its topics, the shortest list first."""
-    alike: dict[tuple[Uuid, ...], list[str]] = {}
+    # Members with the same subscription are numbered together, so that a pool's key stays short in a large group.
+    members_by_subscription: dict[tuple[Uuid, ...], list[str]] = {}
     for member_id in sorted(members):
-        alike.setdefault(members[member_id].topic_ids, []).append(member_id)
-    subscriptions: dict[Uuid, list[int]] = {}
-    for number, topic_ids in enumerate(alike):
+        members_by_subscription.setdefault(members[member_id].topic_ids, []).append(member_id)
+    subscription_numbers_by_topic: dict[Uuid, list[int]] = {}
+    for number, topic_ids in enumerate(members_by_subscription):
         for topic_id in topic_ids:
-            subscriptions.setdefault(topic_id, []).append(number)
-    pooled: dict[tuple[int, ...], list[Uuid]] = {}
-    for topic_id, numbers in subscriptions.items():
-        pooled.setdefault(tuple(numbers), []).append(topic_id)
-    ids = list(alike.values())
+            subscription_numbers_by_topic.setdefault(topic_id, []).append(number)
+    topics_by_subscription_numbers: dict[tuple[int, ...], list[Uuid]] = {}
+    for topic_id, numbers in subscription_numbers_by_topic.items():
+        topics_by_subscription_numbers.setdefault(tuple(numbers), []).append(topic_id)
+    members_by_number = list(members_by_subscription.values())
     pools = [
-        ([member_id for number in numbers for member_id in ids[number]], topics)
-        for numbers, topics in pooled.items()
+        ([member_id for number in numbers for member_id in members_by_number[number]], topics)
+        for numbers, topics in topics_by_subscription_numbers.items()
     ]
     return sorted(pools, key=lambda pool: len(pool[0]))
 
@@ -167,6 +172,8 @@ def _pick(
         return with_room(everyone)
 
     owners: dict[TopicIdPartition, str] = {}
+    # Four passes, from the best choice to the worst. "Same" is the previous owner, and "near" is a member in a rack
+    # that has a replica of the partition.
     for choose in (same_and_near, near, same, any_member):
         for partition in partitions:
             if partition not in owners and (owner := choose(partition)) is not None:

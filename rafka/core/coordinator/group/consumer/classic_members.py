@@ -1,7 +1,12 @@
-"""JoinGroup, SyncGroup, Heartbeat and LeaveGroup in a consumer group, while its members migrate (KIP-848).
+"""Serves JoinGroup, SyncGroup, Heartbeat and LeaveGroup in a consumer group, while its members migrate (KIP-848).
 
-A join takes the place of the new protocol's heartbeat, and is never parked. The generation is the member's epoch, and
-no member is the leader. REBALANCE_IN_PROGRESS makes a member join whenever its assignment can move on.
+A classic member's JoinGroup takes the place of the new protocol's heartbeat. It is answered at once, without
+waiting for other members. The generation is the member's epoch, and no member is the leader. The error
+REBALANCE_IN_PROGRESS makes a member join again whenever its assignment can move towards its target.
+
+A member's assignment is STABLE, UNREVOKED while it has partitions to give up, or UNRELEASED while it waits for
+partitions that others hold. `change` is the `GroupTransition` that writes the group's records, and `change.expect`
+starts a timer that removes the member unless the named request comes in time.
 """
 
 from rafka.core.api.heartbeat_request import HeartbeatRequest
@@ -98,6 +103,7 @@ def _join(
         protocol_name=member.protocols[0][0],
         member_id=member_id,
     )
+    # If this join has replaced the last member of the new protocol, the group becomes a classic one again.
     downgrade_if_classic(change, group.epoch)
     if (classic := change.store.classic.groups.get(group.group_id)) is not None:
         response.protocol_name = classic.protocol
@@ -115,6 +121,7 @@ def _sync(change: GroupTransition, request: SyncGroupRequest, version: int) -> M
     if request.protocol_name not in [None, *(protocol.name for protocol in classic.supported_protocols)]:
         raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
     current = group.assignment(member_id)
+    # A newer target exists, so the member must rejoin. One that has to revoke first gets its reduced assignment.
     if current.epoch < group.target_epoch and current.state != UNREVOKED:
         change.expect("join", member_id)
         raise GroupError(ErrorCode.REBALANCE_IN_PROGRESS)

@@ -54,8 +54,12 @@ class ConsumerGroup:
     group_type: str = CONSUMER
     epoch: int = FIRST_EPOCH
     metadata_hash: int = 0
+    """A hash of the subscribed topics' ids, partition counts and racks, by which the group notices a change
+    (KIP-1101).
+    """
     target_epoch: int = FIRST_EPOCH
     target_timestamp: int = 0
+    """The wall time in ms at which the assignor last ran, or 0."""
     members: dict[str, ConsumerGroupMemberMetadataValue] = field(factory=dict)
     targets: dict[str, list[TopicIdPartition]] = field(factory=dict)
     assignments: dict[str, CurrentAssignment] = field(factory=dict)
@@ -134,7 +138,10 @@ class ConsumerGroup:
             raise GroupError(ErrorCode.FENCED_INSTANCE_ID, message)
 
     def fold(self, key: Message, value: Any) -> None:
-        """Apply a record. Kafka 4.0's records of partition metadata are ignored: the hash has replaced them."""
+        """Apply one record of __consumer_offsets to the group. A value of None is a tombstone.
+
+        Kafka 4.0's records of partition metadata are ignored: the hash has replaced them.
+        """
         match key:
             case ConsumerGroupCurrentMemberAssignmentKey(member_id=member_id):
                 _count(self.held, self.assignment(member_id).held, -1)
@@ -161,6 +168,8 @@ class ConsumerGroup:
                 _put(self.resolved, regex, value and sorted(value.topics))
             case _:
                 pass
+        # The two kinds of assignment records have returned above. Any other record may make the cached hash and the
+        # resolved patterns stale.
         self.refreshed_at = -1
 
     def _index(self, member_id: str, change: int) -> None:

@@ -1,6 +1,8 @@
 """ConsumerGroupHeartbeat, by which a member joins, stays, acknowledges its assignment and leaves (KIP-848).
 
-A null field means "unchanged". Every check comes before the first record, so a refused request changes nothing.
+This module validates the request and builds the response. A `GroupTransition` changes the group, and collects the
+records to write in the `GroupUpdate`. A null field means "unchanged". Every check comes before the first record, so
+a refused request changes nothing.
 """
 
 from collections.abc import Sequence
@@ -37,6 +39,7 @@ LEAVE: Final = -1
 LEAVE_FOR_NOW: Final = -2
 """The epoch of a static member that will come back. Its partitions wait for it until its session ends."""
 REBALANCE_INTERVAL_MS: Final = 500
+"""The longest heartbeat interval during a rebalance, so that members learn of their new partitions soon."""
 
 
 def answer_heartbeat(
@@ -148,6 +151,9 @@ def _check_epoch(current: CurrentAssignment, epoch: int, owned: Sequence[TopicId
 def _new_patterns(
     store: GroupStore, group: ConsumerGroup | None, request: ConsumerGroupHeartbeatRequest
 ) -> dict[str, TopicPattern]:
+    """Compile the request's regular expression, unless the group already has it. Raises GroupError if it is
+    invalid.
+    """
     regex = request.subscribed_topic_regex
     if not regex or (group is not None and regex in group.regexes):
         return {}
@@ -190,6 +196,8 @@ def _leave(change: GroupTransition, member_id: str, epoch: int) -> None:
         fence(change, [member_id])
         return
     current = change.group.assignment(member_id)
+    # A static member that will return keeps its assigned partitions, and has nothing left to revoke. Their
+    # assignment epochs become 0, the epoch with which it will rejoin.
     assigned = dict.fromkeys(current.assigned, 0)
     change.write_assignment(
         member_id, CurrentAssignment(epoch, current.previous_epoch, current.state, assigned, {})

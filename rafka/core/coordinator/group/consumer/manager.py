@@ -1,4 +1,8 @@
-"""The consumer groups of one shard: dispatch of requests and timers, and who may commit and fetch offsets."""
+"""The consumer groups (KIP-848) of one shard, which is one partition of __consumer_offsets.
+
+The manager dispatches their requests and timers, and checks who may commit and fetch offsets. The `GroupStore`
+holds the records and timers, and a `GroupTransition` changes one group.
+"""
 
 from collections.abc import Hashable, Iterator
 from typing import Any
@@ -49,7 +53,7 @@ class ConsumerGroupManager:
         return answer_heartbeat(self.store, body, event.api_version, client, update)
 
     def resume(self, group: ConsumerGroup, update: GroupUpdate) -> None:
-        """Start the timers that the members lack."""
+        """Start the timers that the members lack, after the shard was loaded or a write was rolled back."""
         change = GroupTransition(self.store, group, update)
         for member_id in group.members:
             if not self.store.has_timer(group, ("session", member_id)):
@@ -103,6 +107,7 @@ class ConsumerGroupManager:
         return ErrorCode.ILLEGAL_GENERATION if is_classic else ErrorCode.STALE_MEMBER_EPOCH
 
     def _existing(self, request: OffsetCommitRequest) -> Iterator[TopicIdPartition]:
+        """Yield those partitions of a commit that exist."""
         image = self.store.image
         for request_topic in request.topics:
             if topic := image.topic(request_topic.name) or image.topic_by_id(request_topic.topic_id):

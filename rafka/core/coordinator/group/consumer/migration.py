@@ -68,6 +68,8 @@ def upgrade(store: GroupStore, classic: Group, update: GroupUpdate) -> GroupTran
         change.stop_timers(member_id)  # those of an upgrade that was rolled back
         change.start_session(member_id)
     change.write_target_epoch(0)
+    # Only a stable and complete assignment gets the hash of its topics. Without one, the next heartbeat finds the
+    # topics changed, and the group is reassigned.
     if classic.state is GroupState.STABLE and _is_fully_assigned(change):
         change.write_epoch(epoch, store.metadata_hash(change.group.names))  # without a hash it is reassigned
     return change
@@ -175,6 +177,9 @@ def _current_assignments(classic: Group, epoch: int, image: Image) -> dict[str, 
     members = sorted(classic.members.values(), key=lambda member: -_subscription(member).generation_id)
     assigned: dict[str, dict[TopicIdPartition, int]] = {member_id: {} for member_id in classic.members}
     revoking: dict[str, dict[TopicIdPartition, int]] = {member_id: {} for member_id in classic.members}
+    # A claim is (table to fill, member, partitions), and the first claim to a partition wins. The assignments come
+    # first. A partition that a member only reports is being revoked if the member has an assignment, and otherwise
+    # counts as assigned.
     claims = [
         (assigned, claimant, _assigned(classic, claimant, image))
         for claimant in members
@@ -240,6 +245,7 @@ def _embedded(message_class: type[M], data: bytes) -> M:
 
 
 def _version(message_class: type[Message], data: bytes) -> int:
+    """Return the version in the first two bytes of an embedded message, at most the newest known one."""
     return min(int.from_bytes(data[:2]), message_class.VERSIONS[-1])
 
 

@@ -1,6 +1,8 @@
-"""Keeps hidden topics out of subscriptions by regular expression.
+"""Keeps the topics that a consumer may not see out of subscriptions by regular expression (KIP-848).
 
-A pattern resolves to the topics that all its subscribers may describe, and again after each change of the ACLs.
+A pattern resolves to the topics that all its subscribers may describe, and again after each change of the ACLs. The
+group therefore remembers the principal, host and user groups of each subscriber. `image` is the cluster's metadata,
+and `image.static` has this broker's startup settings.
 """
 
 from collections.abc import Iterable

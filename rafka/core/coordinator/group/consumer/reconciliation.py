@@ -39,6 +39,7 @@ class CurrentAssignment:
     epoch: int
     previous_epoch: int
     state: int
+    """STABLE, UNREVOKED or UNRELEASED."""
     assigned: AssignmentEpochs
     revoking: AssignmentEpochs
 
@@ -79,6 +80,8 @@ def reconciled(
     revoking = {partition: epoch for partition, epoch in current.assigned.items() if partition not in kept}
     if _may_own(owned, revoking):
         return CurrentAssignment(current.epoch, current.epoch, UNREVOKED, kept, revoking)
+    # Nothing is left to revoke, so the member reaches the target's epoch. It gets the partitions of its target that
+    # are free, including those that it has just given up itself.
     kept |= {
         partition: target_epoch
         for partition in target
@@ -120,6 +123,7 @@ def by_topic(partitions: Iterable[TopicIdPartition]) -> list[tuple[Uuid, list[in
 
 
 def _may_own(owned: Collection[TopicIdPartition] | None, partitions: AssignmentEpochs) -> bool:
+    """Whether a member may still consume any of `partitions`. It is assumed to if it has not reported what it owns."""
     return bool(partitions) and (owned is None or any(partition in partitions for partition in owned))
 
 

@@ -1,4 +1,8 @@
-"""Resolves a subscribed regular expression to topic names, a bounded amount of work at a time."""
+"""Resolves a subscribed regular expression to topic names, a bounded amount of work at a time.
+
+The matcher is an automaton that can stop in the middle of a name, and work is counted in the states that it visits.
+A costly pattern from a client therefore cannot stall the broker's event loop.
+"""
 
 from collections.abc import Iterable
 from typing import Final

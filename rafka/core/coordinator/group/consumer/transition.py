@@ -1,4 +1,8 @@
-"""The changes that a request or a timer makes to a consumer group, for members of either protocol.
+"""The changes that a request or a timer makes to a consumer group (KIP-848), for members of either protocol.
+
+A change of members, subscriptions or topics raises the group's epoch. The assignor then computes a new target
+assignment, and each member is reconciled with its target at its next heartbeat. Every change is a record:
+`store.write` applies it to the group at once, and adds it to the `GroupUpdate` that the coordinator will append.
 
 Nothing here refuses a request, so callers validate first. The timers:
 
@@ -114,6 +118,7 @@ class GroupTransition:
     def _reconcile(
         self, member_id: str, owned: Collection[TopicIdPartition] | None, has_other_topics: bool
     ) -> None:
+        """Move a member one step towards its target, and revoke the topics that it has unsubscribed from."""
         group = self.group
         after = before = group.assignment(member_id)
         topic_ids = set(self.topic_ids(member_id))

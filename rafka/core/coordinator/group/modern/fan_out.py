@@ -1,5 +1,7 @@
 """Splitting, merging and error responses for the APIs of consumer, share and streams groups (modern groups).
 
+A request may name groups in several partitions of __consumer_offsets, and each of these is handled separately.
+
 The APIs have two shapes. A request with `group_id` has a response with a top-level error. A request with
 `group_ids` has a response with `groups`, each with its own error. DescribeShareGroupOffsets has `groups` in place
 of `group_ids`.
@@ -27,7 +29,10 @@ def groups_of(request: Any) -> list[str]:
 
 
 def single_group_parts(request: Any) -> list[tuple[str, Message]] | None:
-    """Split a request that a share group may park into one part for each group. Return None for any other request."""
+    """Split DeleteGroups and DescribeShareGroupOffsets into one request for each group. Return None for any other.
+
+    A share group answers these two only after it has asked other brokers, and each group waits on its own.
+    """
     if isinstance(request, DeleteGroupsRequest):
         return [
             (name, DeleteGroupsRequest(groups_names=[name])) for name in dict.fromkeys(request.groups_names)
@@ -55,6 +60,7 @@ def error_response(request: Any, code: ErrorCode, message: str | None = None) ->
     response = APIS[request.API_KEY].response
     fields: dict[str, object] = {"error_code": code, "error_message": message and message[:MESSAGE_MAX]}
     if not hasattr(request, "group_id"):
+        # Look up the class of the elements of `groups` in the response's table of fields.
         group_class = next(struct for name, _, struct, *_ in response.SCHEMA if name == "groups" and struct)
         fields = {"groups": [group_class(**fields | {"group_id": name}) for name in groups_of(request)]}
     return response(**fields)

@@ -2,6 +2,10 @@
 
 Kafka calls these groups modern. Each type is a package beside this one and is listed in `types.py`. The package's
 `manager.py` has a function `new_manager(store)`.
+
+A shard holds the groups of one partition of __consumer_offsets, and its `GroupStore` holds their records and
+timers. A handler puts its records and replies into a `GroupUpdate`. It may also park a request, that is, keep it
+and reply later. Records are applied before they are committed, and are rolled back if their write fails.
 """
 
 from collections.abc import Collection, Hashable

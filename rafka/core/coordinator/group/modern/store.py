@@ -185,13 +185,19 @@ class GroupStore:
         self.rolled_back[decoded_key.group_id] = None
 
     def _end_pending(self, record: ShardRecord) -> bool:
-        """Remove a record from the pending ones, and return whether it was among them."""
+        """Remove a record from the pending ones, and return whether it was among them.
+
+        Records are compared by identity, since several pending records of a key may have equal bytes.
+        """
         pending = self._pending.pop(record[0], [])
         if rest := [other for other in pending if other is not record]:
             self._pending[record[0]] = rest
         return len(rest) < len(pending)
 
     def _fold(self, key: bytes, decoded_key: Any, value: Message | None) -> None:
+        """Apply a record to its group. The first key with a value creates the group, and the last tombstone removes
+        it.
+        """
         group_type, group_id = TYPE_BY_RECORD[key[:2]], decoded_key.group_id
         manager = self.manager(group_type)
         keys = self._keys.get((group_type, group_id), {})
@@ -293,12 +299,14 @@ def _removal_rank(key: Message) -> int:
 
 
 def _decode_key(key: bytes) -> Any:
+    """Decode a record's key, whose first two bytes are the record type."""
     message_class = stored_class(GROUP_KEYS, int.from_bytes(key[:2]))
     assert message_class is not None
     return decode(message_class, 0, key[2:])
 
 
 def _decode_value(key: bytes, value: bytes | None) -> Message | None:
+    """Decode a record's value, whose first two bytes are its version. The key gives its type."""
     message_class = stored_class(GROUP_VALUES, int.from_bytes(key[:2]))
     assert message_class is not None
     return None if value is None else decode(message_class, int.from_bytes(value[:2]), value[2:])

@@ -23,6 +23,7 @@ _RECORDS: Final[dict[str, tuple[int, ...]]] = {
     "consumer": (3, 4, 5, 6, 7, 8, 16),
     "streams": (17, 19, 20, 21, 22, 23),
 }
+"""The numbers of each type's records in __consumer_offsets, as Kafka defines them."""
 
 TYPE_BY_API: Final = {API_KEYS[api]: name for name, apis in _APIS.items() for api in apis}
 TYPE_BY_RECORD: Final = {number.to_bytes(2): name for name, records in _RECORDS.items() for number in records}

@@ -1,6 +1,8 @@
-"""AlterShareGroupOffsets, DeleteShareGroupOffsets and DeleteGroups, for empty groups.
+"""AlterShareGroupOffsets, DeleteShareGroupOffsets and DeleteGroups, for share groups without members (KIP-932).
 
-Each is parked until the share coordinator has made the change. After an error it can be repeated.
+A share group's offsets are not stored by the group coordinator, but as delivery state at the share coordinator.
+Each request is therefore parked, that is, kept unanswered, while `StatePartitions` has the share coordinator make
+the change. A callback then builds the response. After an error the request can be repeated.
 """
 
 from rafka.core.api import alter_share_group_offsets_response as altered
@@ -60,6 +62,9 @@ class ShareGroupAdmin:
     def _begin(
         self, event: Requested, group_id: str, update: GroupUpdate, *, may_create: bool = False
     ) -> ShareGroup:
+        """Check that the group is empty and has no other change in progress, and park the request. Raises
+        GroupError.
+        """
         if not group_id:
             raise GroupError(ErrorCode.INVALID_GROUP_ID)
         group = find_group(self.states, group_id, update, may_create=may_create)
@@ -98,6 +103,7 @@ class ShareGroupAdmin:
         response = deleted.DeleteShareGroupOffsetsResponse()
         assert event is not None
         assert isinstance(event.body, DeleteShareGroupOffsetsRequest)
+        # A topic's result is the first error among its partitions.
         codes: dict[Uuid, ErrorCode] = {}
         for key in operation.calls.entries:
             codes[key[0]] = codes.get(key[0]) or operation.calls.code(key)
@@ -116,6 +122,7 @@ class ShareGroupAdmin:
         group_id = operation.calls.group_id
         group = self.states.groups.get(group_id)
         code = ErrorCode.COORDINATOR_NOT_AVAILABLE
+        # The group is removed only if no member has joined meanwhile, and no existing topic has state left.
         if (
             group is not None
             and group.is_empty

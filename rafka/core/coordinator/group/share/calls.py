@@ -28,6 +28,7 @@ from rafka.core.share.state import SharePartitionKey
 from rafka.core.types import TopicIdPartition
 
 _SHARE_KEY_TYPE: Final = 2
+"""FindCoordinator's key type for a share coordinator."""
 
 
 @mutable(repr=False)
@@ -56,7 +57,11 @@ class PartitionCalls:
         return ErrorCode.LEADER_NOT_AVAILABLE if self.api is None else ErrorCode.COORDINATOR_NOT_AVAILABLE
 
     def requests(self) -> list[tuple[int, Message]]:
-        """Return the node ids and requests of the next attempt."""
+        """Return the node ids and requests of the next attempt, which covers the partitions without a result.
+
+        While __share_group_state does not exist, that is one FindCoordinator to this broker, which creates the
+        topic.
+        """
         if self.api is None:
             topics = self.image.topics_by_id
             by_leader = grouped((topics[key[0]].partitions[key[1]].leader, key) for key in self.missing())

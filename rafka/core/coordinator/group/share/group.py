@@ -1,4 +1,10 @@
-"""The state of a share group, which results from applying its records. Source: KIP-932; Kafka's `ShareGroup`."""
+"""The state of a share group, which results from applying ("folding") its records in __consumer_offsets.
+
+The group holds its members and their assignments. The delivery state of its partitions is at the share coordinator,
+and the group only tracks which partitions have such state.
+
+Source: KIP-932; Kafka's `ShareGroup`.
+"""
 
 from collections import Counter
 from collections.abc import Collection, Iterable
@@ -35,6 +41,7 @@ class ShareGroup:
     group_type: str = SHARE
     epoch: int = FIRST_EPOCH
     metadata_hash: int = 0
+    """A hash of the partitions that can be assigned, by which the group notices that it needs a new assignment."""
     assignment_epoch: int = FIRST_EPOCH
     assigned_at_ms: int = 0
     members: dict[str, ShareGroupMemberMetadataValue] = field(factory=dict)
@@ -49,6 +56,7 @@ class ShareGroup:
     is_state_checked: bool = False
     """Whether this coordinator has ensured that all partitions in `initialized` have state. Not stored."""
     _subscribers: Counter[str] = field(factory=Counter)
+    """How many members subscribe to each topic."""
 
     @property
     def state(self) -> str:

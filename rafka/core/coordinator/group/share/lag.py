@@ -23,7 +23,8 @@ from rafka.core.types import ZERO_UUID, TopicIdPartition
 class ShareLagQuery:
     """One DescribeShareGroupOffsets while it waits for other brokers.
 
-    A partition without state gets the start offset -1, and no error.
+    It runs two operations in turn. `_summarized` takes the start offsets and asks for the end offsets, and
+    `_listed` takes those and answers the client. A partition without state gets the start offset -1, and no error.
     """
 
     def __init__(
@@ -71,6 +72,7 @@ class ShareLagQuery:
             if not row.error_code:
                 summary = operation.calls.results[key]
                 row.start_offset, row.leader_epoch = summary.start_offset, summary.leader_epoch
+                # Either number is -1 while it is unknown, and then there is no lag to report.
                 if min(summary.start_offset, summary.delivery_complete_count) >= 0:
                     self._summaries[key] = summary
         # The timestamp -1 asks for the end offset.

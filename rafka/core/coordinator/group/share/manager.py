@@ -1,4 +1,8 @@
-"""The share groups of one shard: request dispatch, timers, and ShareGroupDescribe."""
+"""The share groups (KIP-932) of one shard, which is one partition of __consumer_offsets.
+
+The manager dispatches their requests and timers, and answers ShareGroupDescribe. A request that needs the share
+coordinator is parked: it is kept, and answered once that has responded.
+"""
 
 from collections.abc import Hashable
 

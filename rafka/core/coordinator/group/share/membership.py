@@ -62,6 +62,7 @@ def heartbeat(
         or _hash(store.image, group) != group.metadata_hash
     ):
         raise_epoch(store, group, update)
+    # The assignor runs at most once in an assignment interval, unless no member has any partition yet.
     is_too_soon = 0 <= update.now.wall - group.assigned_at_ms < config.share_assignment_interval_ms
     if group.assignment_epoch < group.epoch and not (is_too_soon and any(group.targets.values())):
         _assign(store, group, update)
@@ -76,6 +77,7 @@ def heartbeat(
     )
     if group.group_id in states.in_progress or group.assignment_epoch < group.epoch:
         response.heartbeat_interval_ms = min(SOON_MS, response.heartbeat_interval_ms)
+    # A request with all fields, or with the previous epoch, may come from a client that has missed a response.
     may_lack_assignment = (
         request.subscribed_topic_names is not None or request.member_epoch != before.member_epoch
     )
@@ -149,6 +151,7 @@ def _validate(request: ShareGroupHeartbeatRequest) -> None:
 
 
 def _admit(states: StatePartitions, group: ShareGroup, request: ShareGroupHeartbeatRequest) -> None:
+    """Check a heartbeat's member id and epoch, and whether a new member may join. Raises GroupError."""
     epoch, operation = request.member_epoch, states.in_progress.get(group.group_id)
     if request.member_id in group.members:
         assignment = group.assignments.get(request.member_id, _UNASSIGNED)
@@ -163,6 +166,7 @@ def _admit(states: StatePartitions, group: ShareGroup, request: ShareGroupHeartb
         raise GroupError(
             ErrorCode.GROUP_MAX_SIZE_REACHED, f"The group has group.share.max.size={limit} members."
         )
+    # An operation with an `event` is an administrator's request, which needs the group to stay empty.
     elif operation is not None and operation.event is not None:
         raise GroupError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "The group's offsets are being changed.")
 
@@ -191,6 +195,7 @@ def _update_member(
 
 
 def _assignable(image: Image, group: ShareGroup) -> list[TopicImage]:
+    """Return the subscribed topics that have state at the share coordinator. Only those can be assigned."""
     topics = filter(None, map(image.topic, sorted(group.subscribed_topics())))
     return [topic for topic in topics if topic.topic_id in group.initialized]
 

@@ -1,4 +1,8 @@
-"""Drives `PartitionCalls` from a group shard: one round of requests after another, until all succeed or time is up."""
+"""Sends a share group's requests to other brokers, one round after another, until all succeed or time is up.
+
+`PartitionCalls` builds the requests and collects the results. This module does no I/O: it adds the requests to the
+`GroupUpdate` of the current decision, and the coordinator's runtime sends them and calls `answered`.
+"""
 
 from collections.abc import Callable
 from typing import Final

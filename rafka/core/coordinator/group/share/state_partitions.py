@@ -42,7 +42,11 @@ class StatePartitions:
     """The running operation of each group, by group id."""
 
     def initialize_subscribed(self, group: ShareGroup, update: GroupUpdate) -> None:
-        """Begin to create the state that the group's topics lack. A partition added to a topic is read from 0."""
+        """Begin to create the state that the group's subscribed topics lack.
+
+        A new topic gets NO_START_OFFSET, so that share.auto.offset.reset decides. A partition that was added to a
+        topic with state starts at 0, since all its records are new to the group.
+        """
         if group.group_id in self.in_progress:
             return
         if group.initialized and not group.is_state_checked:
@@ -68,7 +72,10 @@ class StatePartitions:
         then: _Continuation | None,
         update: GroupUpdate,
     ) -> None:
-        """Begin to give partitions a fresh state with these start offsets."""
+        """Begin to give partitions a fresh state with these start offsets.
+
+        `event` is the administrator's request that waits for the change, if any, and `then` is called at the end.
+        """
         deleting = set(group.deleting).difference(topic_id for topic_id, _ in offsets)
         self._write(group, [*group.initializing, *offsets], group.initialized_partitions(), deleting, update)
         entries = {
@@ -129,6 +136,7 @@ class StatePartitions:
         operation.start(update)
 
     def _done(self, then: _Continuation | None, operation: ShareOperation, update: GroupUpdate) -> None:
+        """Record in the group which partitions an operation has initialized or deleted, and then call `then`."""
         calls = operation.calls
         del self.in_progress[calls.group_id]
         group = self.groups.get(calls.group_id)
