@@ -406,7 +406,7 @@ class _EncodeSource(_Source):
         self.names["LocalProtocolError"] = LocalProtocolError
         self.indent = 0
         self.block("def encode(m, out):")
-        self.line("pass")
+        self.line("pass")  # the body may otherwise be empty
         for field in self.fields:
             if not field.present:
                 self.absent(field)
@@ -419,7 +419,7 @@ class _EncodeSource(_Source):
             self.line(f"if {any_tag_is_set}: tags(m, out)")
             self.line("else: out.append(0)")
         elif self.flexible:
-            self.run.append(("x", ""))
+            self.run.append(("x", ""))  # the count of an empty tagged section
         self.flush()
         return self.execute("encode")
 

@@ -199,10 +199,9 @@ def _rows(request: OffsetCommitRequest, accepted: _Accepted, wall_ms: int) -> li
         if partitions and request.retention_time_ms == -1:
             rows += commit_rows(request.group_id, name, topic_id, partitions.values(), wall_ms)
             continue
-        for (
-            index,
-            partition,
-        ) in partitions.items():  # the version with an expiry has neither leader epoch nor topic id
+        # The client has asked for its own retention. The record version with an expiry has neither leader epoch
+        # nor topic id.
+        for index, partition in partitions.items():
             committed = OffsetCommitValue(
                 offset=partition.committed_offset,
                 metadata=partition.committed_metadata or "",

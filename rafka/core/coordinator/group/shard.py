@@ -115,7 +115,9 @@ class GroupShard:
         update = GroupUpdate(now)
         if is_txn_commit(event.body):
             return self._on_txn_commit(event, update)
-        if not isinstance(event.body, OffsetFetchRequest):  # a stable read may come between two failures
+        # Rollbacks can be finished only after the last of a series of failed writes. An OffsetFetch that has waited
+        # for a stable read may be handled between two of those failures.
+        if not isinstance(event.body, OffsetFetchRequest):
             self._finish_rollbacks(update)
         address = ReplyAddress(event.conn, event.correlation, event.api_version)
         match event.body:

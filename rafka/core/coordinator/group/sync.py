@@ -41,7 +41,7 @@ def on_sync(
         rebalancer.start_session(group, member, update)
         rebalancer.note_synced(group)
         return
-    if member.syncing is not None:
+    if member.syncing is not None:  # the client has retried, and only its latest request stays parked
         update.replies.append(member.syncing.reply(sync_refused(ErrorCode.UNKNOWN_MEMBER_ID)))
     member.syncing = address
     rebalancer.alarms.clear(("session", group.group_id, member.member_id))

@@ -130,10 +130,17 @@ def alter_configs(request: AlterConfigsRequest, context: ControllerContext) -> C
     records: list[Message] = []
     results: list[LegacyResult] = []
     for resource, requested in zip(resources, request.resources, strict=True):
-        steps = [AlterableConfig(name=c.name, config_operation=0, value=c.value) for c in requested.configs]
+        steps = [
+            AlterableConfig(name=config.name, config_operation=ConfigOperation.SET.value, value=config.value)
+            for config in requested.configs
+        ]
         omitted = [name for name in _own(resource, context) if all(step.name != name for step in steps)]
-        omitted = [name for name in omitted if name != LEGAL_HOLD]  # only a request that names it lifts it
-        deletions = [AlterableConfig(name=name, config_operation=1, value=None) for name in omitted]
+        # A legal hold is lifted only by a request that names it.
+        omitted = [name for name in omitted if name != LEGAL_HOLD]
+        deletions = [
+            AlterableConfig(name=name, config_operation=ConfigOperation.DELETE.value, value=None)
+            for name in omitted
+        ]
         outcome = _refusal_of_form(resource, duplicates, steps) or _altered(
             resource, [*steps, *deletions], context
         )
@@ -228,7 +235,8 @@ def _altered(
         # Switching off receipts or tiering needs further records.
         records += forgotten_starts(name, after, context.image)
         records += tiering_end_records(name, after, context.image)
-    # Opaque settings are deleted only by name: a legacy AlterConfigs client has never seen them.
+    # The image keeps settings that this version does not know verbatim, in `carried`. They are deleted only by name,
+    # since a legacy AlterConfigs client has never seen them. The records of `rafka erase` are never deleted.
     records += (
         ConfigRecord(resource_type=resource_type, resource_name=key, name=step.name, value=None)
         for step in steps

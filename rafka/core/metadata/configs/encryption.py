@@ -143,7 +143,9 @@ def _key_of_topic(topic: str, asked: str, context: ControllerContext) -> str | R
     if prefix := prefix_of(topic):  # a tenant must not use, or learn of, the keys of others
         name = image.tenant_configs.get(tenant_name(prefix), {}).get(ENCRYPTION_KEY) or before or default
         return name if asked in ("", name) else _invalid(f"{ENCRYPTION_KEY} is set for the whole tenant.")
-    return _invalid(_PERMANENT) if before and not asked else asked or default
+    if before and not asked:
+        return _invalid(_PERMANENT)
+    return asked or default
 
 
 def _key_settings(current: str, *older: str) -> dict[str, str] | Refusal:

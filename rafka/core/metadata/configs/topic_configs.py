@@ -31,7 +31,9 @@ def checked(topic: str, given: Mapping[str, str], context: ControllerContext) ->
     if isinstance(overrides, Refusal):
         return overrides
     before = context.image.own_config(topic)
-    for name in MIRROR_MARKS:  # a request that replaces all overrides may leave them out
+    # These settings mark a topic as a mirror of another cluster's, and only the controller writes them. A request
+    # that replaces all overrides may leave them out.
+    for name in MIRROR_MARKS:
         if overrides.get(name, before.get(name)) != before.get(name):
             return Refusal(ErrorCode.INVALID_CONFIG, f"Only `rafka mirror` changes {name}.")
     overrides |= {name: before[name] for name in MIRROR_MARKS if name in before}

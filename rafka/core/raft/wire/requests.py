@@ -115,7 +115,7 @@ def _fetch(message: raft.FetchRequest, local: LocalReplica) -> Message:
     return fetch_in.FetchRequest(
         cluster_id=local.cluster_id,
         replica_state=fetch_in.ReplicaState(replica_id=message.replica.id),
-        max_wait_ms=-(-message.max_wait_ns // MS),
+        max_wait_ms=-(-message.max_wait_ns // MS),  # rounded up
         max_bytes=FETCH_BYTES_MAX,
         topics=[fetch_in.FetchTopic(topic=TOPIC, topic_id=TOPIC_ID, partitions=[partition])],
     )

@@ -82,7 +82,7 @@ class ScramClient:
         self._verifier: bytes | None = None
 
     def first(self) -> bytes:
-        return b"n,," + self._first
+        return b"n,," + self._first  # the GS2 header: no channel binding, and no authorization id
 
     def respond(self, challenge: bytes) -> bytes | None:
         if self._verifier is None:

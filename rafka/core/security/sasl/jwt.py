@@ -150,7 +150,8 @@ def _groups(claims: Mapping[str, Any], claim: str, delimiter: str) -> UserGroups
         return None
     if not all(type(name) is str and len(name) <= GROUP_CHARS_MAX for name in names):
         return None
-    # No ACL can name the others, and one with a tenant's prefix would pass for a group of that tenant.
+    # Two kinds of names are dropped. One with a tenant's prefix would pass for a group of that tenant, and one with
+    # a surrogate has no UTF-8, so that no ACL can name it.
     return tuple(
         sorted({f"Group:{name}" for name in names if not (prefix_of(name) or _SURROGATE.search(name))})
     )

@@ -43,7 +43,7 @@ class ConsumerGroupManager:
     def handle(self, event: Requested, client: ClientIdentity, update: GroupUpdate) -> Message:
         """Answer a request of the consumer protocol, or a classic one for a consumer group. Raises: GroupError."""
         body: Any = event.body
-        if not is_modern(body):
+        if not is_modern(body):  # JoinGroup, SyncGroup, Heartbeat or LeaveGroup of a classic member
             return answer_classic(
                 GroupTransition(self.store, self.groups[body.group_id], update), event, client
             )

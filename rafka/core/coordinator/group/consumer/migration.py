@@ -71,7 +71,7 @@ def upgrade(store: GroupStore, classic: Group, update: GroupUpdate) -> GroupTran
     # Only a stable and complete assignment gets the hash of its topics. Without one, the next heartbeat finds the
     # topics changed, and the group is reassigned.
     if classic.state is GroupState.STABLE and _is_fully_assigned(change):
-        change.write_epoch(epoch, store.metadata_hash(change.group.names))  # without a hash it is reassigned
+        change.write_epoch(epoch, store.metadata_hash(change.group.names))
     return change
 
 
@@ -81,7 +81,8 @@ def downgrade_if_classic(change: GroupTransition, generation: int) -> None:
     rebalancer = store.classic.rebalancer
     if change.config.consumer_migration_policy not in ("bidirectional", "downgrade"):
         return
-    if not 0 < group.classic_count == len(group.members) <= rebalancer.settings.group_max_size:
+    has_only_classic_members = 0 < group.classic_count == len(group.members)
+    if not has_only_classic_members or len(group.members) > rebalancer.settings.group_max_size:
         return
     classic = Group(
         group.group_id, GroupState.STABLE, CONSUMER_PROTOCOL, generation=generation, is_restored=False

@@ -28,7 +28,8 @@ def note_subscriber(group: ConsumerGroup, member_id: str, client: ClientIdentity
             other_id: other for other_id, other in group.subscribers.items() if other_id in group.members
         }
         group.subscribers[member_id] = identity
-        group.authorized_at, group.refreshed_at = image.acls.changed_at, -1
+        group.authorized_at = image.acls.changed_at
+        group.refreshed_at = -1  # makes the group resolve its patterns again
 
 
 def visible_matches(group: ConsumerGroup, regex: str, matches: Iterable[str], image: Image) -> list[str]:

@@ -293,9 +293,11 @@ def _alarm(group: ModernGroup, timer: tuple[Hashable, ...]) -> Hashable:
 def _removal_rank(key: Message) -> int:
     """Rank a key by its class: assignments go before their members, and the group's epoch goes last."""
     name = type(key).__name__
-    first = ("CurrentMember", "TargetAssignmentMember", "TargetAssignmentMetadata", "MemberMetadata")
-    other = len(first) + 1 if name.endswith("GroupMetadataKey") else len(first)
-    return next((rank for rank, part in enumerate(first) if part in name), other)
+    removed_first = ("CurrentMember", "TargetAssignmentMember", "TargetAssignmentMetadata", "MemberMetadata")
+    for rank, name_part in enumerate(removed_first):
+        if name_part in name:
+            return rank
+    return len(removed_first) + 1 if name.endswith("GroupMetadataKey") else len(removed_first)
 
 
 def _decode_key(key: bytes) -> Any:

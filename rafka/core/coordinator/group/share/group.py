@@ -99,7 +99,7 @@ class ShareGroup:
                 _put(self.targets, key.member_id, value and partition_pairs(value.topic_partitions))
             case ShareGroupCurrentMemberAssignmentKey():
                 _put(self.assignments, key.member_id, value)
-            case _:
+            case _:  # ShareGroupStatePartitionMetadataKey
                 value = value or ShareGroupStatePartitionMetadataValue()
                 self.initializing = partition_pairs(value.initializing_topics)
                 self.initialized = {
