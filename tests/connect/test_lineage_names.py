@@ -1,11 +1,13 @@
-"""How a pipeline's outside systems are named in its lineage record."""
+"""A pipeline's lineage record: the names of its outside systems, and its state."""
 
 from pathlib import Path
 
 import pytest
 
+from rafka.connect.cluster import ConnectCluster
 from rafka.connect.pipeline.file import parse_pipeline
-from rafka.connect.supervisor.lineage import system_name
+from rafka.connect.supervisor.child import ConnectorProcess, RunSettings
+from rafka.connect.supervisor.lineage import STUCK_S, pipeline_record, system_name
 
 
 @pytest.mark.parametrize(
@@ -26,3 +28,20 @@ def test_a_system_is_named_without_credentials(sink, name, monkeypatch):
     text = f'source = {{ type = "topic", topic = "orders" }}\nsink = {{ {sink} }}'
     (task,) = parse_pipeline(Path("export.toml"), text).tasks
     assert system_name(task) == name
+
+
+def test_a_pipeline_has_the_state_of_its_worse_connector():
+    text = 'source = { type = "file", path = "in.csv" }\nsink = { type = "sqlite", path = "out.db" }'
+    pipeline = parse_pipeline(Path("copy.toml"), text)
+    settings = RunSettings(ConnectCluster("unused"), "0", print)
+    source, sink = connectors = [ConnectorProcess(pipeline, index, settings, None) for index in (0, 1)]
+    source.status.state = "finished"
+    sink.status.state = "running"
+    assert pipeline_record(connectors).state == "running"
+    sink.turned_at -= STUCK_S + 1
+    assert pipeline_record(connectors).state == "stuck"
+    source.status.state = "failed"
+    source.status.error = "the file is gone"
+    record = pipeline_record(connectors)
+    assert (record.state, record.error) == ("failed", "the file is gone")
+    assert "connect-copy-records" in record.internal

@@ -16,6 +16,7 @@ import rafka.testing
 from rafka.cli.main import rafka as command
 from rafka.client import Producer
 from rafka.connect.wasm.catalog import TRANSFORMS_TOPIC
+from tests.cli.command import CommandLine
 from tests.cli.process import ENVIRONMENT
 from tests.connect.services import wait_until
 from tests.connect.support import committed
@@ -118,6 +119,9 @@ def test_a_module_that_rejects_every_record_is_not_listed_as_running(broker):
     with host(broker):
         wait_until(lambda: transform("list --json")[0]["state"] == "rejecting")
         assert "m.dlq has them" in transform("list")
+        cli = CommandLine(broker.bootstrap)
+        wait_until(lambda: "transform m rejects all its records" in cli("health").stdout)
+        assert "m.dlq (dead letters)" in cli("lineage in").stdout
         broker.produce("in", b"good", partition=0)
         wait_until(lambda: transform("list --json")[0]["state"] == "running")
 

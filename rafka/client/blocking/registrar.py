@@ -15,8 +15,10 @@ from rafka.client.reports.pipelines import ENDED, REPEAT_MS
 from rafka.core.time_units import MS
 
 LOOK_S: Final = 1.0
-LAST_REPORT_S: Final = 2.0
-"""The longest that `close` waits for the final records."""
+LAST_REPORT_S: Final = 5.0
+"""The longest that `close` waits for the final records, if the cluster has been taking records."""
+UNPROVEN_REPORT_S: Final = 2.0
+"""The same if the cluster has not taken the last record, or has not been sent any."""
 RETRY_MS: Final = 3_000
 DENIED_RETRY_MS: Final = 600_000
 """The pause after a denial. It is long, because each denial is an entry in the audit log."""
@@ -69,7 +71,9 @@ class ProgramRegistrar:
     def close(self) -> None:
         """Store the final records if the cluster takes them promptly, and end the thread."""
         self._closing.set()
-        self._thread.join(LAST_REPORT_S)
+        registrations = list(self._registrations.values())
+        is_proven = any(entry.stored is not None and entry.retry_ms is None for entry in registrations)
+        self._thread.join(LAST_REPORT_S if is_proven else UNPROVEN_REPORT_S)
         with self._admin_lock:
             self._is_closed = True
         if self._admin is not None:
