@@ -317,7 +317,7 @@ class KafkaInput:
         admin, context = self._writer.admin, self._context
         ensure_state_topic(admin, _positions_place(context.pipeline).topic, POSITIONS_TOPIC)
         stored = stored_positions(self._cluster, admin, context)
-        changed: SourcePositions = {}
+        changed: dict[str, object] = {}
         starts: dict[TopicPartition, Position] = {}
         for topic, history in self._histories.items():
             if (recorded := stored_starts(stored, topic)) is None:
