@@ -1,10 +1,13 @@
 """The parts that all state machines share: the turn, the outbox, alarms, timeouts and commit waiters.
 
-In a turn the driver hands over every ready event, ticks once and drains the effects once. It calls again when an event
-arrives or the deadline is reached. Nothing blocks.
+A state machine does no I/O. It gets events, and returns effects, such as writes and responses, which a driver
+carries out: the real event loop, or the simulator. In one turn the driver hands over every ready event, ticks once
+and drains the effects once. The next turn begins when an event arrives or the deadline is reached. Nothing blocks.
 
-Everything that waits carries its owner, so the root of a machine continues it without knowing its kind:
+Everything that waits records the object to call when it ends, so a machine can continue it without knowing its
+kind. A script is a generator that yields disk operations (`script.py`).
 
+    what waits          how it begins                           what is called at its end
     disk operation      `out.token(owner)`                      `owner.completed(event, now)`
     request to a peer   `out.ask(asker, ...)`                   `asker.answered(event, now)`
     alarm               `out.alarms.set(method, at)`            `method(now)`
@@ -106,17 +109,23 @@ _new_tuple: Callable[[type, object], object] = tuple.__new__  # type: ignore[ass
 
 
 def bind(method: Callable[Concatenate[K, P], None], first: K) -> Callable[P, None]:
-    """Fix a method's first argument. Unlike a `partial`, the result compares by value and can be thawed."""
+    """Fix a method's first argument. Unlike a `partial`, the result compares by value, so it can be an alarm's key."""
     return cast("Callable[P, None]", _new_tuple(_BoundCall, (method, first)))
 
 
 @mutable
 class Alarms(Generic[K]):
-    """Few, named deadlines (a session, a roll, a sweep): a heap whose stale entries are dropped late."""
+    """A set of deadlines with one for each key, such as the end of a session or the next roll of a segment.
+
+    Moving or clearing an alarm leaves its old entry in the heap. Such stale entries are dropped when they reach the
+    top, or when they make up most of the heap.
+    """
 
     _due: dict[K, MonoNs] = field(factory=dict)
+    """The current deadline of each key. A heap entry with another time is stale."""
     _heap: list[tuple[MonoNs, int, K]] = field(factory=list)
     _count: int = 0
+    """A serial number for heap entries, which keeps alarms with equal times in the order in which they were set."""
     not_before: int = 0
     """No alarm is due before this time, so a turn can skip `pop_due`."""
 
@@ -142,15 +151,16 @@ class Alarms(Generic[K]):
     def pop_due(self, now: MonoNs, room: int = 1 << 30) -> list[K]:
         """Take out the alarms whose time has come, earliest first.
 
-        room: the most to take. Those for time 0 are not counted: they always come first, and would starve the others.
+        `room` is the most alarms to take. Alarms for time 0, which means "at once", do not count towards it: they
+        always come first, and would starve the others.
         """
         due: list[K] = []
         while room and self._heap and self._heap[0][0] <= now:
-            at, _, key = heappop(self._heap)
-            if self._due.get(key) == at:
+            due_at, _, key = heappop(self._heap)
+            if self._due.get(key) == due_at:
                 del self._due[key]
                 due.append(key)
-                room -= at > 0
+                room -= due_at > 0
         self.not_before = self._heap[0][0] if self._heap else NEVER
         return due
 
@@ -158,9 +168,9 @@ class Alarms(Generic[K]):
         """Return the earliest deadline."""
         heap = self._heap
         while heap:
-            at, _, key = heap[0]
-            if self._due.get(key) == at:
-                return at
+            due_at, _, key = heap[0]
+            if self._due.get(key) == due_at:
+                return due_at
             heappop(heap)
         return None
 
@@ -171,7 +181,10 @@ class Alarms(Generic[K]):
 
 @mutable
 class Outbox:
-    """One per node, shared by reference by every machine inside it: effects, tokens and alarms."""
+    """Collects a node's effects and alarms, and remembers who waits for the result of each operation.
+
+    All parts of one node share one outbox.
+    """
 
     effects: list[Effect] = field(factory=list)
     alarms: Alarms[Alarm] = field(factory=Alarms)
@@ -181,11 +194,17 @@ class Outbox:
     """The logs that changed and the scripts that finished; the root empties the list in `tick`."""
     last_token: int = 0
     cuts: int = 0
-    """How often a log's start has risen or its end has fallen, which `moved` need not report."""
+    """Counts the times that any log's start has risen or its end has fallen.
+
+    `moved` does not report all of these, so a fetch session compares this number to notice them.
+    """
     last_temporary: int = 0
-    """The highest number of a retired log's temporary files. New logs begin above it: its writes may come late."""
+    """The highest number that a closed log has used to name a temporary file.
+
+    New logs use higher numbers, because writes of the closed log may still be on their way to the disk.
+    """
     contain: Callable[[Exception], bool] | None = None
-    """What `contains` asks. Without it every exception is fatal."""
+    """The supervisor's method that `contains` calls. Without it every exception is fatal."""
 
     def token(self, owner: Owner) -> Token:
         """Return a new token whose completion goes to `owner`."""
@@ -233,9 +252,11 @@ class Outbox:
                 raise
 
     def contains(self, error: Exception) -> bool:
-        """Pause the optional service that has raised an exception. If this returns False, raise the exception again.
+        """Try to contain an exception by pausing the optional service that raised it. Return whether that
+        succeeded.
 
-        Whatever hands an event to an owner of unknown kind calls this (`node/supervisor.py`).
+        If not, the caller must raise the exception again. Any code that hands an event to an owner of unknown kind
+        calls this (`node/supervisor.py`).
         """
         contain = self.contain
         return contain is not None and contain(error)
@@ -261,10 +282,15 @@ class Outbox:
 
 @mutable
 class Timeouts:
-    """Deadlines of many requests: one FIFO per distinct timeout, so equal timeouts prune themselves."""
+    """The deadlines of many requests, each identified by a ticket.
+
+    There is one FIFO queue for each distinct timeout. Requests with the same timeout expire in the order of their
+    arrival, so no sorting is needed.
+    """
 
     _queues: dict[int, deque[tuple[MonoNs, Ticket]]] = field(factory=dict)
     _live: dict[Ticket, int] = field(factory=dict)
+    """The timeout in milliseconds of each ticket that has neither finished nor expired."""
     earliest: MonoNs = NEVER
     """The first deadline of all queues. It is kept, so that waiting requests cost a turn nothing."""
 
@@ -273,9 +299,9 @@ class Timeouts:
         queue = self._queues.get(timeout_ms)
         if queue is None:
             queue = self._queues[timeout_ms] = deque()
-        at = MonoNs(now + timeout_ms * 1_000_000)
-        queue.append((at, ticket))
-        self.earliest = min(self.earliest, at)
+        due_at = MonoNs(now + timeout_ms * 1_000_000)
+        queue.append((due_at, ticket))
+        self.earliest = min(self.earliest, due_at)
         self._live[ticket] = timeout_ms
 
     def finish(self, ticket: Ticket) -> None:
@@ -333,7 +359,7 @@ class OffsetWaiters(Generic[W]):
         return len(self._queue)
 
     def wait(self, reached: int, waiter: W) -> None:
-        """Add a waiter. reached: the end offset of its records."""
+        """Add a waiter. `reached` is the end offset of its records."""
         assert not self._queue or self._queue[-1][0] <= reached
         self._queue.append((reached, waiter))
 
@@ -379,11 +405,11 @@ R = TypeVar("R")
 
 @value
 class Decision(Generic[R]):
-    """The result of a request or a timer in a shard (controller, coordinator).
-
-    records: appended as one atomic batch, then applied in order. replies: held until the records are committed or,
-    without records, until the state that they report is.
-    """
+    """The result of a request or a timer in the controller, or in a coordinator's partition."""
 
     records: list[R]
+    """The records that are appended as one atomic batch, and then applied in order."""
     replies: list[Reply]
+    """The replies. They are held until the records are committed or, without records, until the state that they
+    report is.
+    """

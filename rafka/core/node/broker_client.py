@@ -51,11 +51,13 @@ class BrokerClient:
     serve: Callable[[Requested, ClientIdentity, Now], bool]
     """Passes a local request to its handler, or returns False if this broker is not serving."""
     is_busy: bool = False
-    """Whether a turn has to call `step` and `end_turn`."""
+    """Whether any request is open, so that the node must call `step` and `end_turn` in each turn."""
     _open: dict[Token, tuple[Asker, int]] = field(factory=dict)
     """The sender and the version of each open request that uses no channel."""
     _unserved: list[Requested] = field(factory=list)
+    """The local requests that have not been passed to their handlers yet."""
     _results: list[PeerEvent] = field(factory=list)
+    """The responses and failures that have not been delivered to their senders yet."""
     _timeouts: Timeouts = field(factory=Timeouts)
     _unanswered: int = 0
     """Local requests whose handlers have yet to reply, including those that timed out."""
@@ -103,9 +105,9 @@ class BrokerClient:
         self._take_replies()
         results, self._results = self._results, []
         for result in results:
-            if (entry := self._open.pop(result.token, None)) is not None:
+            if (sender_and_version := self._open.pop(result.token, None)) is not None:
                 try:
-                    entry[0].answered(result, now)
+                    sender_and_version[0].answered(result, now)
                 except Exception as error:
                     if not self.out.contains(error):
                         raise
@@ -134,7 +136,7 @@ class BrokerClient:
             self._unanswered -= 1
             token = Token(effect.correlation)
             self._timeouts.finish(Ticket(token))
-            if (entry := self._open.get(token)) is not None:
+            if (sender_and_version := self._open.get(token)) is not None:
                 assert isinstance(effect.body, Message)
-                self._results.append(Answered(token, entry[1], effect.body))
+                self._results.append(Answered(token, sender_and_version[1], effect.body))
         self.out.effects[:] = others

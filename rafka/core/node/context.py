@@ -1,7 +1,9 @@
-"""What services and native sessions get in place of the node.
+"""The view of a node that its services, and the sessions of the native text protocol, work with.
 
-It has the metadata, the local partitions, and the ways to ask this node and others. It has nothing of the turn,
-start-up, membership or replication: `hooks.py` tells what a service has to know of them.
+A service is an optional part of a node, such as tiering or mirroring (`services.py`). Its context gives it the
+metadata, the local partitions, and the means to send requests to this node and to others. The context leaves out
+the event loop, start-up, cluster membership and replication. A service learns about those only through the events
+in `hooks.py`.
 """
 
 from collections.abc import Callable
@@ -32,7 +34,9 @@ if TYPE_CHECKING:
 
 @mutable(repr=False)
 class PolicyContext:
-    """What a service's `PartitionPolicy` gets of the node."""
+    """The parts of a node that a `PartitionPolicy` needs. A policy has the rules for one kind of partition, such as
+    a mirrored or a diskless one.
+    """
 
     image: Image
     partitions: Partitions
@@ -42,42 +46,50 @@ class PolicyContext:
 
 @mutable(repr=False)
 class NodeContext:
-    """One for each node. authorization: None unless requests are checked against ACLs."""
+    """The parts of one node that are shared by all its services."""
 
     settings: Settings
     entropy: Entropy
     codecs: Codecs
     out: Outbox
     image: Image
+    """The committed cluster metadata."""
     partitions: Partitions
     is_opening: Callable[[Partition], bool]
     """Whether a log is being recovered, so that its content is not known yet."""
     purgatory: Purgatory
     router: Router
     served: dict[int, tuple[int, int]]
-    """The lowest and highest version of each API."""
+    """The lowest and the highest version that the node serves, by API key."""
     produces: ProduceHandler
     fetches: FetchHandler
     coordinators: Coordinators
     control: ControllerRuntime
     brokers: BrokerClient
     authorization: "AuthorizationStage | None"
+    """The stage that checks requests against ACLs; None if the node has no authorizer."""
     hooks: Hooks
     supervisor: ServiceSupervisor
     services: dict[str, object] = field(factory=dict)
-    """By name, in the order of the table in `services.py`; None: not built. Its `services_of` gives the types."""
+    """The services by name, in the order of the table in `services.py`; None for a service that is not built.
+
+    `services_of` in that module returns the same dictionary with precise types.
+    """
     is_stopping: bool = False
 
     def add(self, name: str, service: object) -> None:
-        """Register a service and its hooks. One that the table does not name comes after those that it does."""
+        """Register a service and its hooks. A service that is not in the table comes after all that are."""
         self.services[name] = service
         self.hooks.collect(self.services, self._hook_of)
 
     def _hook_of(self, name: str, method: Any) -> object:
+        """Return what a hook calls for a method of the service `name`. A supervised service's exceptions are
+        caught.
+        """
         is_supervised = name in self.supervisor.modules.values()
         return SupervisedHook(self.supervisor, name, method) if is_supervised else method
 
     def route(self, request: Requested, now: Now) -> None:
-        """Serve a request that a service has held back, unless the node stops."""
+        """Serve a request that a service has held back, unless the node is stopping."""
         if not self.is_stopping:
             self.router.route(request, now)

@@ -1,7 +1,9 @@
-"""The events of a node that its services can hear of.
+"""The events about which a node notifies its services, the optional parts that `services.py` lists.
 
-A service takes part in a hook by having a method of its name. Each hook has a tuple of just those methods, so a node
-pays nothing for a service that it lacks, or for a hook that a service does not use. Source: Trio's instruments.
+Each event is a hook. A service subscribes to a hook by defining a method with the hook's name. The hook is a tuple
+of just those methods, so a node pays nothing for a service that it lacks, or for an event that no service wants.
+
+Source: Trio's instruments.
 """
 
 from collections.abc import Callable
@@ -18,39 +20,53 @@ PREFIX: Final = "on_"
 
 @mutable(repr=False)
 class Hooks:
-    """The methods for each event, in the order of their services."""
+    """The subscribed methods for each event, in the order of their services."""
 
     on_begin: tuple[Callable[[Now], None], ...] = ()
-    """The node serves clients. A service that is built later hears of it at once."""
+    """The node has begun to serve clients. A service that is built after this event gets it at once."""
     on_end: tuple[Callable[[Now], None], ...] = ()
-    """The node stops, maybe before it has begun. A service that is built later hears of it at once."""
+    """The node is stopping, perhaps without an earlier `on_begin`. A service that is built later gets it at once."""
     on_drain: tuple[Callable[[Now], bool], ...] = ()
-    """The node is about to close its logs. It asks in each turn, until all say that they have written everything."""
+    """The node is about to close its logs. Each method returns whether its service has written everything.
+
+    The node calls the methods again in each turn of the event loop, until all of them return True.
+    """
     on_quorum: tuple[Callable[[Now], None], ...] = ()
-    """The quorum may have applied records to the image. It comes before their replies, and also during start-up."""
+    """The metadata quorum may have applied records to the image.
+
+    The event comes before the controller replies to the requests that caused the records, and also during start-up.
+    """
     on_metadata: tuple[Callable[[list[str], Now], None], ...] = ()
-    """The partitions reflect `image.changes`. It has the topics with new settings: all, when the logs have opened."""
+    """The local partitions have been updated to `image.changes`.
+
+    The first argument names the topics whose settings have changed. The first call, after the logs have opened,
+    names all topics that have settings or erasures.
+    """
     on_leadership: tuple[Callable[[Partition], None], ...] = ()
     """This broker has begun or ceased to lead a partition, or its topic is deleted."""
     on_log_moved: tuple[Callable[[Partition], None], ...] = ()
-    """A partition's log has written, synced, truncated or failed. Every produce pays for this one."""
+    """A partition's log has written, synced, truncated or failed. This runs for every produce, so it must be cheap."""
     on_connected: tuple[Callable[[ConnId, ClientIdentity, Now], None], ...] = ()
     on_disconnected: tuple[Callable[[ConnId, Now], None], ...] = ()
     on_send_failed: tuple[Callable[[ConnId], None], ...] = ()
     """A connection has ended because a file could not be sent to it. `on_disconnected` follows."""
     on_login: tuple[Callable[[ClientIdentity, str, Now], None], ...] = ()
-    """A connection's first login by SASL, with its mechanism."""
+    """A connection has logged in by SASL for the first time. The string is the mechanism."""
     on_login_failed: tuple[Callable[[ClientIdentity, str, str, Now], None], ...] = ()
-    """A refused login, with its mechanism and the reason."""
+    """A login was refused. The strings are the mechanism and the reason."""
     on_fetched: tuple[Callable[[KeysFetched | TokenFetched, Now], None], ...] = ()
-    """An OAuth issuer has sent its keys, or the node's own token."""
+    """An OAuth issuer has sent its signing keys, or a token for this node."""
     on_decision: tuple[Callable[[Requested, ClientIdentity, Now], Any], ...] = ()
-    """The controller is about to decide a request. The result is its `MutationAllowance`, or None."""
+    """The controller is about to decide a request.
+
+    A method returns the client's `MutationAllowance`, which is what its controller mutation quota allows, or None.
+    """
 
     def collect(self, services: dict[str, object], wrap: Callable[[str, Any], object]) -> None:
-        """Take the methods of all services, after one has been added. A loop over a hook is not disturbed.
+        """Rebuild the hooks from the methods of all services, after a service has been added.
 
-        `wrap` gets a service's name and one of its methods, and returns what the hook is to call.
+        The tuples are replaced and not changed, so a loop that is running over a hook is not disturbed. `wrap` gets
+        a service's name and one of its methods, and returns what the hook is to call.
         """
         methods: dict[str, list[object]] = {}
         for service_name, service in services.items():

@@ -1,4 +1,7 @@
-"""Tells the parts of a node that a log has moved: it has written, synced, truncated or failed."""
+"""Notifies the parts of a node that a log has "moved": that it has written, synced, truncated or failed.
+
+The log adds itself to `Outbox.moved`, and the node then calls `LogEvents.moved` from its `tick`.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -17,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class LogEvents:
-    """The parts of a node that wait for logs. `member` is None on a single node."""
+    """Passes the progress of logs to the parts of a node that wait for it. `member` is None on a single node."""
 
     def __init__(
         self,
@@ -40,7 +43,7 @@ class LogEvents:
         self._member = member
 
     def moved(self, log: Log, now: Now) -> None:
-        """Raise the partition's high watermark, release the commits below it, and wake its readers."""
+        """Raise the partition's high watermark, complete the appends below it, and wake the fetches that wait."""
         partitions = self._partitions
         partition = partitions.of_log(log)
         if partition is None:
@@ -54,6 +57,7 @@ class LogEvents:
             try:
                 waiter.committed(now)
             except Exception as error:
+                # An exception of an optional service only pauses that service.
                 if not log.out.contains(error):
                     raise
         # Produces that wait for proof that this broker still leads the partition.

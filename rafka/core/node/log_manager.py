@@ -53,6 +53,9 @@ class LogManager:
     _pool: ScriptPool = field(init=False)
     _retention: Sweep[Partition] = field(init=False)
     _survey: Sweep[Partition] = field(init=False)
+    """The pass over the compacted logs that looks for the dirtiest one. A `Sweep` spreads a pass over several
+    turns.
+    """
     _dirtiest: "LogToClean | None" = None
     """The best candidate of the running survey."""
     _cleaning: "tuple[Log, StartedScript[Cleaned | Uncleanable | None]] | None" = None
@@ -98,8 +101,10 @@ class LogManager:
         self._retention.begin(self.partitions, now)
 
     def _retain(self, partition: Partition, now: Now) -> int:
+        """Apply retention to one partition. Return the estimated CPU time in nanoseconds, which paces the sweep."""
         log = partition.log
         cost_ns = LOG_NS + SEGMENT_NS * log.segment_count + PRODUCER_NS * len(log.producers)
+        # The partition may have been closed since the sweep began.
         if self.partitions.of_log(log) is None:
             return cost_ns
         log.expire_producers(now.wall - self.producer_id_expiration_ms)
@@ -121,6 +126,9 @@ class LogManager:
             )
 
     def _consider(self, partition: Partition, now: Now) -> int:
+        """Keep a partition's log as the candidate if it is the dirtiest so far. Return the CPU time, as `_retain`
+        does.
+        """
         self._dirtiest = self._dirtier(partition.log, self._dirtiest, now)
         return LOG_NS + SEGMENT_NS * partition.log.segment_count
 
@@ -154,19 +162,20 @@ class LogManager:
 
         assert self._cleaning is not None, "a compaction is tracked until it ends"
         self._cleaning = None
-        rest_ms = 0
+        pause_ms = 0
         if isinstance(result, Cleaned):
             self.cleanings += 1
             before, after = result.bytes_before, result.bytes_after
             self.out.note("info", "log cleaned", log=log.directory, bytes_before=before, bytes_after=after)
         else:
-            rest_ms = self.cleaner_backoff_ms
+            pause_ms = self.cleaner_backoff_ms
             if isinstance(result, Uncleanable):
                 self._give_up(log, result)
         if not self._has_ended:
-            self._later(self.start_cleaning, rest_ms, now)
+            self._later(self.start_cleaning, pause_ms, now)
 
     def _give_up(self, log: Log, result: "Uncleanable") -> None:
+        """Report a failed compaction, and skip the log from now on unless the cause was a full disk."""
         error = result.error
         self.out.note("error", "log cannot be cleaned", log=log.directory, reason=str(error))
         is_full = isinstance(error, StorageError) and error.errno in DISK_FULL

@@ -76,6 +76,7 @@ class MetadataPublisher:
         self.coordinators.report_deletions(now)
         # Configs come before roles: a new ISR was decided under the new min.insync.replicas.
         names = list(dict.fromkeys(changes.configured))
+        # The empty name stands for a change of the brokers' settings, which are the defaults of all topics.
         if "" in names:
             names = list(image.topics)
             self.dynamic.apply(image, self.out, now)

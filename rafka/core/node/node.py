@@ -1,13 +1,16 @@
-"""One node without sockets and sessions: the root of the core. It builds the parts and runs them in order.
+"""The `Node`: the state machine of one broker or controller, without sockets, files or clocks.
 
-    handle   requests go to the router, completions and peers' responses to their owners
-    tick     commits and finished scripts reach their owners, and metadata changes are published
-             timeouts and alarms fire
+It builds all parts of the node, and runs them in a fixed order. A driver calls it in turns of the event loop. It
+passes in events, and carries out the effects that come back, such as disk writes and responses:
+
+    handle   requests go to the router; disk results and peers' responses go to the parts that wait for them
+    tick     commits and finished scripts (generators that do disk I/O) reach the parts that wait for them
+             metadata changes are published, and timeouts and alarms fire
              woken fetches are retried once; every log with new batches is flushed with one write
     drain    returns the effects
 
-`routes.py` names the handler of each request, and `services.py` the optional parts.
-No state of the node survives it: a restart reads everything from the logs.
+`routes.py` names the handler of each request, and `services.py` the optional parts. The node's state is only in
+memory: a restart reads everything from the logs again.
 """
 
 from collections import Counter
@@ -88,31 +91,30 @@ if TYPE_CHECKING:
 
 _DISK_EVENTS = frozenset(get_args(DiskEvent))
 ALARMS_A_TURN = 100
-"""Further alarms that are due ring in the next turn: a thousand logs may delete their files at the same time."""
+"""The most alarms that fire in one turn. The others wait for the next turn: a thousand logs may be due at once."""
 
 
 @value
 class NodeIdentity:
-    """A node's ids, from its data directory. data_dir: the path that DescribeLogDirs shows.
-
-    allows_journal: versions that cannot replay a journal refuse the directory.
-    is_upgrading: a release without a journal may have used the directory last, or may use it again.
-    """
+    """What a node learns about itself from its data directory before it starts."""
 
     node_id: int
     cluster_id: str
     directory_id: Uuid
     data_dir: str
+    """The path that DescribeLogDirs shows."""
     allows_journal: bool = False
+    """Whether the node may write a journal, because releases that cannot replay one refuse this directory."""
     is_upgrading: bool = False
+    """Whether a release without a journal may have used the directory last, or may use it again."""
     created_by: int = RELEASE
-    """The release that wrote the file `.finalized`. Nothing else tells a lone broker that it ran 0.2.0 before."""
+    """The release that wrote the file `.finalized`. Only this tells a single broker that it ran 0.2.0 before."""
 
 
 class Node:
-    """The core of a broker or controller. Start-up begins with its first turn.
+    """The state machine of a broker or controller. Start-up begins with its first turn.
 
-    served: the versions that ApiVersions reports. quorum_config: None derives it from the settings.
+    If `quorum_config` is None, the metadata quorum is derived from the settings.
     """
 
     _is_starting = True
@@ -143,6 +145,7 @@ class Node:
         self.coordinators = Coordinators(out, self.partitions, self.image, codecs, self.brokers)
         self.groups = self.coordinators.add(GroupCoordinatorService(settings, self.image, entropy))
         self.served: dict[int, tuple[int, int]] = {}
+        """The lowest and the highest version that ApiVersions reports, by API key."""
         if quorum_config is None:
             quorum_config = initial_quorum(
                 settings, identity.cluster_id, identity.node_id, identity.directory_id
@@ -150,7 +153,7 @@ class Node:
         self.quorum = RaftManager(out, self.image, quorum_config, entropy)
         self._add_handlers(codecs, clients)
         self.member = cluster_membership(settings, self.control, self.partitions, self.router, entropy)
-        """None on a single node."""
+        """The parts that only a node in a cluster has; None on a single node."""
         self.events = PartitionEvents(self.fetches, self.queries, self.coordinators, self.hooks)
         self.replicas = replicas_of(
             settings, out, self.partitions, self.image, self.events.leadership_changed
@@ -164,7 +167,7 @@ class Node:
         self._add_upkeep(settings, codecs)
 
     def _add_handlers(self, codecs: Codecs, clients: dict[ConnId, ClientIdentity]) -> None:
-        """Build the parts that serve the requests of every node, and the router before them."""
+        """Build the request handlers that every node has, and the router that passes requests to them."""
         settings, out, partitions, purgatory = self.settings, self.out, self.partitions, self.purgatory
         stages, hints = RequestStages(out), LeaderHints(self.image, partitions)
         errors: Counter[int] = Counter()
@@ -184,9 +187,9 @@ class Node:
             stage,
         )
         sessions = FetchSessions(self.entropy, settings.max_incremental_fetch_session_cache_slots)
-        nearest, access = replica_selector(settings, self.image), None if stage is None else stage.records
+        selector, access = replica_selector(settings, self.image), None if stage is None else stage.records
         self.fetches = FetchHandler(
-            out, partitions, purgatory, sessions, settings.fetch_max_bytes, hints, nearest, access
+            out, partitions, purgatory, sessions, settings.fetch_max_bytes, hints, selector, access
         )
         self.queries = PartitionQueries(out, partitions, codecs, self.image, purgatory, hints)
         controller = self._controller(self.entropy)
@@ -243,24 +246,24 @@ class Node:
             replicas.join(self.quorum, settings.membership.inter_broker)
 
     def _controller(self, entropy: Entropy) -> Controller:
-        known = self.identity
+        identity = self.identity
         return Controller(
             self.image,
             self.settings,
             entropy,
-            NodeId(known.node_id),
-            known.cluster_id,
+            NodeId(identity.node_id),
+            identity.cluster_id,
             self.served,
             partition_for,
-            known.directory_id,
-            is_upgrading=known.is_upgrading,
-            created_by=known.created_by,
+            identity.directory_id,
+            is_upgrading=identity.is_upgrading,
+            created_by=identity.created_by,
         )
 
     # ---- the turn ----------------------------------------------------------------------------------
 
     def handle(self, event: Event, now: Now) -> None:
-        """Take one event."""
+        """Pass one event to the part that handles it. Requests are dropped once the shutdown has begun."""
         now = now if self.member is None else self.member.clock.take(now)
         if isinstance(event, PlainProduce):  # most events are
             if not self.shutdown.has_begun:
@@ -330,7 +333,8 @@ class Node:
     def tick(self, now: Now) -> None:
         """Deliver results, fire timeouts and alarms, and flush the logs.
 
-        Every request pays for this twice. A new part sets an alarm or waits for a commit instead of being called here.
+        This method runs twice for each request, so it must stay cheap. A new part should set an alarm or wait for a
+        commit, instead of being called from here.
         """
         now = now if self.member is None else self.member.clock.take(now)
         self.router.stages.now = now
@@ -353,6 +357,7 @@ class Node:
             self.shutdown.tick(now)
         if out.moved or quorum.is_due or changes.is_unseen:
             self._settle(now)
+        # Serve the requests that this broker has sent to itself. Their handlers may send further ones.
         while self.brokers.is_busy and self.brokers.step(now):
             self._settle(now)
         if self.shutdown.has_begun:
@@ -367,6 +372,7 @@ class Node:
         if self.brokers.is_busy:
             self.brokers.end_turn()
         effects, stages = self.out.drain(), self.router.stages
+        # An amendment is a change that a request stage, such as the quota's, makes to a response.
         if stages.amendments:
             effects = stages.amended(effects)
         if self.member is not None:
@@ -379,10 +385,10 @@ class Node:
         """Return the time of the next turn."""
         if self.out.moved:
             return MonoNs(0)  # a script ended without asking for anything
-        parked, alarm = self.purgatory.deadline(), self.out.alarms.next()
-        if parked is None or (alarm is not None and alarm < parked):
-            return alarm
-        return parked
+        request_timeout, next_alarm = self.purgatory.deadline(), self.out.alarms.next()
+        if request_timeout is None or (next_alarm is not None and next_alarm < request_timeout):
+            return next_alarm
+        return request_timeout
 
     def _tick_startup(self, now: Now) -> None:
         """Continue the start-up, and start the parts that its stage allows."""
@@ -390,6 +396,7 @@ class Node:
         if not self.replicas.has_begun and self.startup.has_open_logs:
             self.publisher.begin(now)
         if self.startup.stage is Stage.SERVING:
+            # A single node may still have to write its raised leader epochs, and is ticked until it has.
             self._is_starting = self.startup.epochs.is_pending
             self.log_manager.begin(now)
             self.router.open(now)
@@ -398,6 +405,7 @@ class Node:
     def _tick_membership(self, member: "ClusterMembership", now: Now) -> None:
         """Follow the broker's registration; stop after a fatal error or a completed controlled shutdown."""
         member.tick(now)
+        # A data directory that was restored from a copy stops counting as one once the node has registered.
         if self.control.restored.is_pending and _has_registered(member):
             self.control.restored.finish()
         if member.broker_epoch != self.replicas.alter_partition.broker_epoch:
@@ -411,8 +419,8 @@ class Node:
 
     def _terminated(self, event: Terminated, now: Now) -> None:
         """Shut down. A broker in a cluster first hands over its partitions, unless this is the second signal."""
-        was_told, self._signal = bool(self._signal), event.signal
-        if self.member is not None and not was_told and not self.shutdown.has_begun:
+        is_second_signal, self._signal = bool(self._signal), event.signal
+        if self.member is not None and not is_second_signal and not self.shutdown.has_begun:
             self.out.note("info", "leaving", signal=event.signal)
             self.member.leave(now)
             if not self.member.may_stop:
@@ -420,6 +428,7 @@ class Node:
         self._end(now)
 
     def _end(self, now: Now) -> None:
+        """Stop the work of all parts, and begin the shutdown."""
         self.produces.end(now)
         if self.router.bulk is not None:
             self.router.bulk.is_stopping = True
@@ -445,12 +454,13 @@ class Node:
                     hook(now)
                 self.control.quorum_changed(now)
             moved, out.moved = out.moved, []
-            for one in moved if len(moved) == 1 else dict.fromkeys(moved):
-                if isinstance(one, Log):
-                    self.log_events.moved(one, now)
+            # A log may be in the list several times, and is handled once.
+            for log_or_script in moved if len(moved) == 1 else dict.fromkeys(moved):
+                if isinstance(log_or_script, Log):
+                    self.log_events.moved(log_or_script, now)
                 else:
-                    assert isinstance(one, StartedScript)
-                    one.deliver(now)
+                    assert isinstance(log_or_script, StartedScript)
+                    log_or_script.deliver(now)
         changes = self.image.changes
         if changes.is_unseen and self.startup.has_open_logs:  # until then start-up reads the whole image
             changes.is_unseen = False

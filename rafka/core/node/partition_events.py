@@ -11,7 +11,7 @@ from rafka.core.types import Now
 
 
 class PartitionEvents:
-    """The parts of a node that hold state for the partitions it leads."""
+    """Passes changes of leadership, and deletions, to the parts of a node that keep state for partitions it leads."""
 
     def __init__(
         self, fetches: FetchHandler, queries: PartitionQueries, coordinators: Coordinators, hooks: Hooks

@@ -33,22 +33,27 @@ def directory_of(topic: str, index: int) -> File:
 
 @mutable(repr=False)
 class Partitions:
-    """Every partition of a node."""
+    """The table of a node's local partitions. It also collects those whose logs must be flushed at the end of a
+    turn.
+    """
 
     out: Outbox
     keyring: Keyring = NO_KEYS
+    """The keys of encrypted topics."""
     unowned: dict[File, None] = field(factory=dict)
     """Directories found at start-up that are named like logs but belong to no topic."""
     history: HistoryStore = field(factory=HistoryStore)
+    """Remembers who wrote and read recent records, for the queries about a record's history."""
     journal: Journal | None = None
+    """The file that all logs write through, so that they can share a sync; None if the node has none."""
     doomed: dict[File, Partition] = field(factory=dict)
     """The closed partitions whose log's deletion has not begun, by directory."""
     unopened: deque[tuple[Uuid, int]] = field(factory=deque)
     """The topic id and index of the new partitions that wait for their turn to be opened."""
     codecs: Codecs | None = None
-    """For the erasures of their logs."""
+    """The compression codecs, which a log needs to remove erased records from compressed batches."""
     choose_policy: Callable[[LogConfig], PartitionPolicy] | None = None
-    """None makes every partition an ordinary one."""
+    """Returns the rules for a partition with these settings. If it is None, all partitions get the ordinary rules."""
     _dirty: list[Partition] = field(factory=list)
     """The partitions to flush at the end of this turn."""
     _by_name: dict[str, dict[int, Partition]] = field(factory=dict)

@@ -1,4 +1,7 @@
-"""Parked requests and their timeouts: they wait for a commit or for data. Source: Kafka's purgatory."""
+"""Keeps the requests that wait for a commit or for data, and runs their timeouts.
+
+Such a request is "parked", and is identified by a ticket, which is a serial number. Source: Kafka's purgatory.
+"""
 
 from collections.abc import Callable
 from typing import Any, Protocol, TypeVar
@@ -27,6 +30,7 @@ class Purgatory:
     _timeouts: Timeouts = field(factory=Timeouts)
     _parked: dict[Ticket, tuple[ParkedRequest, Callable[[Any, Now], None]]] = field(factory=dict)
     _last: int = 0
+    """The ticket that was issued last. Tickets begin at 1, so 0 can mean "not parked"."""
 
     def __len__(self) -> int:
         return len(self._parked)

@@ -83,7 +83,7 @@ class ServiceRow:
     if_connected: Callable[[ClientIdentity], bool] | None = None
     """Asked before each `on_connected`."""
     if_asked: Callable[[Any], bool] | None = None
-    """Asked with each `Requested` of `checks`."""
+    """Asked with each request whose API is in `checks`. It returns whether the request is meant for this service."""
     families: tuple[Family, ...] = ()
     checks: tuple[str, ...] = ()
     uses: tuple[str, ...] = ()
@@ -97,6 +97,7 @@ class ServiceRow:
 
 
 def _has_quotas(image: Image, _topics: list[str]) -> bool:
+    # The empty name in `configured` stands for a change of the brokers' settings.
     if not image.changes.quotas and "" not in image.changes.configured:
         return False
     rate = broker_number("max.connection.creation.rate", image.layers())
@@ -124,7 +125,10 @@ def _measures_lag(settings: Settings) -> bool:
 
 
 def _asks_for_proof(request: Any) -> bool:
-    """A node without receipts has no incidents, and the usual answer to that request is empty."""
+    """Whether a request asks for a receipt, which Rafka carries in tagged fields of DescribeProducers.
+
+    A request for incidents does not build the service: a node without it has none, as the usual response says.
+    """
     is_describing = request.api_key == API_KEYS["DescribeProducers"]
     return is_describing and request.body.proof_kind not in (0, ProofKind.INCIDENTS)
 
@@ -428,14 +432,17 @@ class _ServiceRoute:
             self._disconnect(request)
 
     def take(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
-        is_asked = SERVICES[self.name].if_asked
-        if self.builder.context.services[self.name] is None and not (is_asked and is_asked(request)):
+        """Offer a request to the service, and return whether it was taken, so that no other handler gets it."""
+        is_for_service = SERVICES[self.name].if_asked
+        if self.builder.context.services[self.name] is None and not (
+            is_for_service and is_for_service(request)
+        ):
             return False
         if self._is_unavailable():
-            is_its_own = is_asked is not None and is_asked(request)
-            if is_its_own:
+            is_meant_for_it = is_for_service is not None and is_for_service(request)
+            if is_meant_for_it:
                 self._refuse(request)
-            return is_its_own
+            return is_meant_for_it
         try:
             return bool(self.builder.built(self.name, now).take(request, client, now))
         except Exception as error:

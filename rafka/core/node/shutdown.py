@@ -44,12 +44,15 @@ class Shutdown:
     has_start_failed: Callable[[], bool]
     has_begun: bool = False
     _is_drained: bool = False
+    """Whether all services have written what they must before the logs close."""
     _broker_epoch: int = NO_EPOCH
     """The epoch for the clean-shutdown file; NO_EPOCH writes none."""
     _has_marker: bool = False
+    """Whether the write of the clean-shutdown file, or of the log ends, has begun."""
     _is_closing: bool = False
     _has_stopped: bool = False
     _until: MonoNs = MonoNs(0)
+    """The end of the grace period."""
     _pool: ScriptPool = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -96,8 +99,8 @@ class Shutdown:
                 if log.segment_count:
                     self._pool.add(log.close(), self._finished)
         if self._is_closing and self._pool.is_idle:
-            has_marker = self._broker_epoch != NO_EPOCH or (self.epochs.is_done and len(self.partitions))
-            if has_marker and not self._has_marker and all(log.is_synced for log in self._logs()):
+            needs_marker = self._broker_epoch != NO_EPOCH or (self.epochs.is_done and len(self.partitions))
+            if needs_marker and not self._has_marker and all(log.is_synced for log in self._logs()):
                 self._pool.add(self._write_marker(self._broker_epoch), self._finished)
                 self._has_marker = True
             else:

@@ -74,6 +74,7 @@ LOGS_AT_ONCE = 64
 KAFKA_RECOVERY_POINTS = "recovery-point-offset-checkpoint"
 """Kafka's recovery points, in a data directory that it has used. They are stale once this broker appends."""
 FATAL = 1
+"""The exit code of a failed start."""
 SERVING = "serving"
 """The log line of a completed start, with host and port."""
 UNOWNED = "directory of no topic"
@@ -156,6 +157,7 @@ class Startup:
 
     @property
     def _is_known(self) -> bool:
+        """Whether the image has this run's registration. A single node needs none."""
         return self.member is None or self.member.is_registered
 
     def listening(self, event: Listening, now: Now) -> None:
@@ -172,8 +174,8 @@ class Startup:
 
     def failed(self, event: Failed) -> None:
         """Stop the node: a listener cannot be bound."""
-        failed = self.settings.listeners[len(self.ports)]
-        self.give_up(f"cannot listen at {failed.host}:{failed.port}: {event.text}")
+        listener = self.settings.listeners[len(self.ports)]
+        self.give_up(f"cannot listen at {listener.host}:{listener.port}: {event.text}")
 
     def give_up(self, reason: str) -> None:
         """Stop the node with a note that says why."""
@@ -185,6 +187,7 @@ class Startup:
     # ---- stages ------------------------------------------------------------------------------------
 
     def _open(self) -> Script[str | list[Entry]]:
+        """Do the OPENING stage. Return the entries of the data directory, or the reason why the node cannot start."""
         listed = yield List(File(""))
         if not isinstance(listed, Listed):
             assert isinstance(listed, Failed)
@@ -279,6 +282,7 @@ class Startup:
         return True
 
     def _recover(self) -> None:
+        """Begin the RECOVERING stage: open the local partitions, and deal with the directories that belong to none."""
         entries, self._opening.result = self._opening.result, None
         assert isinstance(entries, list)
         self.stage = Stage.RECOVERING
@@ -292,7 +296,7 @@ class Startup:
             **dict.fromkeys(topic.topic_id for topic in image.changes.deleted),
             **image.topics_by_id,
         }
-        stored, spare = [], set()
+        logs_on_disk, spare_logs = [], set()
         for topic in image.topics.values():
             config = image.log_config(topic.name)
             for index, assignment in enumerate(topic.partitions):
@@ -303,12 +307,13 @@ class Startup:
                 directory = directory_of(topic.name, index)
                 if directory in directories:
                     del directories[directory]
-                    stored.append(partition.log)
+                    logs_on_disk.append(partition.log)
+                    # A spare replica is one that no election needs, while another broker leads.
                     if is_spare(assignment, image.node_id):
-                        spare.add(partition.log)
+                        spare_logs.add(partition.log)
         restored, self._restored = self._restored, {}
         self._pool.add_each(
-            log.recover(known_topics, restored=restored, is_spare=log in spare) for log in stored
+            log.recover(known_topics, restored=restored, is_spare=log in spare_logs) for log in logs_on_disk
         )
         for doomed in deleted:
             del directories[doomed]
@@ -353,8 +358,8 @@ class Startup:
     def _may_discard(self, directory: File, topic: TopicImage | None) -> bool:
         """Whether a log that the image does not assign to this broker may be deleted rather than renamed.
 
-        The log of an existing topic is kept if the quorum has been forced since this broker's last epoch: the
-        metadata that was lost then may have assigned the log to this broker.
+        The log of an existing topic is kept if an operator has forced a new quorum (`quorum/rewrite.py`) since this
+        broker's last epoch: the metadata that was lost then may have assigned the log to this broker.
         """
         is_forced_since = generation_of(self.control.image.offset) > generation_of(self.last_epoch)
         return _is_needless(directory, topic) and (topic is None or not is_forced_since)

@@ -33,21 +33,26 @@ NO_NODE = -1
 
 @value
 class LostRecords:
-    """Committed records that a log has lost, from start to before end. No epoch above last_epoch can be theirs."""
+    """A range of committed records that a log has lost, from offset `start` to before `end`."""
 
     start: int
     end: int
     last_epoch: int
+    """The highest leader epoch that the lost records can have. Records of a later epoch have only reused their
+    offsets.
+    """
 
     def missing_from(self, log: Log) -> tuple[int, int]:
-        """Return the start and end of those that the log has not got back, nor would have deleted by now."""
-        later = [first for epoch, first in log.epochs.entries if epoch > self.last_epoch]
-        start = max(self.start, later[0] if later else log.log_end_offset)
+        """Return the start and end of the lost records that the log has not fetched again; (0, 0) if there are
+        none.
+        """
+        later_epoch_starts = [first for epoch, first in log.epochs.entries if epoch > self.last_epoch]
+        start = max(self.start, later_epoch_starts[0] if later_epoch_starts else log.log_end_offset)
         return (start, self.end) if start < self.end else (0, 0)
 
 
 class PartitionWatcher(Protocol):
-    """An idle entry of a fetch session."""
+    """An entry of a fetch session that is skipped until its partition changes."""
 
     def wake(self) -> None:
         """Cease to watch: the partition has changed."""
@@ -101,7 +106,9 @@ class Partition:
         self.index = index
         self.log = log
         self.policy: PartitionPolicy = ORDINARY
-        """The rules of its kind. `Partitions` keeps this in step with the log's settings."""
+        """The rules for this kind of partition: ordinary, mirrored or diskless. They follow from the log's
+        settings.
+        """
         self.leader_epoch = 0
         self.leader_id = NO_NODE
         """-1 if there is no leader, or if this node is the only replica."""
@@ -116,20 +123,28 @@ class Partition:
         self.watchers: dict[PartitionWatcher, None] | None = None
         self.purges: tuple[object, ...] = ()
         self.doubts: OffsetWaiters[CommitWaiter] = OffsetWaiters()
-        """Rejections that wait for proof that this node still led at a time (ns): a newer leader might accept."""
+        """Produce errors that are held back until it is proved that this node still led when they arose.
+
+        A newer leader might accept the batch. This queue is ordered by monotonic time in nanoseconds, not by
+        offset.
+        """
         self.is_dirty = False
         """Whether records were appended since the last flush."""
         self.once_committed = 0
-        """A high watermark that the present one may be below: from before the start, or before a truncation began."""
+        """An earlier high watermark, from before the node's start or before a truncation. The present one may be
+        lower.
+        """
         self.lost: LostRecords | None = None
-        """The last loss since the start of the node. DescribeLogDirs tells it."""
+        """The last loss of committed records since the node's start, which DescribeLogDirs reports."""
         self.version = 0
         """Incremented whenever state in fetch responses may have changed, except the log start and end offsets."""
         self.role: LeaderState | FollowerState | None = None
         self.leading: LeaderState | None = None
+        """The same object as `role` if this node leads several replicas; otherwise None."""
         self.following: FollowerState | None = None
+        """The same object as `role` if this node is a follower; otherwise None."""
         self.stored: StoreCommits | None = None
-        """Set while a diskless partition may lead."""
+        """The commits of a diskless partition to the object store; None unless this node may lead such a partition."""
 
     @property
     def high_watermark(self) -> int:
@@ -155,11 +170,11 @@ class Partition:
     def start_replicated(self, high_watermark: int) -> None:
         """Start as one of several replicas, without a leader until the metadata assigns a role.
 
-        high_watermark: a value from before the start; durable records above it may be uncommitted. The node cannot
-        rule out an unclean election while it was down.
+        `high_watermark` is a value from before the start; durable records above it may be uncommitted. The node
+        cannot rule out that there was an unclean election while it was down.
         """
-        known = max(self.log.log_start_offset, min(high_watermark, self.log.durable_offset))
-        self._set_role(FollowerState(self.log, NO_NODE, self.leader_epoch, known, is_unclean=True))
+        committed_end = max(self.log.log_start_offset, min(high_watermark, self.log.durable_offset))
+        self._set_role(FollowerState(self.log, NO_NODE, self.leader_epoch, committed_end, is_unclean=True))
         self.replicas = 0
 
     def become_sole(self, leader_epoch: int) -> None:
@@ -185,9 +200,9 @@ class Partition:
                 leading.isr.is_confirmed = isr.is_confirmed
             leading.assign(replicas, now)
         else:
-            known = min(self.high_watermark, self.log.durable_offset)
+            committed_end = min(self.high_watermark, self.log.durable_offset)
             self.leader_epoch, self.leader_id = leader_epoch, brokers.node_id
-            leading = LeaderState(self.log, leader_epoch, isr, brokers, known)
+            leading = LeaderState(self.log, leader_epoch, isr, brokers, committed_end)
             leading.stored = self.stored
             leading.begin(replicas, now)
             self._set_role(leading)
@@ -202,18 +217,20 @@ class Partition:
         if self.following is not None and leader_epoch == self.leader_epoch:
             self.following.leader_id = self.leader_id = leader_id
             return []
-        known = min(self.high_watermark, self.log.durable_offset)
+        committed_end = min(self.high_watermark, self.log.durable_offset)
         is_unclean = is_unclean or (self.following is not None and self.following.is_unclean)
         # Drop an epoch without records: the next leader may not know it.
         self.log.epochs.truncate(self.log.log_end_offset)
         waiters = self.abandon()
         self.leader_epoch, self.leader_id = leader_epoch, leader_id
-        self._set_role(FollowerState(self.log, leader_id, leader_epoch, known, is_unclean=is_unclean))
+        self._set_role(FollowerState(self.log, leader_id, leader_epoch, committed_end, is_unclean=is_unclean))
         self.replicas = 0
         return waiters
 
     def skipped(self) -> None:
-        """Continue after `Log.skip_to`. The offsets that it has passed are committed."""
+        """Update the role after `Log.skip_to` has moved the log to a higher offset. All offsets below that are
+        committed.
+        """
         start = self.log.log_start_offset
         if self.role is not None:
             self.role.high_watermark = start
@@ -227,6 +244,7 @@ class Partition:
         self.leading = role if isinstance(role, LeaderState) else None
         self.following = role if isinstance(role, FollowerState) else None
         self.log.is_followed = self.leading is not None
+        # With followers, acks=1 completes earlier than acks=all, and needs a queue of its own.
         if self.leading is not None and self.kept is self.acks and self.stored is None:
             self.kept = OffsetWaiters()
         self.lines = (self.acks, self.kept, self.acks)
@@ -279,8 +297,8 @@ class Partition:
             return self.policy.append_refusal(self.stored, now) or refusal
         if not self.log.log_end_offset and self.log.awaits_remote:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER  # it may have to continue records in the object store
-        may_lack = self.replicas < config.min_insync_replicas or config.min_insync_racks > 1
-        if refusal is None and acks == -1 and may_lack:
+        may_lack_replicas = self.replicas < config.min_insync_replicas or config.min_insync_racks > 1
+        if refusal is None and acks == -1 and may_lack_replicas:
             is_enough = self.leading is None or self.leading.has_enough
             return None if is_enough else ErrorCode.NOT_ENOUGH_REPLICAS
         return refusal
@@ -291,9 +309,13 @@ class Partition:
         return ErrorCode.KAFKA_STORAGE_ERROR if is_damage and self.replicas != 1 else found
 
     def lookup(self, offset: int, verified_for: int) -> Script[BatchLocation | ErrorCode]:
-        """Locate a batch on disk. verified_for: the follower that has asked for verified batches, or -1."""
-        copy = None if self.leading is None else self.leading.copies.get(verified_for)
-        return self.log.lookup(offset) if copy is None else copy.verified_lookup(self.log, offset)
+        """Locate the batch with an offset on disk.
+
+        `verified_for` is the id of a follower that has asked for the batches to be checked for corruption first, or
+        -1.
+        """
+        follower = None if self.leading is None else self.leading.copies.get(verified_for)
+        return self.log.lookup(offset) if follower is None else follower.verified_lookup(self.log, offset)
 
     def visible_offsets(self, *, to_follower: bool) -> tuple[int, ...]:
         """Return the offsets that bound a fetch. While they stay the same, a healthy leader has nothing new for it."""
@@ -343,6 +365,7 @@ class Partition:
         if self.watchers:
             self.wake_watchers()
         log, (view, header) = self.log, batches[0]
+        # Take the short way for one batch whose attributes name at most a compression codec.
         if len(batches) == 1 and 0 <= header.attributes <= ZSTD and header.max_timestamp >= 0:
             offset = log.append_plain(
                 view, header.last_offset_delta, header.max_timestamp, self.leader_epoch, now
@@ -372,7 +395,7 @@ class Partition:
         return released
 
     def proven(self) -> list[CommitWaiter]:
-        """Return the waiters at whose arrival this node is now known to have been the leader."""
+        """Remove and return the `doubts` at whose arrival this node is now known to have been the leader."""
         return self.doubts.abandon() if self.leading is None else self.doubts.reach(self.leading.proven_ns)
 
     def give_up(self) -> list[CommitWaiter]:

@@ -4,17 +4,19 @@ from rafka.core.log.segment import Segment
 
 BYTES_MAX = 16 << 20
 LINK_BYTES = 16
+"""The memory for one link: an entry of a segment's checksum file (`formats/chain.py`)."""
 OVERHEAD_BYTES = 1 << 10
 
 
 class IndexCache:
-    """The segments whose saved entries are loaded, least recently used first."""
+    """Tracks the segments whose indexes have been loaded from disk, and unloads the least recently used."""
 
     __slots__ = ("_bytes_max", "_segments", "size_bytes")
 
     def __init__(self, bytes_max: int = BYTES_MAX) -> None:
         self._bytes_max = bytes_max
         self._segments: dict[Segment, int] = {}
+        """The memory in bytes that each segment's indexes take, least recently used first."""
         self.size_bytes = 0
 
     def use(self, segment: Segment) -> None:

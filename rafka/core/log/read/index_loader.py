@@ -1,8 +1,8 @@
 """Loads a segment's indexes and links on demand, and rebuilds them if they are corrupt.
 
-A link is an entry of the segment's chain file (`formats/chain.py`). The last link holds the size and the CRC of
-both indexes, and an index is used only if it matches. Otherwise all three files are rebuilt from the batches, with
-a warning.
+The chain is a running checksum over a segment's batch headers. A link stores its value at one position, in the
+segment's chain file (`formats/chain.py`). The last link also holds the size and the CRC of both indexes, and an
+index is used only if it matches. Otherwise all three files are rebuilt from the batches, with a warning.
 
 Saved entries stay in memory only for recently searched segments, and the time index is loaded only for a search by
 time. The result of a read is discarded if a save or another search has finished in the meantime.

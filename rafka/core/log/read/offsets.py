@@ -1,8 +1,11 @@
-"""Reads by offset: the location of a batch, and the file slices that a fetch gets.
+"""Reads by offset: finds the location of a batch, and the slices (byte ranges of segment files) that a fetch gets.
 
-The newest batches are found in memory, and so are those that this process appended and that are large enough to
-have an index entry each. Others are found through the segment's sparse index and then header by header.
-A slice holds only while the log keeps its generation and starts at or before the offset.
+The newest batches are found in memory, in the log's `tail`. So are those that this process appended and that are
+large enough to have an index entry each. Others are found through the segment's sparse index and then header by
+header.
+
+A slice is valid only while the log starts at or before its offset, and keeps its generation. The generation changes
+when segments are truncated or replaced.
 """
 
 from bisect import bisect_left
@@ -16,9 +19,12 @@ from rafka.core.script import Script
 from rafka.core.types import FileSlice
 
 READS_FILLERS_FROM = 12
-"""The first version of Fetch whose known clients all get past markers and empty batches."""
+"""The first version of Fetch whose known clients can all skip transaction markers and empty batches."""
 HANDOVER_OFFSETS = 1_000
-"""How far into a leader epoch a failover's reset of the producers is expected. Only markers come before it."""
+"""How far into a leader epoch the marker can be with which a mirror's failover resets the producers.
+
+Only transaction markers come before it.
+"""
 
 
 def find(log: LogState, offset: int) -> BatchLocation | None:
@@ -33,6 +39,7 @@ def find(log: LogState, offset: int) -> BatchLocation | None:
     position = tail.positions[index]
     segment = log.segment_of(base)
     end = segment.size_bytes
+    # The batch ends where the next one begins, unless that is in the next segment and has a lower position.
     if index + 1 < len(tail.offsets) and tail.positions[index + 1] > position:
         end = tail.positions[index + 1]
     return BatchLocation(segment.file, position, end - position, base, log.generation)
@@ -53,12 +60,12 @@ def lookup_once(log: LogState, offset: int) -> Script[BatchLocation | ErrorCode]
     segment = log.segment_of(offset)
     if not segment.knows(offset):
         yield from index_loader.load(log, segment)
-    found = yield from search.find_header(
+    position_and_header = yield from search.find_header(
         log, segment, segment.near(offset), lambda batch: batch.last_offset >= offset
     )
-    if found is None:
+    if position_and_header is None:
         return ErrorCode.CORRUPT_MESSAGE
-    position, header = found
+    position, header = position_and_header
     limit = yield from search.checked_end(log, segment, position)
     return BatchLocation(segment.file, position, header.size_bytes, header.base_offset, log.generation, limit)
 
@@ -87,18 +94,21 @@ def slices(
 
 
 def needs_load(log: LogState, offset: int) -> bool:
-    """Return whether slices from `offset` on cannot be sent from a file, so that `load` must give their bytes.
+    """Return whether the batches from `offset` on must be read into memory, instead of being sent straight from a
+    file.
 
-    A slice that the disk fails to read ends the connection, with the responses for all its other partitions.
+    That is so if they must be decrypted or filtered, or are not in a local file. It is also so in a damaged log: a
+    slice that the disk fails to read ends the connection, with the responses for all its other partitions.
     """
-    is_changed = bool(log.config.encryption_key_ids) or hides_erased(log, offset)
-    return offset < log.log_start_offset or log.is_damaged or is_changed
+    needs_conversion = bool(log.config.encryption_key_ids) or hides_erased(log, offset)
+    return offset < log.log_start_offset or log.is_damaged or needs_conversion
 
 
 def may_have_fillers(log: LogState, offset: int, fetch_version: int) -> bool:
-    """Return whether the local batches from `offset` on may include fillers that a consumer must not get.
+    """Return whether the local batches from `offset` on may include fillers, which a consumer must not get.
 
-    `erasure/consumer_view.py` defines fillers. Their offsets are not stored, so this is an estimate on the safe side.
+    A filler is a batch that an erasure has emptied, or the marker with which a mirror's failover resets the
+    producers (`erasure/consumer_view.py`). Their offsets are not stored, so this is an estimate on the safe side.
     """
     if log.config.erasures is not None and offset < covered_offset(log):
         return True
@@ -123,12 +133,16 @@ def has_erased_records(log: LogState) -> bool:
     """Return whether the local files may have records that are erased."""
     erasures = log.config.erasures
     if erasures is None or erasures.epoch_of(log.identity[1]) < 0:
+        # `identity` is the topic id and the partition index. A negative epoch means that no erasure concerns it.
         return False
     return log.erasure.is_behind(erasures, covered_offset(log))
 
 
 def covered_offset(log: LogState) -> int:
-    """Return the end of the batches that erasures cover."""
+    """Return the offset below which the topic's erasures apply.
+
+    An erasure removes a key's records from the leader epochs before the one that it names for this partition.
+    """
     epoch = -1 if log.config.erasures is None else log.config.erasures.epoch_of(log.identity[1])
     return log.epochs.start_of(epoch, log.log_end_offset)
 
@@ -136,8 +150,10 @@ def covered_offset(log: LogState) -> int:
 def reaches(log: LogState, piece: FileSlice, end_offset: int) -> bool:
     """Return whether a result of `slices` reaches `end_offset`. If it does not, more data is available."""
     end_offset = min(end_offset, log.written_offset)
-    at = log.written_position if end_offset == log.written_offset else log.tail.position_of(end_offset)
-    return piece.file == log.segment_before(end_offset).file and piece.position + piece.length == at
+    end_position = (
+        log.written_position if end_offset == log.written_offset else log.tail.position_of(end_offset)
+    )
+    return piece.file == log.segment_before(end_offset).file and piece.position + piece.length == end_position
 
 
 def aborted_in(log: LogState, offset: int, piece: FileSlice, end_offset: int) -> list[AbortedRange]:

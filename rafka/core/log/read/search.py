@@ -1,7 +1,9 @@
-"""The steps that searches on disk share: chain checks, the scan of batch headers, and retries.
+"""The steps that searches on disk share: checks for corruption, the scan of batch headers, and retries.
 
-Batches that this process has neither written nor checked are compared with the chain before a reader gets them: CRC,
-position and order, once for each range between two links. A mismatch is CORRUPT_MESSAGE and marks the log as damaged.
+The chain is a running checksum over a segment's batch headers, and a link is its stored value at one position
+(`formats/chain.py`). Batches that this process has neither written nor checked are compared with the chain before a
+reader gets them, which verifies their CRC, position and order. That is done once for each range between two links.
+A mismatch is CORRUPT_MESSAGE, and marks the log as damaged.
 """
 
 from bisect import bisect_right
@@ -25,7 +27,7 @@ def with_retries(log: LogState, attempt: Callable[[], Script[T]]) -> Script[T | 
     """Run a search, again if its segment changes meanwhile, and turn its exceptions into error codes."""
     for _ in range(ATTEMPTS):
         try:
-            found = yield from attempt()
+            result = yield from attempt()
         except Moved:
             continue
         except StorageError:
@@ -44,7 +46,7 @@ def with_retries(log: LogState, attempt: Callable[[], Script[T]]) -> Script[T | 
                 ErrorCode.KAFKA_STORAGE_ERROR if isinstance(error, MissingKey) else ErrorCode.CORRUPT_MESSAGE
             )
         log.failed_searches = 0
-        return found
+        return result
     return ErrorCode.KAFKA_STORAGE_ERROR
 
 
@@ -55,26 +57,26 @@ def find_header(
 
     No CRC covers the base offset, so it is checked to lie within the segment and after the previous batch.
     """
-    limit, floor = 0, segment.base_offset
+    limit, min_offset = 0, segment.base_offset
     while position < (end := segment_reader.written_end(log, segment)):
         if position >= limit:
             limit = yield from checked_end(log, segment, position)
         data = yield from segment_reader.read(
             log, segment, position, min(LOOKUP_BYTES, end - position, limit - position)
         )
-        at, ceiling = 0, log.end_of(segment)
-        while at + HEADER_BYTES <= len(data):
-            header = Header(data, at)
+        header_start, end_offset = 0, log.end_of(segment)
+        while header_start + HEADER_BYTES <= len(data):
+            header = Header(data, header_start)
             is_sound = header.magic == MAGIC and header.length >= HEADER_BYTES - LENGTH_OVERHEAD
-            if not is_sound or not floor <= header.base_offset < ceiling:
-                raise CorruptRecord(position + at, "no batch header")
+            if not is_sound or not min_offset <= header.base_offset < end_offset:
+                raise CorruptRecord(position + header_start, "no batch header")
             if wanted(header):
-                return position + at, header
-            floor = header.last_offset + 1
-            at += header.size_bytes
-        if at == 0:
+                return position + header_start, header
+            min_offset = header.last_offset + 1
+            header_start += header.size_bytes
+        if header_start == 0:
             raise CorruptRecord(position, "the file ends inside a batch header")
-        position += at
+        position += header_start
     return None
 
 
@@ -88,9 +90,11 @@ def checked_end(log: LogState, segment: Segment, position: int) -> Script[int]:
     yield from index_loader.load(log, segment)
     index = bisect_right(segment.link_positions, position)
     end = segment.link_positions[index]
+    # `checked` is a bit set: bit i says that the range which ends at link i has been checked.
     if not segment.checked >> index & 1:
         yield from check_range(log, segment, index, end, segment.link_chains[index])
         segment.checked |= 1 << index
+    # Extend the result over the following ranges that are checked already.
     while segment.is_restored and segment.checked >> (index + 1) & 1:
         index += 1
         end = segment.link_positions[index]

@@ -83,6 +83,7 @@ def each_batch(
         used = 0
         while used + HEADER_BYTES <= len(data):
             size = size_at(data, used)[1]
+            # The batch continues beyond this read, so the next read begins with it.
             if len(data) < used + size <= end - position:
                 break
             take(check(data, used), data[used : used + size])
@@ -91,6 +92,7 @@ def each_batch(
             raise CorruptRecord(position, "the file is shorter than it was")
         if used == 0 and len(data) == end - position:
             raise CorruptRecord(position, "no whole batch is left")
+        # If not even one batch has fitted, read exactly that batch next.
         length = CHECK_BYTES if used else size_at(data, 0)[1]
         position += used
 

@@ -33,8 +33,8 @@ class Tail:
     def position_of(self, base_offset: int) -> int | None:
         """Return the position of the batch that begins exactly at `base_offset`."""
         index = bisect_left(self.offsets, base_offset)
-        found = index < len(self.offsets) and self.offsets[index] == base_offset
-        return self.positions[index] if found else None
+        is_found = index < len(self.offsets) and self.offsets[index] == base_offset
+        return self.positions[index] if is_found else None
 
     def advance(self, offset: int) -> None:
         """Forget every batch that begins before `offset`."""

@@ -1,9 +1,12 @@
 """Lookups by time that read records instead of trusting the max_timestamp in batch headers.
 
-A segment's time index is built from batch headers, and older versions stored them as they were sent: unset by Sarama
-before 1.45.1, too small by kafka-go. The first lookup in a segment without the flag TIMES_VALIDATED therefore probes
-it: a small segment completely, a large one in PROBES places. If a header is wrong, the whole segment is read once into
-`Segment.spans`, which replaces its time index until the broker stops. The stored batches do not change.
+A segment's time index is built from batch headers, and older versions stored them as they were sent: unset by
+Sarama before 1.45.1, too small by kafka-go. The first lookup in a segment without the flag TIMES_VALIDATED
+therefore probes it: a small segment completely, a large one in PROBES places. If a header is wrong, the whole
+segment is read once into `Segment.spans`, which replaces its time index until the broker stops. The stored batches
+do not change.
+
+A span is a tuple of a start position, an end position, and the largest timestamp of the records between them.
 """
 
 from collections.abc import Callable
@@ -28,22 +31,25 @@ TimestampAndOffset = tuple[int, int, int]
 
 @mutable
 class TimeScan:
-    """One lookup in one segment.
-
-    read: returns the written batches from a position on, about SPAN_BYTES of them; pause: see `CpuBudget`;
-    start_offset: records below it are deleted.
-    """
+    """One lookup by time in one segment."""
 
     segment: Segment
     read: Callable[[int], Script[list[Batch]]]
+    """Returns about SPAN_BYTES of written batches, from a position on."""
     pause: Callable[[], Script[object]]
+    """Lets the event loop serve others during a long scan; see `CpuBudget`."""
     codecs: Codecs
     start_offset: int
+    """The log start offset. Records below it are deleted, and must not be found."""
     keyring: Keyring
     _budget: CpuBudget = field(factory=CpuBudget)
 
     def finds_wrong_header(self) -> Script[bool]:
-        """Probe the segment, whose links must be in memory."""
+        """Return whether a sample of the batches has a header with a wrong max_timestamp.
+
+        The samples of a large segment begin at its links (stored checksums at batch boundaries), which must be in
+        memory.
+        """
         size, links = self.segment.size_bytes, self.segment.link_positions
         ranges = [(0, size)]
         if size > SMALL_BYTES:
@@ -78,9 +84,9 @@ class TimeScan:
             position = start
             while position < end and (batches := (yield from self.read(position))):
                 for batch in batches:
-                    found = yield from self.first_in(batch, timestamp)
-                    if found is not None:
-                        return found
+                    match = yield from self.first_in(batch, timestamp)
+                    if match is not None:
+                        return match
                     position += len(batch[0])
         return None
 
@@ -126,18 +132,19 @@ def search_batch(
     largest = NO_TIMESTAMP
     if header.last_offset < start_offset:
         return None, largest
-    is_stamped, base = header.is_log_append_time, header.base_offset
+    is_log_append_time, base_offset = header.is_log_append_time, header.base_offset
     try:
         for _, records, cost in RecordStream(view, header, codecs):
             for record in records:
-                time = header.max_timestamp if is_stamped else header.base_timestamp + record[3]
-                if largest <= time <= INT64_MAX and base + record[4] >= start_offset:
+                # Element 3 of a record is its timestamp delta, and element 4 its offset delta.
+                time = header.max_timestamp if is_log_append_time else header.base_timestamp + record[3]
+                if largest <= time <= INT64_MAX and base_offset + record[4] >= start_offset:
                     largest = time
                     if time >= timestamp:
-                        return (time, base + record[4], header.leader_epoch), time
+                        return (time, base_offset + record[4], header.leader_epoch), time
             yield cost
     except CorruptRecord:  # the CRC is right, so the producer sent it that way: only the header is of use
         largest = header.max_timestamp
-        if largest >= timestamp and base >= start_offset:
-            return (largest, base, header.leader_epoch), largest
+        if largest >= timestamp and base_offset >= start_offset:
+            return (largest, base_offset, header.leader_epoch), largest
     return None, largest

@@ -25,7 +25,7 @@ if TYPE_CHECKING:  # a single node never sends AlterPartition, so its messages a
     from rafka.core.api.alter_partition_response import PartitionData as PartitionResult
 
 PARTITIONS_MAX = 2_000
-"""Per request."""
+"""The most partitions in one request."""
 
 SentProposal = tuple[Partition, Isr, IsrProposal]
 
@@ -39,12 +39,14 @@ class _NoController:
 
 @mutable(repr=False)
 class AlterPartitionManager:
-    """The queue of ISR proposals. broker_epoch: this broker's; -1: not registered, so no request is sent."""
+    """The queue of the ISR changes that this broker's leaders propose."""
 
     out: Outbox
     brokers: LiveBrokers
     broker_epoch: int = -1
+    """This broker's epoch; -1 while it is not registered, and no request is sent."""
     _line: dict[Partition, None] = field(factory=dict)
+    """The partitions that may have a proposal to send, as an ordered set."""
     _asked: dict[tuple[Uuid, int], SentProposal] | None = None
     """The proposals in flight; None: there are none."""
     reporter: ControllerReporter = field(init=False)
@@ -84,7 +86,7 @@ class AlterPartitionManager:
         """Move the queued proposals into a request; None: all of them were settled meanwhile."""
         from rafka.core.api.alter_partition_request import AlterPartitionRequest, TopicData
 
-        asked: dict[tuple[Uuid, int], SentProposal] = {}
+        proposals: dict[tuple[Uuid, int], SentProposal] = {}
         topics: dict[Uuid, TopicData] = {}
         for partition in list(self._line)[:PARTITIONS_MAX]:
             del self._line[partition]
@@ -93,12 +95,12 @@ class AlterPartitionManager:
                 continue
             leading.isr.unsent = False
             proposal = leading.isr.pending
-            asked[partition.topic_id, partition.index] = partition, leading.isr, proposal
+            proposals[partition.topic_id, partition.index] = partition, leading.isr, proposal
             topic = topics.setdefault(partition.topic_id, TopicData(topic_id=partition.topic_id))
             topic.partitions.append(_row(partition.index, proposal))
-        if not asked:
+        if not proposals:
             return None
-        self._asked = asked
+        self._asked = proposals
         return AlterPartitionRequest(
             broker_id=self.brokers.node_id, broker_epoch=self.broker_epoch, topics=list(topics.values())
         )
@@ -116,21 +118,21 @@ class AlterPartitionManager:
             self.reporter.back_off(now)
             self._requeue_unanswered()
             return
-        asked = self._asked or {}
+        proposals = self._asked or {}
         altered: list[dict[str, object]] = []
         for topic in response.topics:
-            for row in topic.partitions:
-                one = asked.pop((topic.topic_id, row.partition_index), None)
-                if one is not None and self._settle(one, row, now):
-                    log = one[0].log.directory
-                    altered.append({"log": log, "isr": list(row.isr), "epoch": row.partition_epoch})
+            for result in topic.partitions:
+                sent = proposals.pop((topic.topic_id, result.partition_index), None)
+                if sent is not None and self._settle(sent, result, now):
+                    log = sent[0].log.directory
+                    altered.append({"log": log, "isr": list(result.isr), "epoch": result.partition_epoch})
         self.out.note_each("info", "in-sync replicas altered", altered)
         self._requeue_unanswered()  # the proposals that the response omitted
 
     def _requeue_unanswered(self) -> None:
         """Queue the proposals that got no result again."""
-        asked, self._asked = self._asked or {}, None
-        for partition, isr, proposal in asked.values():
+        proposals, self._asked = self._asked or {}, None
+        for partition, isr, proposal in proposals.values():
             isr.unanswered(proposal)
             self._requeue(partition)
 

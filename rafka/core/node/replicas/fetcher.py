@@ -57,11 +57,15 @@ from rafka.core.types import MonoNs, Now, TopicIdPartition, Uuid
 SYNC_WAIT_NS = 500 * MS
 SOON_MS = 10
 BATCHES_A_TURN = 200
-"""A turn's share of a response. A partition's write counts as PARTITION_BATCHES, and BATCH_BYTES of records as one."""
+"""The work that one turn of the event loop may spend on a response, which is called its share.
+
+Each batch costs one unit, and one more for every BATCH_BYTES of its size. Each partition costs PARTITION_BATCHES.
+"""
 PARTITION_BATCHES = 2
 BATCH_BYTES = 16 << 10
 INT32_MAX = (1 << 31) - 1
 LATEST, EARLIEST_LOCAL = -1, -4
+"""The special timestamps of ListOffsets for the log end, and for the first offset on the leader's disk."""
 
 SessionPosition = tuple[int, int, int, int]
 """A partition's position in the session: fetch offset, last fetched epoch, leader epoch and log start offset."""
@@ -105,20 +109,17 @@ class FetchedRecords:
 
 @value
 class _Remainder:
-    """The records of one partition that exceeded a turn's share. offset: the log's end after those before them."""
+    """The records of one partition that did not fit into a turn's share, and are appended in the next turn."""
 
     partition: Partition
     following: FollowerState
     given: FetchedRecords
     offset: int
+    """The log end offset after the records before them."""
 
 
 class Truncation:
-    """A running truncation of a follower's log. is_restart: the whole log is discarded.
-
-    given: the records to append afterwards. They cannot be fetched again if the leader's log starts inside their
-    first batch.
-    """
+    """A running truncation of a follower's log."""
 
     __slots__ = ("given", "is_restart", "partition")
 
@@ -127,7 +128,11 @@ class Truncation:
     ) -> None:
         self.partition = partition
         self.is_restart = is_restart
+        """Whether the whole log is discarded, to start again at another offset."""
         self.given = given
+        """The records to append afterwards. They cannot be fetched again if the leader's log starts inside their
+        first batch.
+        """
 
 
 class _FetchEntry:
@@ -147,6 +152,7 @@ class _FetchEntry:
             following.leader_epoch,
             partition.log.log_start_offset,
         )
+        """The position that the request reports to the leader."""
 
     @property
     def is_current(self) -> bool:
@@ -168,7 +174,7 @@ class _FetchEntry:
 
 
 class _OffsetLookup:
-    """A lookup of the leader's end and start offsets. is_restart: the leader has none of the local records."""
+    """A query for the leader's end offset and then its start offset, by two ListOffsets requests."""
 
     __slots__ = ("asked", "end", "fetcher", "is_restart", "start", "wanted")
 
@@ -176,8 +182,10 @@ class _OffsetLookup:
         self.fetcher = fetcher
         self.wanted = wanted
         self.is_restart = is_restart
+        """Whether the leader has none of the local records, so that the log must restart at the leader's start."""
         self.start = self.end = -1
         self.asked = LATEST
+        """The special timestamp of the request in flight."""
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Pass a ListOffsets result to the fetcher."""
@@ -186,7 +194,7 @@ class _OffsetLookup:
 
 @mutable(repr=False)
 class ReplicaFetcher:
-    """Fetches from the leader at `address`. broker_epoch: this broker's."""
+    """Fetches records from the leader at `address`, and appends them to the local logs."""
 
     out: Outbox
     partitions: Partitions
@@ -198,24 +206,32 @@ class ReplicaFetcher:
     channel: Channel
     on_truncated: Callable[[Truncation, object, Now], None]
     broker_epoch: int = -1
+    """This broker's epoch; -1 while it is not registered."""
     followed: dict[Partition, _FetchEntry | None] = field(factory=dict)
     """The last request entry of each partition; None: it has to be rebuilt."""
     is_asked: bool = False
+    """Whether a Fetch is in flight."""
     _busy: dict[Partition, None] = field(factory=dict)
     """Partitions with appended records that are not durable yet."""
     _patient_until: MonoNs = MonoNs(0)
+    """Until when the next Fetch waits for the partitions in `_busy`."""
     _delayed: dict[Partition, MonoNs] = field(factory=dict)
+    """The partitions that are left out of requests, each with the time at which it returns."""
     _early: dict[Partition, int] = field(factory=dict)
     """The last backoff, in ms, of partitions whose leader had not yet seen its election."""
     _rest_until: MonoNs = MonoNs(0)
+    """The end of the backoff after a failed request."""
     _session_id: int = 0
     _session_epoch: int = 0
     _told: dict[TopicIdPartition, SessionPosition] = field(factory=dict)
+    """The positions that the leader's fetch session holds."""
     _wanted: dict[TopicIdPartition, _FetchEntry] = field(factory=dict)
+    """The entries of the Fetch in flight."""
     _unread: deque[tuple[_FetchEntry, PartitionData]] = field(factory=deque)
     """The partitions of the last response that have not had their turn."""
     _remainder: _Remainder | None = None
     _share: int = BATCHES_A_TURN
+    """The units of work that are left in this turn; see BATCHES_A_TURN."""
 
     # ---- partitions ----------------------------------------------------------------------------------
 
@@ -247,10 +263,10 @@ class ReplicaFetcher:
             return
         if self._busy and now.mono < self._patient_until:
             return
-        wanted = self._ready(now)
-        if not wanted:
+        entries = self._ready(now)
+        if not entries:
             return
-        request = self._request(wanted)
+        request = self._request(entries)
         self.is_asked = True
         self.channel.send(self.out, self, self.address, request, self.settings.timeout_ms)
 
@@ -269,21 +285,24 @@ class ReplicaFetcher:
     def _ready(self, now: Now) -> list[_FetchEntry]:
         """Return the partitions to fetch now. There may be thousands, of which few have changed."""
         ready: list[_FetchEntry] = []
-        for partition, last in self.followed.items():
-            if last is not None and last.is_same:
-                ready.append(last)
+        for partition, previous_entry in self.followed.items():
+            if previous_entry is not None and previous_entry.is_same:
+                ready.append(previous_entry)
                 continue
-            following = self._fetchable(partition, last, now)
+            following = self._fetchable(partition, previous_entry, now)
             if following is not None:
-                wanted = self.followed[partition] = _FetchEntry(partition, following)
-                ready.append(wanted)
-                if following.leaders_watermark < 0 and wanted.key in self._told:
+                entry = self.followed[partition] = _FetchEntry(partition, following)
+                ready.append(entry)
+                if following.leaders_watermark < 0 and entry.key in self._told:
                     # The old session would omit a high watermark that it sent to an earlier follower state.
                     self._session_epoch, self._told = 0, {}
         return ready
 
     def _fetchable(self, partition: Partition, last: _FetchEntry | None, now: Now) -> FollowerState | None:
-        """Return a partition's follower state if it can be fetched now. last: its entry in the previous Fetch."""
+        """Return a partition's follower state if it can be fetched now.
+
+        `previous_entry` is the partition's entry in the previous Fetch, if that is still valid.
+        """
         until = self._delayed.get(partition)
         if until is not None:
             if now.mono < until:
@@ -296,6 +315,7 @@ class ReplicaFetcher:
         if quota is not None and last is not None and self._told.get(last.key) == last.told:
             following.fetched_nothing(last.offset, now)
         until = self.throttle.spent_until(quota, partition.index, now)
+        # Throttle only a replica that has been out of sync for a while: commits may wait for any other.
         if until is not None and now.mono - following.near_ns > self.brokers.lag_max_ns:
             self._delayed[partition] = until
             return None
@@ -303,20 +323,20 @@ class ReplicaFetcher:
 
     def _request(self, ready: list[_FetchEntry]) -> FetchRequest:
         """Build a full Fetch, or an incremental one with the differences from the session."""
-        told: dict[TopicIdPartition, SessionPosition] = {}
+        positions: dict[TopicIdPartition, SessionPosition] = {}
         topics: dict[Uuid, FetchTopic] = {}
         self._wanted = {}
-        for wanted in ready:
-            key = wanted.key
-            told[key] = wanted.told
-            self._wanted[key] = wanted
-            if self._told.get(key) == wanted.told:
+        for entry in ready:
+            key = entry.key
+            positions[key] = entry.told
+            self._wanted[key] = entry
+            if self._told.get(key) == entry.told:
                 continue
             topic_id, index = key
             topic = topics.get(topic_id)
             if topic is None:
                 topic = topics[topic_id] = FetchTopic(topic_id=topic_id)
-            offset, epoch, leader_epoch, start = wanted.told
+            offset, epoch, leader_epoch, start = entry.told
             topic.partitions.append(
                 FetchPartition(
                     partition=index,
@@ -325,15 +345,15 @@ class ReplicaFetcher:
                     last_fetched_epoch=epoch,
                     log_start_offset=start,
                     partition_max_bytes=self.settings.partition_max_bytes,
-                    verify=wanted.following.asks_to_verify,
+                    verify=entry.following.asks_to_verify,
                 )
             )
         forgotten: dict[Uuid, ForgottenTopic] = {}
         for topic_id, index in self._told:
-            if (topic_id, index) not in told:
-                gone = forgotten.setdefault(topic_id, ForgottenTopic(topic_id=topic_id))
-                gone.partitions.append(index)
-        self._told = told
+            if (topic_id, index) not in positions:
+                forgotten_topic = forgotten.setdefault(topic_id, ForgottenTopic(topic_id=topic_id))
+                forgotten_topic.partitions.append(index)
+        self._told = positions
         return FetchRequest(
             replica_state=ReplicaState(replica_id=self.brokers.node_id, replica_epoch=self.broker_epoch),
             max_wait_ms=self.settings.wait_max_ms,
@@ -350,7 +370,7 @@ class ReplicaFetcher:
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Handle the leader's response, or the failure of the request."""
         self.is_asked = False
-        wanted, self._wanted = self._wanted, {}
+        entries, self._wanted = self._wanted, {}
         if not isinstance(event, Answered):
             self._reset_session()
             self._back_off(now)
@@ -370,9 +390,9 @@ class ReplicaFetcher:
             self._reset_session()
         for topic in response.responses:
             for data in topic.partitions:
-                one = wanted.get((topic.topic_id, data.partition_index))
-                if one is not None:
-                    self._unread.append((one, data))
+                entry = entries.get((topic.topic_id, data.partition_index))
+                if entry is not None:
+                    self._unread.append((entry, data))
         self._read_on(now)
 
     @property
@@ -382,22 +402,27 @@ class ReplicaFetcher:
     def _read_on(self, now: Now) -> None:
         """Handle a turn's share of the response."""
         self._share = BATCHES_A_TURN
-        rest, self._remainder = self._remainder, None
+        remainder, self._remainder = self._remainder, None
         if (
-            rest is not None
-            and rest.partition.following is rest.following
-            and rest.partition in self.followed
+            remainder is not None
+            and remainder.partition.following is remainder.following
+            and remainder.partition in self.followed
         ):
-            self.append(rest.partition, rest.following, rest.given, rest.offset, now, is_rest=True)
+            self.append(
+                remainder.partition, remainder.following, remainder.given, remainder.offset, now, is_rest=True
+            )
         while self._unread and self._share > 0:
-            wanted, data = self._unread.popleft()
+            entry, data = self._unread.popleft()
             self._share -= PARTITION_BATCHES
-            if wanted.is_current and wanted.partition in self.followed:
-                self._take(wanted, data, now)
+            if entry.is_current and entry.partition in self.followed:
+                self._take(entry, data, now)
         self._patient_until = MonoNs(now.mono + SYNC_WAIT_NS)
 
     def _take(self, wanted: _FetchEntry, data: PartitionData, now: Now) -> None:
+        """Handle one partition of a response: an error, a diverging epoch, or records."""
         partition, following = wanted.partition, wanted.following
+        # With the leader's offsets, this error means that the follower has missed tombstones or markers, and must
+        # copy the log again (`requests/outdated_logs.py`).
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and data.high_watermark >= 0:
             following.is_outdated = True
             self.followed[partition] = None
@@ -422,8 +447,8 @@ class ReplicaFetcher:
             return
         records = data.records if isinstance(data.records, bytes | bytearray | memoryview) else b""
         self.throttle.record(len(records), partition.log.config.follower_quota, partition.index, now)
-        given = FetchedRecords(memoryview(records), data.high_watermark, data.log_start_offset)
-        self.append(partition, following, given, wanted.offset, now)
+        fetched = FetchedRecords(memoryview(records), data.high_watermark, data.log_start_offset)
+        self.append(partition, following, fetched, wanted.offset, now)
 
     def append(
         self,
@@ -435,19 +460,22 @@ class ReplicaFetcher:
         *,
         is_rest: bool = False,
     ) -> None:
-        """Append records fetched at `offset`, or start the action that the follower needs first."""
+        """Append records fetched at `offset`, or start the action that the follower needs first.
+
+        `is_rest` says that the records are what an earlier turn has left of a response.
+        """
         log, records = partition.log, self._share_of(given.records)
-        end, is_cut = log.log_end_offset, len(records) < len(given.records)
-        expected_bytes = log.size_bytes + len(records) if is_cut else -1
+        end_before, is_partial = log.log_end_offset, len(records) < len(given.records)
+        expected_bytes = log.size_bytes + len(records) if is_partial else -1
         if is_rest:
             outcome = following.received_rest(records, offset, now)
         else:
             outcome = following.received(records, offset, given.high_watermark, given.log_start_offset, now)
         # Only if every batch was appended: after a corrupt one, the rest would pass for a gap left by compaction.
-        if is_cut and log.size_bytes == expected_bytes:
+        if is_partial and log.size_bytes == expected_bytes:
             rest = FetchedRecords(given.records[len(records) :], given.high_watermark, given.log_start_offset)
             self._remainder = _Remainder(partition, following, rest, log.log_end_offset)
-        if log.log_end_offset > end:
+        if log.log_end_offset > end_before:
             self._busy[partition] = None
             self.partitions.copied(partition)
             # Move the partition to the end, so that the others come first when a request lists them again.
@@ -458,16 +486,18 @@ class ReplicaFetcher:
         self._act(partition, outcome, now, given)
 
     def _share_of(self, records: memoryview) -> memoryview:
-        """Spend the turn's share on the first batches, and at least one. What is left begins with a whole batch."""
-        at = 0
-        while len(records) - at >= HEADER_BYTES:
-            size_bytes = size_at(records, at)[1]
-            if not HEADER_BYTES <= size_bytes <= len(records) - at:
+        """Return the first batches of `records` that fit into this turn's share, but at least one, and charge for
+        them.
+        """
+        position = 0
+        while len(records) - position >= HEADER_BYTES:
+            size_bytes = size_at(records, position)[1]
+            if not HEADER_BYTES <= size_bytes <= len(records) - position:
                 break
-            if at and self._share <= 0:
-                return records[:at]
+            if position and self._share <= 0:
+                return records[:position]
             self._share -= 1 + size_bytes // BATCH_BYTES
-            at += size_bytes
+            position += size_bytes
         return records
 
     def _act(
@@ -479,10 +509,10 @@ class ReplicaFetcher:
         if isinstance(outcome, TruncateTo | RestartAt) and not partition.log.leave_journal():
             self.delay(partition, now, SOON_MS)  # the leader says the same again
         elif isinstance(outcome, TruncateTo):
-            copies = announce_cut(self.out, partition, outcome.offset)
+            copy_prefix = announce_cut(self.out, partition, outcome.offset)
             is_committed = outcome.offset < partition.once_committed
             run(
-                partition.log.truncate_to(outcome.offset, copies, needs_copy=is_committed),
+                partition.log.truncate_to(outcome.offset, copy_prefix, needs_copy=is_committed),
                 self.out,
                 bind(self.on_truncated, Truncation(partition, is_restart=False)),
             )
@@ -490,17 +520,17 @@ class ReplicaFetcher:
             following = partition.following
             assert following is not None
             if outcome.offset is None:
-                wanted = _FetchEntry(partition, following)
-                self._list_offsets(_OffsetLookup(self, wanted, is_restart=True), now)
+                entry = _FetchEntry(partition, following)
+                self._list_offsets(_OffsetLookup(self, entry, is_restart=True), now)
                 return
             level = "info" if partition.log.may_outlive_files else "warning"
             self.out.note(level, "log begins anew", log=partition.log.directory, offset=outcome.offset)
             truncation = Truncation(partition, is_restart=True, given=given)
             start = partition.log.log_start_offset
             is_cut = outcome.offset <= start < partition.log.log_end_offset
-            copies = announce_cut(self.out, partition, start) if is_cut else None
+            copy_prefix = announce_cut(self.out, partition, start) if is_cut else None
             run(
-                partition.log.restart_at(outcome.offset, copies, outcome.producers),
+                partition.log.restart_at(outcome.offset, copy_prefix, outcome.producers),
                 self.out,
                 bind(self.on_truncated, truncation),
             )
@@ -522,19 +552,19 @@ class ReplicaFetcher:
     def _list_offsets(self, ends: _OffsetLookup, now: Now) -> None:
         partition = ends.wanted.partition
         self.delay(partition, now)  # until both offsets are known
-        one = ListOffsetsPartition(
+        requested = ListOffsetsPartition(
             partition_index=partition.index,
             current_leader_epoch=partition.leader_epoch,
             timestamp=ends.asked,
         )
-        topic = ListOffsetsTopic(name=partition.topic, partitions=[one])
+        topic = ListOffsetsTopic(name=partition.topic, partitions=[requested])
         request = ListOffsetsRequest(replica_id=self.brokers.node_id, topics=[topic])
         self.channel.send(self.out, ends, self.address, request, self.settings.timeout_ms)
 
     def offset_listed(self, ends: _OffsetLookup, event: PeerEvent, now: Now) -> None:
         """Handle a ListOffsets result: ask for the start after the end, then act on both."""
-        wanted = ends.wanted
-        if not wanted.is_current or wanted.partition not in self.followed or not isinstance(event, Answered):
+        entry = ends.wanted
+        if not entry.is_current or entry.partition not in self.followed or not isinstance(event, Answered):
             return
         response = event.body
         assert isinstance(response, ListOffsetsResponse)
@@ -546,15 +576,15 @@ class ReplicaFetcher:
             self._list_offsets(ends, now)
             return
         ends.start = results[0].offset
-        following = wanted.following
-        if wanted.offset == wanted.partition.log.log_end_offset and following.is_ready:
-            self._delayed.pop(wanted.partition, None)
-            wanted.partition.once_committed = max(wanted.partition.once_committed, following.high_watermark)
+        following = entry.following
+        if entry.offset == entry.partition.log.log_end_offset and following.is_ready:
+            self._delayed.pop(entry.partition, None)
+            entry.partition.once_committed = max(entry.partition.once_committed, following.high_watermark)
             is_restart = ends.is_restart
             outcome = RestartAt(ends.start) if is_restart else following.out_of_range(ends.start, ends.end)
             if outcome == RestartAt(ends.start):
                 outcome = RestartAt(ends.start, bytes(results[0].producer_snapshot))
-            self._act(wanted.partition, outcome, now)
+            self._act(entry.partition, outcome, now)
 
     # ---- session and backoff -------------------------------------------------------------------------
 

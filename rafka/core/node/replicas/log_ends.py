@@ -1,6 +1,7 @@
 """Reports where a broker's logs end, for the partitions that have no leader.
 
-The reports go into the broker's heartbeats, and the controller compares the replicas' logs to choose a leader.
+The reports go into the broker's heartbeats, and the controller compares the replicas' logs to choose a leader. They
+are sent only if the cluster's elections work that way (`compares_logs`).
 
 They also name a corrupt or shortened log that is still among the eligible leader replicas (ELR, KIP-966). Such a
 log must not lead, and a corrupt one can be copied from the leader again only once it has left the ELR.
@@ -61,8 +62,9 @@ class ReportedLogs:
         return reports if reports and compares_logs(self.image) else []
 
     def _state_of(self, topic_id: Uuid, index: int) -> PartitionImage | None:
-        """Return a partition's metadata if it is replicated, has a replica here, and has no leader or has us in its
-        ELR.
+        """Return a partition's metadata if its local replica may need a report; otherwise None.
+
+        That is so if the partition has other replicas too, and either has no leader or has this broker in its ELR.
         """
         topic = self.image.topic_by_id(topic_id)
         state = None if topic is None else topic.partitions[index]

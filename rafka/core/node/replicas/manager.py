@@ -1,15 +1,18 @@
 """Gives each local replica the role that the metadata assigns, and drives its replication.
 
 `follow` applies the image's changes: new and removed replicas, new leaders and new ISRs. Followers are served by
-fetchers for each leader (`fetcher.py`). Leaders check periodically for lagging replicas, and send ISR changes to the
-controller (`alter_partition.py`).
+fetchers for each leader (`fetcher.py`). Leaders check periodically for lagging replicas, and send ISR changes to
+the controller (`alter_partition.py`).
 
 After a restart the image may be stale and still name this node as leader. The node therefore leads a replicated
 partition only once the image has the registration of this incarnation: followers may have records of the old epoch
 that this log has lost. A role change waits for a running truncation, and then uses the image of that time.
 
-The rest of the node learns of gained and lost leadership through `LeadershipChange`.
-Source: Kafka's `ReplicaManager`, `TopicDelta`.
+A replica whose log has failed is renewed without a restart: its log is closed and recovered again, or it is deleted
+and copied from the leader.
+
+The rest of the node learns of gained and lost leadership through `LeadershipChange`. Source: Kafka's
+`ReplicaManager`, `TopicDelta`.
 """
 
 from collections.abc import Callable
@@ -38,7 +41,7 @@ from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Uuid
 
 CHECKPOINT_NS = 50_000_000
-"""How often a failed replica asks whether the journal has let go of it."""
+"""How often a replica checks whether the node's shared journal still has its batches, which blocks a renewal."""
 RENEW_NS = 10_000_000_000
 """The interval between attempts to reopen a failed log."""
 UNCLEAN = "no replica was known to be complete: acknowledged records from this offset on may be lost"
@@ -48,16 +51,17 @@ ISR_CHECK_NS = 2_000
 
 @value
 class LeadershipChange:
-    """A partition whose leadership this node gained or lost. waiters: appends that may never be committed now."""
+    """The news that this node has gained or lost the leadership of a partition."""
 
     partition: Partition
     is_leader: bool
     waiters: list[CommitWaiter]
+    """The appends that waited for a commit, and that may never be committed now."""
 
 
 @mutable(repr=False)
 class ReplicaManager:
-    """All replicas of this node. fetchers_max: num.replica.fetchers. listener: the inter-broker listener, if any."""
+    """The manager of all replicas on this node."""
 
     out: Outbox
     partitions: Partitions
@@ -67,17 +71,20 @@ class ReplicaManager:
     on_leadership: Callable[[list[LeadershipChange], Now], None]
     """Takes the changes of leadership that follow from an alarm or a script."""
     fetchers_max: int = 1
+    """The setting num.replica.fetchers."""
     listener: str | None = None
+    """The name of the inter-broker listener, if there is one."""
     has_begun: bool = False
     has_ended: bool = False
     alter_partition: AlterPartitionManager = field(init=False)
     throttle: Throttle = field(init=False)
     _fetchers: dict[tuple[int, int], ReplicaFetcher] = field(factory=dict)
-    """By leader and number."""
+    """The fetchers, by the leader's node id and by their number among that leader's fetchers."""
     _fetcher_of: dict[Partition, ReplicaFetcher] = field(factory=dict)
     _opening: dict[Partition, StartedScript[None]] = field(factory=dict)
     """Partitions whose log is being recovered, and the recovery scripts."""
     _raising: dict[Partition, None] = field(factory=dict)
+    """The followers that are raising their log start offset to the leader's."""
     _led: dict[Partition, None] = field(factory=dict)
     """The replicated partitions that this node leads."""
     _failed: dict[Partition, None] = field(factory=dict)
@@ -93,6 +100,7 @@ class ReplicaManager:
     """The partitions that this node began to lead in this turn, for the log output."""
     _isr_check: Sweep[Partition] = field(init=False)
     _is_looking: bool = False
+    """Whether a check for lagging followers is scheduled or running."""
     _is_registered: bool = False
     """Whether the image has the registration of this incarnation."""
 
@@ -102,7 +110,7 @@ class ReplicaManager:
         self._isr_check = Sweep(self.out.alarms, self._check_isr, self._isrs_checked)
 
     def join(self, controllers: ControllerLocator, listener: str | None) -> None:
-        """Work in a cluster. listener: the name of the inter-broker listener."""
+        """Begin to work as part of a cluster. `listener` is the name of the inter-broker listener."""
         self.alter_partition.join(controllers)
         self.listener = listener
 
@@ -144,10 +152,12 @@ class ReplicaManager:
         if changes.brokers and self._apply_brokers():
             return self._follow_all(now)
         changed: list[LeadershipChange] = []
-        for topic, index in dict.fromkeys((one.topic_id, index) for one, index in changes.led):
-            found = self.image.topic_by_id(topic)
-            if found is not None:
-                changed += self._follow(found, index, now)
+        for topic_id, index in dict.fromkeys(
+            (changed_topic.topic_id, index) for changed_topic, index in changes.led
+        ):
+            topic_image = self.image.topic_by_id(topic_id)
+            if topic_image is not None:
+                changed += self._follow(topic_image, index, now)
         for one, index in created:
             changed += self._follow(one, index, now)
         return changed
@@ -166,12 +176,17 @@ class ReplicaManager:
         alive = {broker.node_id: broker.epoch for broker in image.brokers.values() if broker.is_active}
         self.brokers.alive.clear()
         self.brokers.alive.update(alive)
-        self.brokers.racks = {one.node_id: one.rack for one in image.brokers.values() if one.rack}
-        own = image.brokers.get(image.node_id)
+        self.brokers.racks = {broker.node_id: broker.rack for broker in image.brokers.values() if broker.rack}
+        registration = image.brokers.get(image.node_id)
         was_registered = self._is_registered
-        self._is_registered = own is not None and own.epoch == self.alter_partition.broker_epoch
+        self._is_registered = (
+            registration is not None and registration.epoch == self.alter_partition.broker_epoch
+        )
+        # Drop the fetchers of leaders whose address has changed.
         self._fetchers = {
-            key: one for key, one in self._fetchers.items() if self._address_of(one.leader_id) == one.address
+            key: fetcher
+            for key, fetcher in self._fetchers.items()
+            if self._address_of(fetcher.leader_id) == fetcher.address
         }
         for partition in self.partitions:
             if partition.following is not None:
@@ -181,6 +196,7 @@ class ReplicaManager:
         return self._is_registered != was_registered
 
     def _follow(self, topic: TopicImage, index: int, now: Now) -> list[LeadershipChange]:
+        """Bring one local replica in line with the image: open it, remove it, or give it its role."""
         image = topic.partitions[index]
         partition = self.partitions.find(topic.name, index)
         if partition is not None and partition.topic_id != topic.topic_id:
@@ -208,7 +224,11 @@ class ReplicaManager:
     def _apply_role_after_takeover(
         self, partition: Partition, image: PartitionImage, now: Now
     ) -> list[LeadershipChange]:
-        """Lead alone, once the policy allows it. The log is only a cache, so a failed one is deleted."""
+        """Give a diskless partition its role. It leads without followers, once its log is rebuilt from the object
+        store.
+
+        That rebuilding is the takeover. The local log is only a cache, so a failed one is deleted.
+        """
         if _has_failed(partition) and self._may_renew(partition, now):
             return self._renew(partition, now, is_copied=True)
         was_leader = partition.following is None
@@ -226,11 +246,12 @@ class ReplicaManager:
         return [LeadershipChange(partition, is_leader=True, waiters=[])]
 
     def _rewind(self, partition: Partition, offset: int, now: Now) -> list[LeadershipChange]:
-        """Truncate a log as its policy demands. It has no role until that is done."""
+        """Truncate a mirrored log to the offset that its policy demands. It has no leader until that is done."""
         log, was_leader = partition.log, partition.following is None
         waiters = partition.become_follower(NO_NODE, partition.leader_epoch, is_unclean=True)
         self._led.pop(partition, None)
         self._assign_fetcher(partition)
+        # Writes are still in progress, or the journal still has batches of this log: try again shortly.
         if log.durable_offset < log.log_end_offset or log.queue or log.in_flight or not log.leave_journal():
             self._failed[partition] = None
             self.out.alarms.set(self._retry_failed, MonoNs(now.mono + CHECKPOINT_NS))
@@ -253,7 +274,7 @@ class ReplicaManager:
         return now.mono >= not_before
 
     def _renew(self, partition: Partition, now: Now, *, is_copied: bool) -> list[LeadershipChange]:
-        """Reopen a failed log as at start-up. is_copied: delete it first, and replicate it from the leader."""
+        """Reopen a failed log as at start-up. With `is_copied`, delete it first, and replicate it from the leader."""
         key, log = (partition.topic_id, partition.index), partition.log
         self._renewed[key] = MonoNs(now.mono + RENEW_NS)
         self._synced.setdefault(key, log.durable_offset)
@@ -284,27 +305,32 @@ class ReplicaManager:
 
     def _apply_role(self, partition: Partition, image: PartitionImage, now: Now) -> list[LeadershipChange]:
         """Give a partition the role that the image assigns."""
-        me, log = self.image.node_id, partition.log
-        if me not in image.isr and _is_outdated(partition) and image.leader_epoch == partition.leader_epoch:
+        node_id, log = self.image.node_id, partition.log
+        if (
+            node_id not in image.isr
+            and _is_outdated(partition)
+            and image.leader_epoch == partition.leader_epoch
+        ):
             self.out.note("warning", "tombstones or markers missed", log=log.directory)
             return self._renew(partition, now, is_copied=True)
-        is_copied = log.is_damaged and is_spare(image, me)
-        is_due = is_copied or (log.is_offline and image.leader != me)
-        if is_due and self._may_renew(partition, now):
+        is_copied = log.is_damaged and is_spare(image, node_id)
+        needs_renewal = is_copied or (log.is_offline and image.leader != node_id)
+        if needs_renewal and self._may_renew(partition, now):
             return self._renew(partition, now, is_copied=is_copied)
-        if log.is_damaged and me in image.last_known_elr and image.leader != NO_NODE:
+        if log.is_damaged and node_id in image.last_known_elr and image.leader != NO_NODE:
             # Once it is reported offline it is no candidate, and can be copied.
             self.out.moved.append(log)
         was_leader = partition.following is None
         epoch = max(image.leader_epoch, partition.leader_epoch)
-        if image.replicas == (me,):
+        # The three roles follow in this order: only replica, leader, follower.
+        if image.replicas == (node_id,):
             self._assign_fetcher(partition)
             self._led.pop(partition, None)
             if partition.role is not None:
                 self.out.moved.append(log)  # commits no longer wait for followers
             partition.become_sole(epoch)
             return [] if was_leader else [LeadershipChange(partition, is_leader=True, waiters=[])]
-        if image.leader == me and image.leader_epoch == epoch and self._is_registered:
+        if image.leader == node_id and image.leader_epoch == epoch and self._is_registered:
             isr = Isr(image.isr, image.partition_epoch, image.leader_recovery_state)
             isr.is_confirmed = not image.last_known_elr
             was_led = partition in self._led
@@ -325,12 +351,12 @@ class ReplicaManager:
                 end = log.log_end_offset
                 self.out.note("warning", "elected uncleanly", **self._leads[-1], end=end, reason=UNCLEAN)
             return [] if was_leader else [LeadershipChange(partition, is_leader=True, waiters=[])]
-        leader = image.leader if image.leader != me else NO_NODE
+        leader_id = image.leader if image.leader != node_id else NO_NODE
         self._led.pop(partition, None)
         waiters = partition.become_follower(
-            leader, epoch, is_unclean=image.leader_recovery_state == RECOVERING
+            leader_id, epoch, is_unclean=image.leader_recovery_state == RECOVERING
         )
-        if me in image.isr and partition.following is not None:
+        if node_id in image.isr and partition.following is not None:
             partition.following.near_ns = now.mono
         self._assign_fetcher(partition)
         return [LeadershipChange(partition, is_leader=False, waiters=waiters)] if was_leader else []
@@ -354,7 +380,7 @@ class ReplicaManager:
     def _leave(
         self, partition: Partition, script: Script[None], on_done: Callable[[None, Now], None] | None = None
     ) -> list[LeadershipChange]:
-        """Remove a partition from this node. script: closes or deletes its log."""
+        """Remove a partition from this node. `script` closes or deletes its log."""
         was_leader = partition.following is None
         waiters = partition.become_follower(NO_NODE, partition.leader_epoch + 1)
         self.forget(partition)
@@ -372,9 +398,9 @@ class ReplicaManager:
         if fetcher is not None:
             fetcher.leave(partition)
         self.alter_partition.leave(partition)
-        reading = self._opening.pop(partition, None)
-        if reading is not None:  # a new topic of the same name would use the same files
-            reading.cancel()
+        recovery = self._opening.pop(partition, None)
+        if recovery is not None:  # a new topic of the same name would use the same files
+            recovery.cancel()
         self._led.pop(partition, None)
         self._failed.pop(partition, None)
 
@@ -391,14 +417,14 @@ class ReplicaManager:
     def _assign_fetcher(self, partition: Partition) -> None:
         """Assign a partition to the fetcher of its leader, and remove it from any other."""
         leader = NO_NODE if partition.following is None else partition.following.leader_id
-        wanted = None if leader == NO_NODE or self.has_ended else self._fetcher(leader, partition)
+        fetcher = None if leader == NO_NODE or self.has_ended else self._fetcher(leader, partition)
         former = self._fetcher_of.get(partition)
-        if former is not None and former is not wanted:
+        if former is not None and former is not fetcher:
             former.leave(partition)
             del self._fetcher_of[partition]
-        if wanted is not None:
-            wanted.follow(partition)
-            self._fetcher_of[partition] = wanted
+        if fetcher is not None:
+            fetcher.follow(partition)
+            self._fetcher_of[partition] = fetcher
 
     def _fetcher(self, leader: int, partition: Partition) -> ReplicaFetcher | None:
         address = self._address_of(leader)
@@ -445,6 +471,7 @@ class ReplicaManager:
         if fetcher is None or following is None:
             return
         fetcher.moved(partition)
+        # Follow the leader's log start offset, once the records below it are known to be committed.
         start = following.log_start_offset
         is_due = partition.log.log_start_offset < start <= following.high_watermark
         if is_due and following.is_ready and partition not in self._raising:
@@ -459,18 +486,18 @@ class ReplicaManager:
             self._leads = []
         if self.has_ended or not (self._fetchers or self.alter_partition.is_busy):
             return
-        times = []
+        deadlines = []
         for fetcher in self._fetchers.values():
             fetcher.tick(now)
-            at = fetcher.deadline(now)
-            if at is not None:
-                times.append(at)
+            deadline = fetcher.deadline(now)
+            if deadline is not None:
+                deadlines.append(deadline)
         self.alter_partition.tick(now)
-        at = self.alter_partition.deadline()
-        if at is not None:
-            times.append(at)
-        if times:
-            self.out.alarms.set(self._wake, MonoNs(max(min(times), now.mono + 1)))
+        deadline = self.alter_partition.deadline()
+        if deadline is not None:
+            deadlines.append(deadline)
+        if deadlines:
+            self.out.alarms.set(self._wake, MonoNs(max(min(deadlines), now.mono + 1)))
 
     def _wake(self, _now: Now) -> None:
         """Cause a turn: the backoff of a fetcher or of an AlterPartition request has passed."""
@@ -478,7 +505,8 @@ class ReplicaManager:
     def _retry_failed(self, now: Now) -> None:
         """Reopen or recopy the failed replicas whose backoff has passed."""
         self.on_leadership(
-            [one for partition in list(self._failed) for one in self._apply_deferred(partition, now)], now
+            [change for partition in list(self._failed) for change in self._apply_deferred(partition, now)],
+            now,
         )
 
     def _check_lag(self, now: Now) -> None:
@@ -502,7 +530,9 @@ class ReplicaManager:
         self.on_leadership(self._apply_deferred(partition, now), now)
 
     def _truncated(self, truncation: Truncation, error: object, now: Now) -> None:
+        """Continue after a follower's truncation has ended, with `error` or with None."""
         partition = truncation.partition
+        # The truncation did not take place, and the log is intact. A later response asks for it again.
         if error in (NOT_COPIED, START_PASSED):
             self.on_leadership(self._apply_deferred(partition, now), now)
             if partition in self._fetcher_of:

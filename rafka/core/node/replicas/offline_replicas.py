@@ -112,6 +112,7 @@ class OfflineReplicas:
         if image is None or LOST not in image.directories:
             return
         if (topic_id, index) not in self._replicas and image.directory_of(self.image.node_id) == LOST:
+            # With this time of its last refusal, the replica is due to return at once.
             self._replicas[topic_id, index] = _OfflineReplica(MonoNs(-PROBE_NS))
             self.out.alarms.set(self.tick, MonoNs(0))
 
@@ -177,6 +178,7 @@ class OfflineReplicas:
         if log.is_offline or log.is_damaged or is_refusing:
             may_stay = image.isr == (node_id,) and not log.is_offline
             return None if is_lost or may_stay else LOST
+        # The log accepts writes, or is to be tested. It is tracked until the image shows it online again.
         if is_lost or replica.told == LOST:
             return self.directory
         if log.failed is not None:

@@ -33,8 +33,9 @@ if TYPE_CHECKING:
     from rafka.core.quota.limit import MutationAllowance
 
 PAUSE_NS = 100_000_000
+"""The short delay before periodic work is tried again, for example while the disk is full."""
 RECORDS_AT_ONCE = 500
-"""More records are encoded in a later turn than the one that has decided them."""
+"""A decision with more records is encoded in a later turn than the one that made it, to keep both turns short."""
 REPLACED = "it has been away for broker.replacement.delay.ms; its replicas are copied to others"
 """The reason in the log line about a replaced broker."""
 
@@ -74,6 +75,9 @@ class ControllerRuntime:
     boot_error: ErrorCode | None = None
     """The error with which the start-up records failed."""
     restored: RestoredCopy = field(init=False)
+    """Tracks whether the data directory was restored from a copy, whose metadata must be adjusted before it is
+    used.
+    """
     _restore: Decision[Message] | None = None
     """The last proposal of a restored cluster's first records."""
     _is_deciding: bool = False
@@ -85,6 +89,7 @@ class ControllerRuntime:
     _boot: Decision[Message] | None = None
     """The start-up records, until they are committed or lost."""
     _is_booting: bool = False
+    """Whether the start-up records have yet to be proposed."""
     _replaced: tuple[int, ...] = ()
     """The brokers whose replacement has been logged."""
 
@@ -158,6 +163,7 @@ class ControllerRuntime:
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Decide a request."""
         self.controller.voters = self.quorum.voter_ids if self.quorum.has_peers else ()
+        # The allowance is what the client's controller mutation quota still permits (KIP-599).
         allowance: MutationAllowance | None = None
         for hook in self.hooks.on_decision:
             allowance = hook(event, client, now) or allowance
@@ -175,9 +181,12 @@ class ControllerRuntime:
         self._decide(decision, now)
 
     def _after_restore(self, decision: Decision[Message], request: object, now: Now) -> Decision[Message]:
-        """Return a decision, or what a restore from a backup requires in its place.
+        """Return a decision, or the one that must replace it because the metadata was restored from a backup.
 
-        A lone broker's restore is pending here only if its disk is full, and it must go on deleting topics.
+        The original cluster may have handed out epochs and producer ids after the backup was taken, so the first
+        records after a restore skip those. In a cluster they are proposed in place of the first decision, whose
+        client is told to retry. A single broker writes them at its start. They are pending here only if its disk is
+        full: it then issues no producer ids, but must still be able to delete topics.
         """
         controller = self.controller
         if not self.restored.is_pending:
@@ -277,8 +286,9 @@ class ControllerRuntime:
             self.quorum.propose(decision.records, proposed, now)
 
     def _give_way(self, _now: Now) -> None:
-        """Defer the proposal to the next turn. This alarm may still fire in the turn of the decision; a second
-        cannot.
+        """Schedule the large decision's proposal with a second alarm.
+
+        This first alarm may fire in the very turn of the decision. An alarm that is set now cannot.
         """
         self.out.alarms.set(self.propose_deferred, MonoNs(0))
 

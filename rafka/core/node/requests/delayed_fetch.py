@@ -1,7 +1,9 @@
 """The state of a Fetch that has no response yet, and of one attempt to read its partitions.
 
-An attempt over many partitions takes several turns. A result from an earlier turn is what a faster response would have
-said, so it may be sent if its slices are still in their files. It is no reason to wait or to skip a partition.
+An attempt over many partitions is divided over several turns of the event loop, so its first results may be out of
+date at its end. They may still be sent, because a faster response would have said the same, provided that their
+slices (byte ranges of segment files) still exist. But an outdated result must not make the fetch wait, or make a
+fetch session skip the partition.
 """
 
 from typing import TYPE_CHECKING
@@ -31,11 +33,13 @@ if TYPE_CHECKING:
     from rafka.core.node.security.authorization.records import RecordAccess
 
 IDS_FROM = 13
+"""The first version of Fetch that names topics by id."""
 REPLICA_STATE_FROM = 15
+"""The first version of Fetch that has the follower's id in `replica_state`."""
 
 
 class DelayedFetch:
-    """A fetch in progress. places: the result of each partition's offset lookup."""
+    """A Fetch request that has not been answered yet."""
 
     __slots__ = (
         "conn",
@@ -61,8 +65,13 @@ class DelayedFetch:
         self.version = event.api_version
         self.uses_ids = event.api_version >= IDS_FROM
         self.is_native = False
+        """Whether the fetch comes from a session of Rafka's native text protocol."""
         self.hides_fillers = False
-        """Whether the client must not get empty batches and producer resets (`log/erasure/consumer_view.py`)."""
+        """Whether fillers must be left out of the response.
+
+        A filler is a batch that only Rafka makes and that some clients cannot read: one that an erasure has
+        emptied, or the marker with which a mirror's failover resets the producers (`log/erasure/consumer_view.py`).
+        """
         self.request = request
         state = request.replica_state
         self.replica_id = state.replica_id if self.version >= REPLICA_STATE_FROM else request.replica_id
@@ -70,10 +79,13 @@ class DelayedFetch:
         self.context = context
         context.is_follower = self.replica_id >= 0
         self.places: dict[SessionKey, BatchLocation | ErrorCode] = {}
+        """The results of the finished lookups, which search a segment file for the batch at the fetch offset."""
         self.lookups: dict[SessionKey, StartedScript[BatchLocation | ErrorCode]] = {}
+        """The lookups that are still running."""
         self.until_ns = until_ns
+        """The monotonic time at which the fetch stops waiting for records."""
         self.doubted_ns: int | None = None
-        """When a partition's log was first found to end before the fetch offset."""
+        """When a partition's log was first found to end before the fetch offset; see `beyond_end`."""
         self.missing: dict[SessionKey, None] | None = None
         """The partitions that were missing or denied on arrival; None before the first attempt."""
         self.ticket = Ticket(0)
@@ -91,7 +103,11 @@ class DelayedFetch:
         self.hides_fillers = self.replica_id < 0 and not is_rafka
 
     def poll(self, cuts: int, now: Now | None) -> None:
-        """Wake the idle entries that have changed unreported. now: given if a follower's fetch is to be counted."""
+        """Wake the session's idle partitions that have changed without a notification.
+
+        `cuts` is `Outbox.cuts`, the number of times that any log was shortened. `now` is given only at the first
+        attempt, when a follower's fetch also counts as its progress report.
+        """
         self.context.poll(cuts, self.request.replica_state.replica_epoch, now)
 
     def denied_topics(self, access: "RecordAccess", now: Now) -> dict[str | bytes, ErrorCode]:
@@ -108,49 +124,59 @@ class DelayedFetch:
     def beyond_end(
         self, partition: Partition, wanted: FetchPartition, taken: "FetchAttempt"
     ) -> PartitionData:
-        """Answer a consumer that is ahead of the leader's log.
+        """Answer a consumer whose fetch offset is beyond the end of the leader's log.
 
-        It may have read from a successor that this leader has not heard of, and must then keep its position. So the
-        fetch waits until the followers prove that there was none, or fall silent.
+        The consumer may have read from a newer leader that this broker has not heard of. OFFSET_OUT_OF_RANGE would
+        then make it give up a correct position. So the fetch waits until later fetches of the followers prove that
+        this broker still leads, or until the followers have been silent for too long.
         """
         leading, now = partition.leading, taken.at
         if leading is not None:
             if self.doubted_ns is None:
                 self.doubted_ns, self.until_ns = now.mono, max(self.until_ns, now.mono + SILENCE_NS)
             if leading.proven_ns <= self.doubted_ns:
+                # A diskless partition (`stored`) gets the proof from a commit to the object store instead.
                 if leading.stored is not None and leading.stored.doubted_ns <= self.doubted_ns:
                     leading.stored.doubt(now)
                 taken.is_doubtful = taken.is_doubtful or not leading.may_have_successor(now)
                 return refused_partition(wanted.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         epoch = wanted.last_fetched_epoch
-        found = partition.consumer_diverging_epoch(epoch, wanted.fetch_offset) if epoch >= 0 else None
+        diverging_epoch = (
+            partition.consumer_diverging_epoch(epoch, wanted.fetch_offset) if epoch >= 0 else None
+        )
         return with_diverging_epoch(
-            empty_partition(partition, wanted), found or ErrorCode.OFFSET_OUT_OF_RANGE
+            empty_partition(partition, wanted), diverging_epoch or ErrorCode.OFFSET_OUT_OF_RANGE
         )
 
 
 @mutable
 class FetchAttempt:
-    """One pass over the partitions of a fetch. at: the time of its latest turn."""
+    """One pass over the partitions of a fetch, and the results so far."""
 
     at: Now
+    """The time of the attempt's latest turn."""
     is_first: bool
+    """Whether this is the first attempt of its fetch."""
     denied: dict[str | bytes, ErrorCode] | None
     """The topics that the client may not read."""
     entries: list[SessionEntry]
     position: int = 0
     """The number of entries that have been read or skipped."""
     is_divided: bool = False
+    """Whether the attempt takes more than one turn."""
     rows: list[PartitionRead] = field(factory=list)
+    """The result for each partition that has been read."""
     size_bytes: int = 0
     is_urgent: bool = False
     """Whether the response must leave at once, as for an error or a diverging epoch."""
     is_complete: bool = True
-    """False if a partition needed a lookup."""
+    """False if a partition's records must first be looked up on disk."""
     is_doubtful: bool = False
     """Whether a partition awaits proof that this node still leads it. The fetch is then retried soon."""
     loads: list[SliceLoad] | None = None
+    """The results whose records must be read into memory before the response is sent; None if there are none."""
     window: "ReadWindow | None" = None
+    """Limits how many partitions load records from the object store at a time; None if no partition needs any."""
 
     def load(self, partition: Partition, data: PartitionData) -> None:
         """Have a partition's slices read into memory before the response leaves."""
@@ -163,9 +189,11 @@ class FetchAttempt:
         """Like `load`, and leave out the fillers. `offset` and `version` are those of the fetch."""
         from rafka.core.log.erasure.consumer_view import ConsumerView
 
-        end = data.high_watermark if data.aborted_transactions is None else data.last_stable_offset
+        readable_end = data.high_watermark if data.aborted_transactions is None else data.last_stable_offset
         self.loads = self.loads or []
-        self.loads.append(SliceLoad(partition, data, ConsumerView(partition.log, offset, end, version)))
+        self.loads.append(
+            SliceLoad(partition, data, ConsumerView(partition.log, offset, readable_end, version))
+        )
 
     def is_outdated(self, fetch: DelayedFetch) -> bool:
         """Return whether a partition has changed since it was read or skipped."""

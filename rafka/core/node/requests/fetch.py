@@ -1,26 +1,30 @@
-"""Fetch (key 1): return the available records, or wait for `min_bytes` or the client's timeout.
+"""Serves Fetch (key 1): returns the available records, or waits for `min_bytes` or the client's timeout.
 
-Records are never read here: a response is a list of slices of segment files. The positions of the newest batches are in
-memory. For older ones a script reads batch headers from the nearest index entry, and the fetch continues when all its
-scripts are done. Native sessions, and consumers of encrypted or erased logs, get bytes through `loaded_replies.py`.
-`remote_reads.py` serves the records that are only in the object store.
+Records are never read here: a response holds slices, which are byte ranges of segment files. The positions of the
+newest batches are in memory. For older ones a lookup reads batch headers from the nearest index entry, and the
+fetch continues when all its lookups are done. Sessions of the native text protocol, and consumers of encrypted or
+erased logs, need the bytes in memory (`loaded_replies.py`). `remote_reads.py` serves the records that are only in
+the object store.
 
-Limits apply in the request's order of partitions: `partition_max_bytes` each, and `max_bytes` (at most fetch.max.bytes)
-in total. The first partition with data returns at least one whole batch, so that no client is stuck.
+Limits apply in the request's order of partitions: `partition_max_bytes` each, and `max_bytes` (at most
+fetch.max.bytes) in total. The first partition with data returns at least one whole batch, so that no client is
+stuck.
 
-A follower's fetch (replica_id >= 0) reports its log end offset. That counts once, at the first attempt, and only if the
-follower's log is a prefix of this one. Followers read up to the written offset, consumers up to the high watermark.
-With read_committed they read up to the last stable offset, and are told which transactions to skip.
-From version 11 a consumer may read from a follower, up to that replica's high watermark; the leader recommends one
-(`replica_selector.py`). A broker that does not lead the partition names the leader (KIP-951). A throttled follower
-outside the ISR gets no records while its quota is spent (`replication/throttle.py`).
+A follower's fetch (replica_id >= 0) reports its log end offset. The leader records that once, at the first attempt,
+and only if the follower's log is a prefix of its own. Followers read up to the written offset, and consumers up to
+the high watermark. With read_committed, consumers read up to the last stable offset, and are told which
+transactions to skip. From version 11 a consumer may read from a follower, up to that replica's high watermark; the
+leader recommends one (`replica_selector.py`). A broker that does not lead the partition names the leader (KIP-951).
+A throttled follower outside the ISR gets no records while its quota is spent (`replication/throttle.py`).
 
-A fetch that finds less than `min_bytes` and no error waits on all its partitions. A partition that was already missing
-on arrival does not end the wait, or a consumer of a deleted topic would spin. A partition that changes marks its
-fetches, and marked fetches are retried at the end of the turn. A fetch of many partitions takes several turns.
+A fetch that finds less than `min_bytes` and no error is parked: it waits on all its partitions. A partition that
+was already missing on arrival does not end the wait, or a consumer of a deleted topic would spin. When a partition
+changes, its parked fetches are marked, and they get another attempt at the end of that turn of the event loop. An
+attempt over many partitions is divided over several turns.
 
-A follower with a parked fetch cannot add a partition that this broker has since begun to lead, and nothing is committed
-there until it does. So for AWAITED_NS after such a change its fetches wait at most SOON_NS.
+When this broker becomes the leader of a partition, nothing is committed there until the followers fetch it. But a
+follower cannot add the partition to its fetch while that is parked. So for AWAITED_NS after such a change, the
+fetches of those followers wait at most SOON_NS.
 
 Sources: KIP-73, KIP-74, KIP-227, KIP-320, KIP-392, KIP-516, KIP-595; Kafka's `ReplicaManager.readFromLog`,
 `DelayedFetch`.
@@ -78,34 +82,38 @@ READ_COMMITTED = 1
 FOLLOWERS_FROM = 11
 """The first version whose consumers may read from followers (KIP-392)."""
 HINTS_FROM = 16
+"""The first version whose responses can name the current leader and its address (KIP-951)."""
 AWAITED_NS = 1_000_000_000
 SOON_NS = 20_000_000
 PARTITIONS_A_TURN = 100
-"""For one fetch. A session's idle partitions do not count."""
+"""The most partitions that one fetch reads in one turn. The idle partitions of its session do not count."""
 RETRIES_MAX = 100
-"""For one `tick`. A turn has at most two: the node's and an alarm."""
+"""The most fetches that one `tick` retries. A turn calls `tick` at most twice: from the node, and from an alarm."""
 STORAGE_ERROR_FROM = 6
-"""Clients of older versions do not know the code, and look for another leader instead."""
+"""The first version that knows KAFKA_STORAGE_ERROR. Older clients are told to look for another leader instead."""
 
 
 @mutable(repr=False)
 class FetchHandler:
-    """Serves Fetch over the node's partitions. bytes_max: fetch.max.bytes."""
+    """Serves Fetch requests from the node's partitions."""
 
     out: Outbox
     partitions: Partitions
     purgatory: Purgatory
     sessions: FetchSessions
     bytes_max: int
+    """The setting fetch.max.bytes."""
     hints: LeaderHints
     nearest: "RackAwareSelector | None" = None
     """The selector of preferred read replicas, if one is configured."""
     access: "RecordAccess | None" = None
+    """Checks the right to read each topic; None if the node has no authorizer."""
     errors: Counter[int] = field(factory=Counter)
     """How often each error code was in an answer."""
     throttle: Throttle = field(init=False)
     _loaded: LoadedReplies = field(init=False)
     _marked: dict[Ticket, None] = field(factory=dict)
+    """The tickets of the parked fetches that are due for another attempt, as an ordered set."""
     _divided: dict[DelayedFetch, FetchAttempt] = field(factory=dict)
     """The attempts that continue in a later turn, in the order in which they take turns."""
     _awaited: dict[int, int] = field(factory=dict)
@@ -123,14 +131,14 @@ class FetchHandler:
         request = event.body
         assert isinstance(request, FetchRequest)
         by_id = event.api_version >= IDS_FROM
-        opened = self.sessions.open(
+        context = self.sessions.open(
             request, now, uses_topic_ids=by_id, tenant=client.tenant, hosted=len(self.partitions)
         )
-        if isinstance(opened, ErrorCode):
-            self.errors[opened] += 1
-            self.out.effects.append(Reply(event.conn, event.correlation, FetchResponse(error_code=opened)))
+        if isinstance(context, ErrorCode):
+            self.errors[context] += 1
+            self.out.effects.append(Reply(event.conn, event.correlation, FetchResponse(error_code=context)))
             return
-        fetch = DelayedFetch(event, request, opened, now.mono + max(request.max_wait_ms, 0) * 1_000_000)
+        fetch = DelayedFetch(event, request, context, now.mono + max(request.max_wait_ms, 0) * 1_000_000)
         fetch.identify(client)
         self._try_complete(fetch, now)
 
@@ -160,13 +168,14 @@ class FetchHandler:
         self._await_followers(partition, now)
 
     def _await_followers(self, partition: Partition, now: Now) -> None:
+        """Wake the parked fetches of a partition's followers, and shorten their waits for AWAITED_NS."""
         until = now.mono + AWAITED_NS
-        new = {} if partition.leading is None else dict.fromkeys(partition.leading.copies, until)
-        if all(self._awaited.get(node) == until for node in new):
+        deadlines = {} if partition.leading is None else dict.fromkeys(partition.leading.copies, until)
+        if all(self._awaited.get(node) == until for node in deadlines):
             return  # already woken in this turn
-        self._awaited |= new
+        self._awaited |= deadlines
         for parked in self.purgatory.all():
-            if isinstance(parked, DelayedFetch) and parked.replica_id in new:
+            if isinstance(parked, DelayedFetch) and parked.replica_id in deadlines:
                 self._marked[parked.ticket] = None
 
     def is_marked(self, ticket: Ticket) -> bool:
@@ -175,10 +184,10 @@ class FetchHandler:
 
     def tick(self, now: Now) -> None:
         """Retry the marked fetches, oldest mark first. Those beyond RETRIES_MAX follow in the next turns."""
-        left = RETRIES_MAX
-        while self._marked and left:
-            for ticket in list(islice(self._marked, left)):
-                left -= 1
+        retries_left = RETRIES_MAX
+        while self._marked and retries_left:
+            for ticket in list(islice(self._marked, retries_left)):
+                retries_left -= 1
                 del self._marked[ticket]
                 fetch = self.purgatory.find(ticket)
                 if isinstance(fetch, DelayedFetch):
@@ -190,7 +199,7 @@ class FetchHandler:
     def _found(
         self, lookup: tuple[DelayedFetch, SessionKey], place: BatchLocation | ErrorCode, now: Now
     ) -> None:
-        """Take the result of a lookup; go on when it was the last."""
+        """Store the result of a lookup, and make another attempt once all lookups of the fetch are done."""
         fetch, key = lookup
         del fetch.lookups[key]
         fetch.places[key] = place
@@ -224,6 +233,7 @@ class FetchHandler:
         self._hurry(list(self._of_conn.get(conn, ())), now)
 
     def _hurry(self, requests: Iterable[object], now: Now) -> None:
+        """End the wait of these fetches now. Other kinds of parked requests are left alone."""
         for fetch in requests:
             if isinstance(fetch, DelayedFetch):
                 fetch.until_ns = now.mono
@@ -238,20 +248,22 @@ class FetchHandler:
         denied = None if self.access is None else fetch.denied_topics(self.access, now)
         is_first = fetch.missing is None
         fetch.poll(self.out.cuts, now if is_first else None)
-        taken = FetchAttempt(now, is_first, denied, fetch.context.awake())
-        self._take(fetch, taken)
-        if taken.position == len(taken.entries):
-            self._conclude(fetch, taken, now)
+        attempt = FetchAttempt(now, is_first, denied, fetch.context.awake())
+        self._take(fetch, attempt)
+        if attempt.position == len(attempt.entries):
+            self._conclude(fetch, attempt, now)
             return
-        taken.is_divided = True
+        attempt.is_divided = True
         self._of_conn.setdefault(fetch.conn, {})[fetch] = None
-        self._divided[fetch] = taken
+        self._divided[fetch] = attempt
         self.out.alarms.set(self._continue, MonoNs(0))
 
     def _continue(self, now: Now) -> None:
         """Give a turn to the next follower's and the next consumer's attempt: commits must not wait for consumers."""
         for is_follower in (True, False):
-            fetch = next((one for one in self._divided if (one.replica_id >= 0) == is_follower), None)
+            fetch = next(
+                (candidate for candidate in self._divided if (candidate.replica_id >= 0) == is_follower), None
+            )
             if fetch is not None:
                 self._step(fetch, now)
         if self._divided:
@@ -259,27 +271,27 @@ class FetchHandler:
 
     def _step(self, fetch: DelayedFetch, now: Now) -> None:
         """Continue a divided attempt. Building the response takes a turn of its own."""
-        taken = self._divided.pop(fetch)
-        taken.at = now
-        if taken.position < len(taken.entries):
-            self._take(fetch, taken)
-            self._divided[fetch] = taken
+        attempt = self._divided.pop(fetch)
+        attempt.at = now
+        if attempt.position < len(attempt.entries):
+            self._take(fetch, attempt)
+            self._divided[fetch] = attempt
         else:
             fetch.poll(self.out.cuts, None)
-            taken.drop_stale_slices()
-            self._conclude(fetch, taken, now)
+            attempt.drop_stale_slices()
+            self._conclude(fetch, attempt, now)
 
     def _conclude(self, fetch: DelayedFetch, taken: FetchAttempt, now: Now) -> None:
         """Respond, park the fetch, or wait for its lookups."""
         if taken.window is not None:
             taken.window.fill(now)
-        is_hopeless = fetch.missing is not None and len(fetch.missing) == len(fetch.context)
+        is_all_missing = fetch.missing is not None and len(fetch.missing) == len(fetch.context)
         is_enough = taken.is_urgent or taken.size_bytes >= fetch.request.min_bytes
         if fetch.lookups:
             self._of_conn.setdefault(fetch.conn, {})[fetch] = None
         elif taken.is_doubtful and now.mono < fetch.until_ns:
             self._wait(fetch, taken, now)
-        elif taken.is_complete and (is_enough or now.mono >= fetch.until_ns or is_hopeless):
+        elif taken.is_complete and (is_enough or now.mono >= fetch.until_ns or is_all_missing):
             self._answer(fetch, taken)
         elif not taken.is_complete or (taken.is_divided and taken.is_outdated(fetch)):
             self._try_complete(fetch, now)
@@ -290,55 +302,62 @@ class FetchHandler:
         """Read as many further partitions as a turn allows."""
         missing: dict[SessionKey, None] = fetch.missing or {}
         fetch.missing = missing
-        room = min(max(fetch.request.max_bytes, 0), self.bytes_max)
-        denied, counted = taken.denied, taken.at if taken.is_first else None
+        limit_bytes = min(max(fetch.request.max_bytes, 0), self.bytes_max)
+        denied, progress_time = taken.denied, taken.at if taken.is_first else None
         entries = taken.entries[taken.position : taken.position + PARTITIONS_A_TURN]
         taken.position += len(entries)
         for entry in entries:
-            key, wanted = entry.key, entry.wanted
+            key, requested = entry.key, entry.wanted
             denial = denied.get(key[0]) if denied else None
-            found = self._partition(key) if denial is None else denial
-            partition = found if isinstance(found, Partition) else None
+            partition_or_error = self._partition(key) if denial is None else denial
+            partition = partition_or_error if isinstance(partition_or_error, Partition) else None
             if missing and partition is not None:
                 missing.pop(key, None)  # it exists now, so a later error ends the wait
             if partition is None:
-                assert isinstance(found, ErrorCode)
-                data = refused_partition(wanted.partition, found)
-                if taken.is_first and found is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
+                assert isinstance(partition_or_error, ErrorCode)
+                data = refused_partition(requested.partition, partition_or_error)
+                if taken.is_first and partition_or_error is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
                     missing[key] = None
             elif fetch.replica_id >= 0:
-                data = self._copy(fetch, entry, partition, wanted, room - taken.size_bytes, taken, counted)
+                data = self._copy(
+                    fetch, entry, partition, requested, limit_bytes - taken.size_bytes, taken, progress_time
+                )
             elif entry.is_caught_up(partition) and self.nearest is None:
+                # The consumer has read everything, so its session skips the partition until that changes.
                 entry.rest(partition, None)
                 continue
-            elif wanted.fetch_offset < partition.log.log_start_offset and partition.log.may_outlive_files:
+            elif requested.fetch_offset < partition.log.log_start_offset and partition.log.may_outlive_files:
+                # The offset is below the local files of a tiered log.
                 from rafka.core.node.requests.remote_reads import read_remote
 
-                data = read_remote(fetch, partition, wanted, min(room, LOADED_BYTES_MAX), taken)
+                data = read_remote(fetch, partition, requested, min(limit_bytes, LOADED_BYTES_MAX), taken)
             elif (
                 fetch.is_native
-                or partition.log.needs_load(wanted.fetch_offset)
+                or partition.log.needs_load(requested.fetch_offset)
                 or (
-                    fetch.hides_fillers and partition.log.may_have_fillers(wanted.fetch_offset, fetch.version)
+                    fetch.hides_fillers
+                    and partition.log.may_have_fillers(requested.fetch_offset, fetch.version)
                 )
             ):
-                data = self._read_into_memory(fetch, entry, partition, min(room, LOADED_BYTES_MAX), taken)
+                data = self._read_into_memory(
+                    fetch, entry, partition, min(limit_bytes, LOADED_BYTES_MAX), taken
+                )
             else:
-                data = self._read(fetch, key, partition, wanted, room - taken.size_bytes, taken)
-            has_news = data.error_code != 0 or data.diverging_epoch.epoch != -1
-            taken.is_urgent = taken.is_urgent or (has_news and key not in missing)
+                data = self._read(fetch, key, partition, requested, limit_bytes - taken.size_bytes, taken)
+            needs_response = data.error_code != 0 or data.diverging_epoch.epoch != -1
+            taken.is_urgent = taken.is_urgent or (needs_response and key not in missing)
             row = PartitionRead(entry, partition, data)
             taken.rows.append(row)
             taken.size_bytes += row.size_bytes
-        if taken.size_bytes and taken.size_bytes >= room:
+        if taken.size_bytes and taken.size_bytes >= limit_bytes:
             taken.is_urgent = True  # more than max_bytes can never come, whatever min_bytes says
 
     def _partition(self, key: SessionKey) -> Partition | ErrorCode:
         topic, index = key
-        found = (
+        topic_partitions = (
             self.partitions.by_name(topic) if isinstance(topic, str) else self.partitions.by_id(Uuid(topic))
         )
-        partition = None if found is None else found.get(index)
+        partition = None if topic_partitions is None else topic_partitions.get(index)
         return self.hints.refusal(topic, index) if partition is None else partition
 
     def _read(
@@ -351,7 +370,10 @@ class FetchHandler:
         taken: FetchAttempt,
         end: int = -1,
     ) -> PartitionData:
-        """Return the records below `end`; -1 stands for the end at the isolation level."""
+        """Return one partition's part of the response, with at most `room_bytes` of the records below `end`.
+
+        A consumer's fetch passes -1 for `end`, which then follows from the isolation level.
+        """
         log = partition.log
         # Only a follower's fetch comes with an end, and `_copy` has already checked its offset.
         refusal = offset_refusal(partition, wanted) if end < 0 else None
@@ -383,23 +405,24 @@ class FetchHandler:
                     return data
         if wanted.fetch_offset >= end:
             return data
-        known = None if wanted.verify else log.find(wanted.fetch_offset)
-        place = known or self._place(fetch, key, partition, wanted)
-        if isinstance(place, ErrorCode):
-            return refused_partition(wanted.partition, partition.read_refusal(place))
-        if place is None:
+        # A follower that has received corrupt batches sets `verify`. Only a lookup on disk checks them.
+        location_in_memory = None if wanted.verify else log.find(wanted.fetch_offset)
+        location = location_in_memory or self._place(fetch, key, partition, wanted)
+        if isinstance(location, ErrorCode):
+            return refused_partition(wanted.partition, partition.read_refusal(location))
+        if location is None:
             taken.is_complete = False
         else:
             is_first = taken.size_bytes == 0
             bytes_max = min(wanted.partition_max_bytes, room)
             # A later partition returns no partial first batch, which the client could not use.
-            if is_first or bytes_max >= place.size_bytes:
-                pieces = log.slices(place, max(bytes_max, 0), end, at_least_one=is_first)
+            if is_first or bytes_max >= location.size_bytes:
+                pieces = log.slices(location, max(bytes_max, 0), end, at_least_one=is_first)
                 data.records = pieces or b""
                 if log.transactions is not None and pieces and data.aborted_transactions is not None:
                     data.aborted_transactions = aborted_transactions(log, wanted.fetch_offset, pieces[0], end)
-                enough = min(bytes_max, fetch.request.min_bytes)
-                if pieces and pieces[0].length < enough and not log.reaches(pieces[0], end):
+                enough_bytes = min(bytes_max, fetch.request.min_bytes)
+                if pieces and pieces[0].length < enough_bytes and not log.reaches(pieces[0], end):
                     taken.is_urgent = True  # the remaining records need another fetch
             else:
                 taken.is_urgent = True  # the batch will never fit into this response
@@ -408,6 +431,7 @@ class FetchHandler:
     def _read_into_memory(
         self, fetch: DelayedFetch, entry: SessionEntry, partition: Partition, limit: int, taken: FetchAttempt
     ) -> PartitionData:
+        """Like `_read`, and have the records loaded into memory before the response is sent."""
         data = self._read(fetch, entry.key, partition, entry.wanted, limit - taken.size_bytes, taken)
         if size_bytes := records_size(data):
             offset = entry.wanted.fetch_offset
@@ -428,7 +452,10 @@ class FetchHandler:
         taken: FetchAttempt,
         now: Now | None,
     ) -> PartitionData:
-        """Return written records to a follower. now: None if this fetch has already been counted."""
+        """Serve one partition of a follower's fetch, with the records that are written, whether committed or not.
+
+        If `now` is given, the fetch offset is recorded as the follower's progress. It is None in later attempts.
+        """
         leading = partition.leading
         if leading is None:
             return refused_partition(wanted.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -446,11 +473,12 @@ class FetchHandler:
         refusal = refusal or offset_refusal(partition, wanted)
         if refusal is not None:
             return refused_partition(wanted.partition, refusal)
+        # Compaction may have removed tombstones or markers that a follower so far behind has never seen.
         if wanted.fetch_offset < max(leading.high_watermark, partition.log.removals.offset):
             from rafka.core.node.requests.outdated_logs import outdated_refusal
 
-            if told := outdated_refusal(fetch, partition, wanted, self.hints.image, taken.at):
-                return told
+            if outdated_result := outdated_refusal(fetch, partition, wanted, self.hints.image, taken.at):
+                return outdated_result
         if now is not None:
             node_id, start = fetch.replica_id, wanted.log_start_offset
             if wanted.fetch_offset > leading.copies[node_id].end_offset:
@@ -474,22 +502,23 @@ class FetchHandler:
     def _place(
         self, fetch: DelayedFetch, key: SessionKey, partition: Partition, wanted: FetchPartition
     ) -> BatchLocation | ErrorCode | None:
-        """Return the result of an earlier lookup, or start one."""
-        place = fetch.places.get(key)
-        if isinstance(place, BatchLocation) and not partition.log.is_current(place):
+        """Return the result of an earlier lookup of the fetch offset on disk, or start one and return None."""
+        location = fetch.places.get(key)
+        if isinstance(location, BatchLocation) and not partition.log.is_current(location):
             del fetch.places[key]  # the log was cleaned or truncated since
-            place = None
-        if place is None:
+            location = None
+        if location is None:
             script = partition.lookup(wanted.fetch_offset, fetch.replica_id if wanted.verify else NO_NODE)
             fetch.lookups[key] = run(script, self.out, bind(self._found, (fetch, key)))
-        return place
+        return location
 
     # ---- answering and waiting ---------------------------------------------------------------------
 
     def _answer(self, fetch: DelayedFetch, taken: FetchAttempt) -> None:
+        """Build the response from an attempt's results, and send it."""
         context = fetch.context
         topics: list[FetchableTopicResponse] = []
-        hinted: dict[int, NodeEndpoint] = {}
+        leader_endpoints: dict[int, NodeEndpoint] = {}
         for row in taken.rows:
             entry, data, size_bytes = row.entry, row.data, row.size_bytes
             if data.error_code:
@@ -497,27 +526,30 @@ class FetchHandler:
                     data.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
                 self.errors[data.error_code] += 1
                 if data.error_code in HINTED and fetch.version >= HINTS_FROM:
-                    self._hint(entry.key, data, hinted)
-            has_parted = data.diverging_epoch.epoch != -1
+                    self._hint(entry.key, data, leader_endpoints)
+            has_diverged = data.diverging_epoch.epoch != -1
             if size_bytes:
                 self._given(fetch, row, taken.at)
-            told = context.is_answered(
+            # An incremental response leaves out the partitions that have nothing new (KIP-227).
+            is_included = context.is_answered(
                 entry,
                 error_code=data.error_code,
                 records_size=size_bytes,
                 high_watermark=data.high_watermark,
                 log_start_offset=data.log_start_offset,
-                has_parted=has_parted,
+                has_parted=has_diverged,
             )
             if data.log_start_offset > 0 and fetch.replica_id < 0 and row.partition is not None:
                 show_earliest_offset(row.partition, data)
-            if told or data.preferred_read_replica != NO_NODE:
+            if is_included or data.preferred_read_replica != NO_NODE:
                 topic_entry(topics, entry.key).partitions.append(data)
-            if not (size_bytes or data.error_code or has_parted) and entry.session is not None:
+            if not (size_bytes or data.error_code or has_diverged) and entry.session is not None:
                 self._mark_idle(fetch, row)
         self._forget(fetch)
         context.end()
-        response = fetch_response(context.session_id, topics, list(hinted.values()) if hinted else [])
+        response = fetch_response(
+            context.session_id, topics, list(leader_endpoints.values()) if leader_endpoints else []
+        )
         if taken.loads is None:
             self.out.effects.append(Reply(fetch.conn, fetch.correlation, response))
         else:
@@ -552,14 +584,16 @@ class FetchHandler:
         """Add the current leader and its address to the response."""
         leader, epoch = self.hints.leader(*key)
         data.current_leader = LeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch)
-        place = self.hints.place(leader)
-        if place is not None:
-            node_id, host, port, rack = place
+        endpoint = self.hints.place(leader)
+        if endpoint is not None:
+            node_id, host, port, rack = endpoint
             hinted[node_id] = NodeEndpoint(node_id=node_id, host=host, port=port, rack=rack)
 
     def _wait(self, fetch: DelayedFetch, taken: FetchAttempt, now: Now) -> None:
+        """Park a fetch until one of its partitions changes, or until its time is up."""
         if now.mono < self._awaited.get(fetch.replica_id, 0):
             fetch.until_ns = min(fetch.until_ns, now.mono + SOON_NS)
+        # The double negation rounds up to whole milliseconds.
         left_ms = -(-(SOON_NS if taken.is_doubtful else fetch.until_ns - now.mono) // 1_000_000)
         context = fetch.context
         context.ticket = self.purgatory.park(fetch, self._timed_out, now, left_ms)
@@ -568,10 +602,10 @@ class FetchHandler:
             partition = row.partition
             if partition is not None:
                 # A partition that was read in an earlier turn wakes the fetch at any change.
-                seen = (
+                seen_offsets = (
                     None if taken.is_divided else partition.visible_offsets(to_follower=context.is_follower)
                 )
-                context.wait_in(partition, seen)
+                context.wait_in(partition, seen_offsets)
 
     def _unpark(self, fetch: DelayedFetch) -> None:
         self.purgatory.finish(fetch.ticket)
@@ -588,6 +622,7 @@ class FetchHandler:
 
 def _may_read(fetch: DelayedFetch, partition: Partition) -> bool:
     """Whether a consumer may read here though another broker leads."""
+    # The follower has encrypted batches, but its metadata does not show the topic as encrypted.
     if partition.log.has_copied_encrypted and not partition.log.config.encryption_key_ids:
         return False
     following = partition.following

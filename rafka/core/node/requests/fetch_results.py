@@ -1,4 +1,8 @@
-"""The parts of a Fetch response."""
+"""Builds the parts of a Fetch response.
+
+The frequent messages are created with `object.__new__` and filled in field by field, which takes half as long as
+their generated constructors.
+"""
 
 from rafka.core.api.fetch_request import FetchPartition
 from rafka.core.api.fetch_response import (
@@ -23,7 +27,9 @@ NO_SNAPSHOT_ID = SnapshotId()
 
 
 class PartitionRead:
-    """The result of one attempt to read a partition. partition: None if it is missing or denied."""
+    """The result of reading one partition in one attempt at a fetch. `partition` is None if it is missing or
+    denied.
+    """
 
     __slots__ = ("data", "entry", "generation", "partition", "size_bytes", "version")
 
@@ -33,7 +39,9 @@ class PartitionRead:
         self.data = data
         self.size_bytes = records_size(data)
         self.version = 0 if partition is None else partition.version
+        """The partition's change counter at the time of the read."""
         self.generation = 0 if partition is None else partition.log.generation
+        """The log's generation at that time. It changes when segments are truncated or replaced."""
 
     @property
     def has_changed(self) -> bool:
@@ -42,7 +50,7 @@ class PartitionRead:
 
 
 def empty_partition(partition: Partition, wanted: FetchPartition) -> PartitionData:
-    """Build a partition response without records slot by slot, at half the cost of the constructor."""
+    """Build a partition's part of a response, with its current offsets and no records."""
     data = object.__new__(PartitionData)
     data.partition_index = wanted.partition
     data.error_code = 0
@@ -59,16 +67,20 @@ def empty_partition(partition: Partition, wanted: FetchPartition) -> PartitionDa
 
 
 def show_earliest_offset(partition: Partition, data: PartitionData) -> None:
-    """Tell a consumer where the whole log starts. Sessions and followers go by the start of the local files."""
+    """Report the start of the whole log to a consumer, including the records that are only in the object store.
+
+    Fetch sessions and followers use the start of the local files instead.
+    """
     if not data.error_code:
         data.log_start_offset = partition.log.earliest_offset
 
 
 def aborted_transactions(log: Log, offset: int, piece: FileSlice, end: int) -> list[AbortedTransaction]:
     """Return the aborted transactions that reach into the fetched records."""
-    found = log.aborted_in(offset, piece, end)
+    aborted_ranges = log.aborted_in(offset, piece, end)
     return [
-        AbortedTransaction(producer_id=producer_id, first_offset=first) for producer_id, first, _ in found
+        AbortedTransaction(producer_id=producer_id, first_offset=first)
+        for producer_id, first, _ in aborted_ranges
     ]
 
 
@@ -135,7 +147,7 @@ def topic_entry(topics: list[FetchableTopicResponse], key: SessionKey) -> Fetcha
 def fetch_response(
     session_id: int, topics: list[FetchableTopicResponse], endpoints: list[NodeEndpoint]
 ) -> FetchResponse:
-    """Build a response without a top-level error, slot by slot."""
+    """Build a response without a top-level error."""
     response = object.__new__(FetchResponse)
     response.throttle_time_ms = response.error_code = 0
     response.session_id = session_id

@@ -37,13 +37,17 @@ class LeaderHints:
         return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if is_name_or_known_id else ErrorCode.UNKNOWN_TOPIC_ID
 
     def leader(self, topic: str | bytes, index: int) -> Hint:
-        """Return a partition's leader and leader epoch. A broker that must still take it over does not name itself."""
+        """Return a partition's leader and leader epoch.
+
+        This broker does not name itself for a diskless partition: it has refused the request because it must first
+        rebuild the log from the object store.
+        """
         partition, image = self._find(topic, index), self.image
         topic_image = image.topic(topic) if isinstance(topic, str) else image.topic_by_id(Uuid(topic))
         if partition is None or topic_image is None:
             return -1, -1
-        is_own = partition.leader == image.node_id
-        if is_own and self.partitions.policy_for(image.log_config(topic_image.name)).needs_takeover:
+        is_led_here = partition.leader == image.node_id
+        if is_led_here and self.partitions.policy_for(image.log_config(topic_image.name)).needs_takeover:
             return -1, -1
         return partition.leader, partition.leader_epoch
 

@@ -53,8 +53,9 @@ class SliceLoad:
         """Set if fillers are to be left out. `data` may then have batches from the object store in place of slices."""
 
     def recall(self) -> bool:
-        """Fill in the records without a read, if the log has kept them in memory as its last write. Return whether
-        it has.
+        """Fill in the records without a disk read, if they are the log's last write and still in memory.
+
+        Return whether that was possible.
         """
         kept = self.partition.log.recall(self.generation, cast("list[FileSlice]", self.data.records))
         if kept is not None:
@@ -81,7 +82,11 @@ class SliceLoad:
         self.complete(plain, result)
 
     def complete(self, plain: bytearray, result: bool | ErrorCode) -> None:
-        """Put the outcome of `Log.load` into the response."""
+        """Put the outcome of `Log.load` into the response.
+
+        `result` is True if all batches were read, False if they are stale or were not read, or else the read's
+        error.
+        """
         data = self.data
         if result is not True and not isinstance(data, PartitionData):
             # A member would acknowledge absent records as gaps. They are delivered again when their locks expire.

@@ -30,6 +30,7 @@ def outdated_refusal(
     is_empty = offset == wanted.log_start_offset
     position = FollowerFetch(node_id, broker_epoch, partition.leader_epoch, offset, is_empty)
     held_until = now.mono + leading.brokers.lag_max_ns
+    # If the follower can continue, this also keeps compaction from removing what it has yet to fetch.
     if log.removals.admits(position, held_until):
         return None
     broker = image.brokers.get(node_id)
@@ -43,6 +44,7 @@ def outdated_refusal(
             follower=node_id,
             remedy="stop the follower, and delete this directory there",
         )
+        # Treat the follower as one that starts from nothing, so that its next fetches pass without a warning.
         log.removals.admits(evolve(position, is_empty=True), held_until)
         return None
     data = empty_partition(partition, wanted)

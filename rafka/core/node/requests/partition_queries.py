@@ -180,14 +180,20 @@ class PartitionQueries:
         assert isinstance(request, ListOffsetsRequest)
         response = ListOffsetsResponse()
         partial = PartialResponse(event, response)
-        duplicates = repeated([(t.name, p.partition_index) for t in request.topics for p in t.partitions])
+        duplicates = repeated(
+            [
+                (topic.name, requested.partition_index)
+                for topic in request.topics
+                for requested in topic.partitions
+            ]
+        )
         for topic in request.topics:
-            hosted, results = self.partitions.by_name(topic.name) or {}, []
+            local_partitions, results = self.partitions.by_name(topic.name) or {}, []
             for requested in topic.partitions:
                 index, timestamp = requested.partition_index, requested.timestamp
                 result = _blank_offset(index)
                 results.append(result)
-                partition = hosted.get(index)
+                partition = local_partitions.get(index)
                 if duplicates and (topic.name, index) in duplicates:
                     result.error_code = ErrorCode.INVALID_REQUEST
                 elif partition is None:
@@ -202,10 +208,11 @@ class PartitionQueries:
         self._answer(partial)
 
     def _found(self, query: TimestampQuery, outcome: TimestampLookupResult, _now: Now) -> None:
-        """Take the result of a lookup; answer if it was the last."""
+        """Put the result of a lookup by time into the response, and send that if it is now complete."""
         result = query.result
         if isinstance(outcome, ErrorCode):
             result.error_code = query.partition.read_refusal(outcome)
+        # A record was found, as (timestamp, offset, leader epoch). It counts only if the client may read it.
         elif isinstance(outcome, tuple) and outcome[1] < _readable_end(
             query.partition, query.partial.event.body
         ):
@@ -223,7 +230,10 @@ class PartitionQueries:
         topics = [
             OffsetForLeaderTopicResult(
                 topic=topic.topic,
-                partitions=[_epoch_end(*self._led(topic.topic, p.partition), p) for p in topic.partitions],
+                partitions=[
+                    _epoch_end(*self._led(topic.topic, requested.partition), requested)
+                    for requested in topic.partitions
+                ],
             )
             for topic in request.topics
         ]
@@ -275,8 +285,9 @@ class PartitionQueries:
             self._deleted_everywhere(deletion)
 
     def moved(self, partition: Partition, *, is_gone: bool = False) -> None:
-        """Complete the deletions that waited for the replicas' log start offsets. `is_gone` says the topic was
-        deleted.
+        """Complete the DeleteRecords requests that waited for the other replicas to raise their log start offsets.
+
+        `is_gone` says that the topic was deleted.
         """
         waiting, partition.purges = partition.purges, ()
         for deletion in waiting:
@@ -351,8 +362,10 @@ class PartitionQueries:
             TopicResponse(
                 name=topic.name,
                 partitions=[
-                    _producers(self.partitions.find(topic.name, i), i, self.hints.refusal(topic.name, i))
-                    for i in topic.partition_indexes
+                    _producers(
+                        self.partitions.find(topic.name, index), index, self.hints.refusal(topic.name, index)
+                    )
+                    for index in topic.partition_indexes
                 ],
             )
             for topic in request.topics
@@ -404,6 +417,7 @@ class PartitionQueries:
         elif not 0 <= target <= high_watermark:
             result.error_code = ErrorCode.OFFSET_OUT_OF_RANGE
         elif partition.log.awaits_remote:
+            # A tiered log has not learned yet which of its records are in the object store.
             result.error_code = ErrorCode.LEADER_NOT_AVAILABLE
         else:
             partial.missing += 1
@@ -415,7 +429,7 @@ class PartitionQueries:
                 partition.log.remote.trim(target, request.timeout_ms, bind(self._trimmed, deletion), now)
 
     def _trimmed(self, deletion: DelayedDeleteRecords, refusal: ErrorCode | None, now: Now) -> None:
-        """Raise the start of the local log, now that the object store's list has no earlier record."""
+        """Raise the start of the local log, once the objects before the target are no longer listed as part of it."""
         if refusal is not None:
             self._fail(deletion, refusal)
         else:
@@ -438,7 +452,11 @@ class PartitionQueries:
 
 
 def _described(partition: Partition, now: Now) -> DescribeLogDirsPartition:
-    """Return a replica's size, its lag behind the leader's high watermark, why it refuses appends, and its loss."""
+    """Describe a replica for DescribeLogDirs.
+
+    Besides its size and lag, Rafka reports why it refuses appends, which committed offsets it has lost, and how
+    many of its bytes are only in the object store.
+    """
     from rafka.core.replication.refusals import refusal_of
 
     log, following = partition.log, partition.following
@@ -456,7 +474,7 @@ def _described(partition: Partition, now: Now) -> DescribeLogDirsPartition:
 
 
 def _blank_offset(index: int) -> ListOffsetsPartitionResponse:
-    """Build a result without an offset slot by slot, at half the cost of the constructor."""
+    """Build a result without an offset. Setting each field takes half as long as the generated constructor."""
     result = object.__new__(ListOffsetsPartitionResponse)
     result.partition_index = index
     result.error_code = 0
@@ -500,6 +518,7 @@ def _no_end(partition: Partition) -> ErrorCode | None:
 
 
 def _readable_end(partition: Partition, request: object) -> int:
+    """Return the offset up to which a ListOffsets may see records. Isolation level 1 is read_committed."""
     assert isinstance(request, ListOffsetsRequest)
     return partition.last_stable_offset if request.isolation_level == 1 else partition.high_watermark
 
@@ -518,6 +537,7 @@ def _special(
     elif timestamp in (EARLIEST, EARLIEST_LOCAL):
         log = partition.log
         result.offset = log.earliest_offset if timestamp == EARLIEST else log.log_start_offset
+        # A follower that starts its log at this offset also needs the producers' state there.
         if request.replica_id >= 0 and timestamp == EARLIEST_LOCAL:
             result.producer_snapshot = snapshot_of(log.producers.durable(result.offset))
         result.leader_epoch = log.epochs.at(result.offset)
@@ -557,6 +577,7 @@ def _epoch_end(
 
 
 def _producers(partition: Partition | None, index: int, missing: ErrorCode) -> PartitionResponse:
+    """Describe a partition's active producers. `missing` is the error for a partition without a local replica."""
     if partition is None:
         return PartitionResponse(partition_index=index, error_code=missing)
     # Transactions whose coordinators are in another cluster would look as if they hung.

@@ -1,19 +1,21 @@
-"""Produce (key 0): check each partition's batch, append it, and answer once it is committed.
+"""Serves Produce (key 0): checks each partition's batch, appends it, and answers once it is committed.
 
-A produce request carries one batch for each partition (since version 3). acks=0 has no answer, so a refusal ends
-the connection, as in Kafka: it is the only way left to tell. acks=all waits for the high watermark, acks=1 for this
-disk: with `flush=fsync` an acknowledged record is on the disk, whichever was asked for, and with one replica both are
-the same. A broker that does not lead the partition names the leader in its response (KIP-951).
+A request carries one batch for each partition (since version 3). acks=all waits for the high watermark, and acks=1
+for the local disk. So with `flush=fsync` an acknowledged record is on the disk in both cases, and with one replica
+they are the same. acks=0 has no response, so a refusal closes the connection, as in Kafka. A broker that does not
+lead the partition names the leader in its response (KIP-951).
 
 The request's timeout limits only the wait for other replicas, as in Kafka. A batch that waits for the local disk is
 going to be stored, and a timeout would make the client send it twice.
 
-An idempotent producer's repeat of a batch that is already there is answered like the first time, once that batch is
-committed and `validation/repeats.py` has compared the two. A request with a transactional id first passes
-`node/transactions/writes.py`.
+If an idempotent producer repeats a batch that is already in the log, it gets the same response as the first time,
+once that batch is committed and `validation/repeats.py` has compared the two. A request with a transactional id
+first passes `node/transactions/writes.py`.
 
-A `PlainProduce` comes this way only if the fast path (`produce_fast_path.py`) leaves it. A sender inside the node
-may give a batch options (`core/append.py`).
+This module is the general path. The usual request, with one batch for one partition, is a `PlainProduce`, and comes
+here only if the fast path (`produce_fast_path.py`) declines it. A sender inside the node may attach options to a
+batch, such as the offset that it must get (`core/append.py`).
+
 Sources: KIP-98; Kafka's `ReplicaManager.appendRecords` and `LogValidator`.
 """
 
@@ -57,10 +59,11 @@ if TYPE_CHECKING:
     from rafka.core.node.validation.schema_check import SchemaCheck
 
 HINTS_FROM = 10
+"""The first version of Produce whose response can name the current leader."""
 
 
 class DelayedProduce:
-    """A request whose batches are appended but not all committed; missing: how many of its parts."""
+    """A request whose batches are appended, but not all committed. Each partition's batch is one of its parts."""
 
     __slots__ = ("acks", "conn", "correlation", "is_hinted", "missing", "parts", "response", "ticket")
 
@@ -73,6 +76,7 @@ class DelayedProduce:
         self.response = response
         self.parts: list[PartitionAppend] = []
         self.missing = 0
+        """The number of parts that are not complete yet."""
         self.ticket = Ticket(0)
 
     def expect(self, part: "PartitionAppend") -> None:
@@ -82,10 +86,7 @@ class DelayedProduce:
 
 
 class PartitionAppend:
-    """One partition's part of a delayed produce, waiting in that partition's `acks`.
-
-    verdict: the error for a refused batch, sent once this broker's leadership is confirmed.
-    """
+    """One partition's part of a `DelayedProduce`. It waits in one of that partition's queues for its commit."""
 
     __slots__ = ("is_done", "owner", "partition", "request", "result", "verdict")
 
@@ -102,6 +103,7 @@ class PartitionAppend:
         self.result = result
         self.is_done = False
         self.verdict = ErrorCode.NONE
+        """The error for a refused batch, which is sent once this broker has proved that it still leads."""
 
     def committed(self, _now: Now, /) -> None:
         """See `CommitWaiter`."""
@@ -134,6 +136,7 @@ class ProduceHandler:
     _is_sent_on: bool = False
     """Whether any request has been refused because another broker leads."""
     backlog: Backlog = field(init=False)
+    """Validates batches, and queues the requests whose validation takes more than one turn of the event loop."""
     fast_path: ProduceFastPath = field(init=False)
     _checker: "RepeatChecker | None" = None
 
@@ -152,7 +155,9 @@ class ProduceHandler:
         return SchemaCheck(self.brokers, self.partitions, self.codecs, self.backlog.wake)
 
     def end_turn(self) -> None:
-        """Close the fast path's cohorts, and reset the validation budget."""
+        """Reset the state that lasts for one turn: the fast path's groups of requests, and the time spent
+        validating.
+        """
         self.fast_path.end_turn()
         if self.backlog.spent:
             self.backlog.spent.clear()
@@ -172,7 +177,11 @@ class ProduceHandler:
             self._admit(event, self.still_allowed(event, validated, now), now)
 
     def end(self, now: Now) -> None:
-        """Drop the backlog. A divided request may be stored in part, so its response says which batches are not."""
+        """Drop the requests that wait for validation, because the node is stopping.
+
+        A request with many partitions is served in parts, of which some may be stored. It gets a response that says
+        which batches are not.
+        """
         for part, refusals in self.backlog.clear():
             self.serve(part, refusals, now)
 
@@ -185,7 +194,7 @@ class ProduceHandler:
             return validated
         assert isinstance(event.body, ProduceRequest)
         topics = event.body.topic_data
-        codes = [refusals.get(one.name or one.topic_id) for one in topics for _ in one.partition_data]
+        codes = [refusals.get(topic.name or topic.topic_id) for topic in topics for _ in topic.partition_data]
         return [
             batch if code is None else (None, None, BatchRejection(code, ""))
             for batch, code in zip(validated, codes, strict=True)
@@ -204,21 +213,25 @@ class ProduceHandler:
         request = event.body
         assert isinstance(request, ProduceRequest)
         response = self.backlog.divided.response_for(event)
-        parked = DelayedProduce(event.conn, event.correlation, response, request.acks)
-        parked.is_hinted = event.api_version >= HINTS_FROM
+        delayed = DelayedProduce(event.conn, event.correlation, response, request.acks)
+        delayed.is_hinted = event.api_version >= HINTS_FROM
         refusal = None if -1 <= request.acks <= 1 else _ACKS
         by_id = event.api_version >= IDS_FROM
         for topic in request.topic_data:
-            found = self.partitions.by_id(topic.topic_id) if by_id else self.partitions.by_name(topic.name)
+            topic_partitions = (
+                self.partitions.by_id(topic.topic_id) if by_id else self.partitions.by_name(topic.name)
+            )
             results = []
             for data in topic.partition_data:
                 options: AppendOptions | None = getattr(data, "options", None)
                 result = accepted(data.index) if options is None else cast("Append", data).new_result()
                 results.append(result)
                 batch = next(batches)
-                partition = None if found is None else found.get(data.index)
+                partition = None if topic_partitions is None else topic_partitions.get(data.index)
                 if partition is not None and refusal is None:
-                    self._append(PartitionAppend(self, parked, result, partition), batch, options, event, now)
+                    self._append(
+                        PartitionAppend(self, delayed, result, partition), batch, options, event, now
+                    )
                 elif refusal is not None:
                     self._refuse(result, refusal)
                 else:
@@ -227,10 +240,10 @@ class ProduceHandler:
             response.responses.append(topic_results(topic.name, topic.topic_id, results))
         if request.acks == 0:
             self._answer_nothing(event, response)
-        elif parked.missing:
-            self.purgatory.park(parked, self._timed_out, now, max(request.timeout_ms, 0))
+        elif delayed.missing:
+            self.purgatory.park(delayed, self._timed_out, now, max(request.timeout_ms, 0))
         else:
-            self._reply(parked)
+            self._reply(delayed)
 
     def committed(self, pending: PartitionAppend) -> None:
         """Complete one partition's part, and respond if it was the last."""
@@ -276,6 +289,7 @@ class ProduceHandler:
 
     def _reply(self, request: DelayedProduce) -> None:
         """Respond, naming the current leader where the client must go elsewhere."""
+        # A request that is served in parts is answered only when its last part has ended.
         if not self.backlog.divided.ended(request.conn, request.correlation):
             return
         if self._is_sent_on and request.is_hinted:
@@ -290,13 +304,14 @@ class ProduceHandler:
         event: Requested,
         now: Now,
     ) -> None:
+        """Append one partition's validated batch, unless it is refused or is a repeat, and make `part` wait."""
         partition, result, request = part.partition, part.result, part.request
         batch = accept(partition, validated, event.client_id, request.acks, now)
         if isinstance(batch, BatchRejection):
             self._refuse(result, batch, None if validated[1] is None else partition)
             return
         log, header = partition.log, batch[1]
-        end = log.log_end_offset
+        end_offset = log.log_end_offset
         duplicate = log.producers.check(header) if header.producer_id >= 0 else None
         if duplicate is not None:
             from rafka.core.node.validation.repeats import NEEDS_NEW_EPOCH, reuses_sequence
@@ -310,10 +325,10 @@ class ProduceHandler:
         if isinstance(duplicate, Duplicate):
             result.base_offset = duplicate.base_offset
             self._await_original(part, batch, options, now)
-        elif options is not None and options.expected_offset not in (None, end):
+        elif options is not None and options.expected_offset not in (None, end_offset):
             log.producers.refused(header, now.wall)
             self._fail(result, ErrorCode.OFFSET_OUT_OF_RANGE)
-            result.base_offset = end
+            result.base_offset = end_offset
             return
         else:
             result.base_offset = self.partitions.append(partition, [batch], now)
@@ -349,8 +364,8 @@ class ProduceHandler:
                 self._checker, partition, partition.leader_epoch, batch, offset, on_verdict
             )
         needs_only_disk = acks == 1 and partition.policy.commits_by_replication
-        kept = partition.log.durable_offset if needs_only_disk else partition.high_watermark
-        if offset + batch[1].last_offset_delta >= kept:
+        acknowledged_end = partition.log.durable_offset if needs_only_disk else partition.high_watermark
+        if offset + batch[1].last_offset_delta >= acknowledged_end:
             part.request.expect(part)
             partition.lines[acks].wait(partition.log.log_end_offset, waiter)
         elif waiter is not part:
@@ -358,15 +373,20 @@ class ProduceHandler:
             waiter.committed(now)
 
     def _compared(self, part: PartitionAppend, rejection: BatchRejection | None, _now: Now) -> None:
+        """Complete a repeated batch after its comparison with the original. `rejection` is None if they are the
+        same.
+        """
         if rejection is not None and self.purgatory.find(part.request.ticket) is not None:
             self._refuse(part.result, rejection, part.partition)
         self.committed(part)
 
     def _refuse_sequence(self, part: PartitionAppend, verdict: ErrorCode, event: Requested, now: Now) -> None:
-        """Refuse a batch by its sequence number.
+        """Refuse a batch because of its sequence number.
 
-        A producer takes OUT_OF_ORDER_SEQUENCE_NUMBER as proof that the batch was not written, and resends it under a
-        new id. A deposed leader cannot give that proof, since the new leader may have the batch.
+        A producer takes OUT_OF_ORDER_SEQUENCE_NUMBER as proof that the batch was not written, and resends it under
+        a new id. A deposed leader cannot give that proof, since the new leader may have the batch. So with acks=all
+        the error waits in `partition.doubts` until later fetches of the followers prove that this broker still
+        leads.
         """
         partition, body = part.partition, event.body
         assert isinstance(body, ProduceRequest)
@@ -378,19 +398,21 @@ class ProduceHandler:
         part.verdict = verdict
         part.request.expect(part)
         partition.doubts.wait(now.mono + 1, part)
+        # A diskless partition (`stored`) gets the proof from a commit to the object store instead.
         if leading.stored is not None:
             leading.stored.doubt(now)
         partition.changed()
 
     def _answer_nothing(self, event: Requested, response: ProduceResponse) -> None:
+        """End a request with acks=0. It has no response, so the connection is closed if a batch was refused."""
         if not self.backlog.divided.ended(event.conn, event.correlation):
             return
         results = (result for topic in response.responses for result in topic.partition_responses)
         failed = next((result for result in results if result.error_code), None)
         self.out.effects.append(Reply(event.conn, event.correlation, None))
         if failed is not None:
-            why = f"acks=0 produce refused: {ErrorCode(failed.error_code).name}"
-            self.out.effects.append(Close(event.conn, why))
+            reason = f"acks=0 produce refused: {ErrorCode(failed.error_code).name}"
+            self.out.effects.append(Close(event.conn, reason))
 
     def _fail(
         self, result: PartitionProduceResponse, code: ErrorCode, partition: Partition | None = None

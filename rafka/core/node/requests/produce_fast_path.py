@@ -1,8 +1,11 @@
-"""The fast path of Produce, which serves a `PlainProduce` with the same result as the general path (`produce.py`).
+"""The fast path of Produce, which gives the same result as the general path (`produce.py`) with less work.
 
-It refuses no batch. It makes one combined comparison, and leaves the request to the general path if that fails. A small
-batch in an open transaction, or for a topic that stamps or recompresses it, gets the general path's checks without its
-messages and steps. Plain produces with the same turn, partition and timeout wait together as a `Cohort`.
+It serves a `PlainProduce`: a request with one batch for one partition, as nearly all are. It never rejects a batch.
+It checks the header with one combined condition, and leaves the request to the general path if that fails. A small
+batch in a transaction, or for a topic that sets its timestamps or recompresses it, gets the general path's checks
+here, but no request and response messages are built for it.
+
+The requests of one turn of the event loop that have the same partition and timeout wait together, as a `Cohort`.
 """
 
 from collections.abc import Callable, Sequence
@@ -27,9 +30,10 @@ from rafka.core.types import Now, Ticket
 
 
 class Cohort:
-    """Plain produces of one turn for one partition, with one timeout, whose batches leave in one Write.
+    """A group of plain produces that wait for their commit together, with one timer.
 
-    writes: the number of Writes that the log had issued before that one.
+    They arrived in the same turn, have the same partition and timeout, and their batches go to the disk in one
+    write.
     """
 
     __slots__ = ("members", "owner", "partition", "ticket", "timeout_ms", "writes")
@@ -38,6 +42,7 @@ class Cohort:
         self.owner = owner
         self.partition = partition
         self.writes = partition.log.writes
+        """The number of writes that the log had issued before the one with these batches."""
         self.members = [first]
         self.timeout_ms = first.head.timeout_ms
         self.ticket = Ticket(0)
@@ -67,21 +72,27 @@ class ProduceFastPath:
     """The cohorts that may still grow in this turn."""
 
     def try_plain(self, one: PlainProduce, now: Now) -> bool:
-        """Append a plain produce. False: nothing was done, and it needs the general path."""
+        """Append a plain produce. Return False if nothing was done, so that it needs the general path."""
         return self._append(one, now) is not None
 
     def try_shared(self, produces: Sequence[PlainProduce], now: Now) -> bool:
-        """Like `try_plain`, for produces that have one batch together. base_offset: of each, within that batch."""
+        """Like `try_plain`, for several produces whose records have been combined into the batch of the first.
+
+        On entry, the `base_offset` of each later produce is relative to that batch.
+        """
         first, queues = produces[0], self.backlog.queues
-        if queues and any(one.conn in queues for one in produces):
+        if queues and any(produce.conn in queues for produce in produces):
             return False
         cohort = self._append(first, now)
         if cohort is None:
             return False
-        for one in produces[1:]:
-            one.base_offset += first.base_offset
-            one.log_start_offset, one.log_append_time_ms = first.log_start_offset, first.log_append_time_ms
-            cohort.members.append(one)
+        for produce in produces[1:]:
+            produce.base_offset += first.base_offset
+            produce.log_start_offset, produce.log_append_time_ms = (
+                first.log_start_offset,
+                first.log_append_time_ms,
+            )
+            cohort.members.append(produce)
         return True
 
     def end_turn(self) -> None:
@@ -104,8 +115,10 @@ class ProduceFastPath:
         """Append a produce's batch, and return the cohort in which it waits. None: nothing was done."""
         head = one.head
         by_id = head.api_version >= IDS_FROM
-        found = self.partitions.by_id(head.topic_id) if by_id else self.partitions.by_name(head.topic)
-        partition = None if found is None else found.get(head.index)
+        topic_partitions = (
+            self.partitions.by_id(head.topic_id) if by_id else self.partitions.by_name(head.topic)
+        )
+        partition = None if topic_partitions is None else topic_partitions.get(head.index)
         if (
             partition is None
             or partition.topic in INTERNAL_TOPICS
@@ -122,9 +135,10 @@ class ProduceFastPath:
         return None
 
     def _take(self, partition: Partition, one: PlainProduce, now: Now) -> Cohort | None:
-        """Append a batch as it came; None, and nothing is done, if it needs a second look.
+        """Append a batch unchanged, and return its cohort. Return None and do nothing if it needs the general path.
 
-        The comparisons repeat those of `one_batch`, `check_header`, `needs_records` and `accept`.
+        The comparisons repeat those of `one_batch`, `check_header`, `needs_records` and `accept`, to save their
+        calls.
         """
         view = one.records
         size_bytes = len(view)
@@ -132,29 +146,42 @@ class ProduceFastPath:
         config = log.config
         if size_bytes < HEADER_BYTES:
             return None
-        base, length, _, magic, crc, attributes, delta, earliest, latest, producer, _, sequence, count = (
-            fields(view)
-        )
+        (
+            base_offset,
+            length,
+            _,
+            magic,
+            crc,
+            attributes,
+            last_offset_delta,
+            base_timestamp,
+            max_timestamp,
+            producer_id,
+            _,
+            sequence,
+            count,
+        ) = fields(view)
         if not (
             magic == MAGIC
             and length + LENGTH_OVERHEAD == size_bytes <= config.max_message_bytes
             and (size_bytes <= SEGMENT_BYTES_MIN or size_bytes <= config.segment_bytes)
-            and base == 0
+            and base_offset == 0
             and 0 <= attributes <= ZSTD  # neither LogAppendTime nor transactional, nor control
-            and 0 < count == delta + 1
-            and latest - now.wall <= config.message_timestamp_after_max_ms
-            and (earliest == latest or (earliest < latest and count > 1))
+            and 0 < count == last_offset_delta + 1
+            and max_timestamp - now.wall <= config.message_timestamp_after_max_ms
+            and (base_timestamp == max_timestamp or (base_timestamp < max_timestamp and count > 1))
             and (not attributes or config.max_decompressed_message_bytes == DECOMPRESSED_BYTES_MAX)
             and (one.head.is_built_here or summed(view[CRC_STARTS:], 0) == crc)
         ):
             return None
         header = None
-        if producer >= 0:
+        if producer_id >= 0:
             header = Header(view)
             if sequence < 0 or log.producers.check(header) is not None:
                 return None
-            if log.transactions is not None and producer in log.transactions.open:
+            if log.transactions is not None and producer_id in log.transactions.open:
                 return None
+        # Some topics need every record parsed. With "auto", a connection's batches are parsed from time to time.
         if config.reads_all or (
             config.record_validation == "auto"
             and now.mono >= self.backlog.validator.sampler.paused_until.get(one.conn, 0)
@@ -162,7 +189,8 @@ class ProduceFastPath:
             validated = self.backlog.validate_plain(one.conn, partition, (view, header or Header(view)), now)
             if validated is None or validated[0] is not view:
                 return None
-        offset = log.append_plain(view, delta, latest, partition.leader_epoch, now)
+        # `append_plain` declines with a negative offset, for example if the batch needs a new segment.
+        offset = log.append_plain(view, last_offset_delta, max_timestamp, partition.leader_epoch, now)
         is_plain = offset >= 0
         if not is_plain:
             if log.lacks_key:
@@ -181,9 +209,11 @@ class ProduceFastPath:
         return self._wait(partition, one, now, may_join=is_plain)
 
     def _take_checked(self, partition: Partition, one: PlainProduce, now: Now) -> Cohort | None:
-        """Like `_take`, by the general path's own rules: for a small batch that a transaction or a setting concerns.
+        """Like `_take`, but with the general path's checks: for a small batch in a transaction, or one that the
+        topic changes.
 
-        The conditions of `accept` come first here: validation charges the connection, and must not do so twice.
+        The conditions of `accept` are checked before validation. Validation is charged to the connection's CPU
+        budget, and would be charged twice if the request went to the general path afterwards.
         """
         log, sent = partition.log, one_batch(one.records)
         if isinstance(sent, BatchRejection) or check_header(sent[1], log.config) is not None or log.lacks_key:
@@ -208,33 +238,37 @@ class ProduceFastPath:
         return header.is_transactional and self.is_verified(transactional_id, partition, header)
 
     def _wait(self, partition: Partition, one: PlainProduce, now: Now, *, may_join: bool) -> Cohort:
-        """Park a produce until the last append is committed. may_join: its batch did not start a segment."""
+        """Make a produce wait for the commit of the batch that was just appended, and return its cohort.
+
+        `may_join` says that the batch did not start a segment, so that it can share a write with the previous
+        batch.
+        """
         cohort = self._cohorts.get(partition)
-        reached = partition.log.log_end_offset
+        end_offset = partition.log.log_end_offset
         head = one.head
-        line = partition.lines[head.acks]
+        waiters = partition.lines[head.acks]
         if (
             may_join
             and cohort is not None
             and cohort.timeout_ms == head.timeout_ms
             and cohort.writes == partition.log.writes
-            and line.extend(reached, cohort)
+            and waiters.extend(end_offset, cohort)
         ):
             cohort.members.append(one)
             return cohort
         cohort = self._cohorts[partition] = Cohort(self, one, partition)
-        line.wait(reached, cohort)
+        waiters.wait(end_offset, cohort)
         self.purgatory.park(cohort, self._timed_out, now, max(cohort.timeout_ms, 0))
         self.partitions.history.follow(partition.log, partition.leader_epoch, cohort.members, now)
         return cohort
 
     def _timed_out(self, cohort: Cohort, now: Now) -> None:
         """Answer every request of a cohort whose timeout has passed."""
-        if any(cohort.partition.awaits_only_disk(one.head.acks) for one in cohort.members):
+        if any(cohort.partition.awaits_only_disk(produce.head.acks) for produce in cohort.members):
             self.purgatory.park(cohort, self._timed_out, now, RECHECK_MS)
         else:
             self._fail(cohort, cohort.partition.late_refusal)
 
     def _fail(self, cohort: Cohort, code: ErrorCode) -> None:
-        for one in cohort.members:
-            self.refuse(one, code, cohort.partition)
+        for produce in cohort.members:
+            self.refuse(produce, code, cohort.partition)

@@ -20,7 +20,7 @@ def read_remote(
 ) -> PartitionData:
     """Return a partition's part of a fetch response.
 
-    `limit` is the size limit of the whole response, and `taken` is what the response holds so far.
+    `limit` is the size limit of the whole response, and `attempt` has what the response holds so far.
     """
     log, offset = partition.log, wanted.fetch_offset
     refusal = partition.epoch_refusal(wanted.current_leader_epoch)
@@ -35,7 +35,7 @@ def read_remote(
         data.aborted_transactions = []
     if log.remote is None:
         return data
-    room = min(wanted.partition_max_bytes, limit - taken.size_bytes)
+    room_bytes = min(wanted.partition_max_bytes, limit - taken.size_bytes)
     window = taken.window = taken.window or ReadWindow()
     try:
         chunk = log.remote.reader.peek(offset, window, taken.at)
@@ -46,7 +46,8 @@ def read_remote(
     if isinstance(chunk, ErrorCode):
         return refused_partition(wanted.partition, chunk)
     if chunk is not None:
-        records, end = chunk.cut(offset, max(room, 0), at_least_one=not taken.size_bytes)
+        records, end = chunk.cut(offset, max(room_bytes, 0), at_least_one=not taken.size_bytes)
+        # A chunk that has been read to its end makes room for the chunk of another partition.
         window.used_bytes -= len(chunk.data) if end == chunk.end_offset else 0
         data.records = bytearray(records) if fetch.is_native else records
         taken.is_urgent = True  # the following records need another fetch

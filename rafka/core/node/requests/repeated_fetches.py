@@ -7,16 +7,20 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import SLICE_FAILED, ConnId
 
 UNSENT_MAX: Final = 10_000
+"""The most entries of `RepeatedFetches.unsent`."""
 
 
 @mutable
 class RepeatedFetches:
-    """The records that each reader was given last."""
+    """Remembers the offset from which each consumer and follower was last served records."""
 
     last: dict[int, dict[SessionKey, int]] = field(factory=dict)
-    """Their offsets, by connection (or ~id of a follower) and partition."""
+    """The offsets by reader and partition. A reader is a connection id, or the complement (~) of a follower's id."""
     unsent: set[tuple[SessionKey, int]] = field(factory=set)
-    """Those of connections that an unreadable file has ended. The consumer retries on a new one."""
+    """The partitions and offsets last served on connections that closed because a file could not be read.
+
+    The consumer asks for them again on a new connection, which must count as a repeat too.
+    """
 
     def is_repeat(self, conn: ConnId, replica_id: int, key: SessionKey, offset: int) -> bool:
         """Note that a reader is served the records at an offset, and return whether it has asked for them before."""
@@ -33,9 +37,9 @@ class RepeatedFetches:
         return previous_offset == offset
 
     def disconnected(self, conn: ConnId, reason: str) -> None:
-        """Forget a connection, but for what it may not have received."""
-        given = self.last.pop(conn, None)
-        if given and reason.startswith(SLICE_FAILED):
+        """Forget a connection. If it was closed by an unreadable file, keep its last offsets in `unsent`."""
+        last_offsets = self.last.pop(conn, None)
+        if last_offsets and reason.startswith(SLICE_FAILED):
             if len(self.unsent) > UNSENT_MAX:
                 self.unsent.clear()  # a consumer that is still stuck fails again
-            self.unsent.update(given.items())
+            self.unsent.update(last_offsets.items())
