@@ -83,7 +83,8 @@ class MetadataPublisher:
         for name in names:
             self.partitions.configure(name, image.log_config(name))
         self.partitions.unopened += [(topic.topic_id, index) for topic, index in changes.created]
-        # A replica that has moved may have files here, and then is not new any more: none may wait beyond a move.
+        # `changes.led` lists the partitions whose leader or replicas have changed. If there are any, all waiting logs
+        # are opened now: once a replica has moved, it may have files here, and can no longer be created as empty.
         created = self._open(0 if takes_turns and not changes.led else len(self.partitions.unopened), now)
         if self.member is not None:
             for topic, index in changes.led:

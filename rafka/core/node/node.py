@@ -265,7 +265,8 @@ class Node:
     def handle(self, event: Event, now: Now) -> None:
         """Pass one event to the part that handles it. Requests are dropped once the shutdown has begun."""
         now = now if self.member is None else self.member.clock.take(now)
-        if isinstance(event, PlainProduce):  # most events are
+        # The most frequent event comes first: a Produce with one batch for one partition.
+        if isinstance(event, PlainProduce):
             if not self.shutdown.has_begun:
                 self.router.route_plain(event, now)
         elif type(event) in _DISK_EVENTS:

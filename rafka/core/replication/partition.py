@@ -303,10 +303,10 @@ class Partition:
             return None if is_enough else ErrorCode.NOT_ENOUGH_REPLICAS
         return refusal
 
-    def read_refusal(self, found: ErrorCode) -> ErrorCode:
+    def read_refusal(self, error: ErrorCode) -> ErrorCode:
         """Return the error for a failed read. Corruption is retriable if another replica may have the records."""
-        is_damage = found is ErrorCode.CORRUPT_MESSAGE
-        return ErrorCode.KAFKA_STORAGE_ERROR if is_damage and self.replicas != 1 else found
+        is_damage = error is ErrorCode.CORRUPT_MESSAGE
+        return ErrorCode.KAFKA_STORAGE_ERROR if is_damage and self.replicas != 1 else error
 
     def lookup(self, offset: int, verified_for: int) -> Script[BatchLocation | ErrorCode]:
         """Locate the batch with an offset on disk.
@@ -425,8 +425,10 @@ class Partition:
             assert not len(self.kept)
 
 
-def _divergence(found: tuple[int, int], last_epoch: int, offset: int) -> tuple[int, int] | ErrorCode | None:
-    epoch, end = found
+def _divergence(
+    epoch_and_end: tuple[int, int], last_epoch: int, offset: int
+) -> tuple[int, int] | ErrorCode | None:
+    epoch, end = epoch_and_end
     if epoch < 0:
         return ErrorCode.OFFSET_OUT_OF_RANGE
-    return found if epoch < last_epoch or end < offset else None
+    return epoch_and_end if epoch < last_epoch or end < offset else None

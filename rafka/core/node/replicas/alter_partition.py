@@ -136,23 +136,23 @@ class AlterPartitionManager:
             isr.unanswered(proposal)
             self._requeue(partition)
 
-    def _settle(self, asked: SentProposal, row: "PartitionResult", now: Now) -> bool:
+    def _settle(self, asked: SentProposal, result: "PartitionResult", now: Now) -> bool:
         """Apply the result of a proposal. Return whether the ISR changed."""
         partition, isr, proposal = asked
         leading = partition.leading
         if leading is None or leading.isr is not isr:
             return False
         is_altered = False
-        if row.error_code:
-            code = code_of(row.error_code)
+        if result.error_code:
+            code = code_of(result.error_code)
             isr.refused(proposal, code)
             if isr.unsent:
                 self.reporter.back_off(now)
             self.out.note(
                 "warning", "in-sync replicas not altered", log=partition.log.directory, reason=code.name
             )
-        elif row.leader_epoch == partition.leader_epoch:
-            is_altered = isr.answered(proposal, tuple(row.isr), row.partition_epoch)
+        elif result.leader_epoch == partition.leader_epoch:
+            is_altered = isr.answered(proposal, tuple(result.isr), result.partition_epoch)
         if is_altered:
             partition.isr_changed()
         self.out.moved.append(partition.log)

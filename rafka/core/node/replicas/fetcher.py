@@ -178,9 +178,9 @@ class _OffsetLookup:
 
     __slots__ = ("asked", "end", "fetcher", "is_restart", "start", "wanted")
 
-    def __init__(self, fetcher: "ReplicaFetcher", wanted: _FetchEntry, *, is_restart: bool = False) -> None:
+    def __init__(self, fetcher: "ReplicaFetcher", entry: _FetchEntry, *, is_restart: bool = False) -> None:
         self.fetcher = fetcher
-        self.wanted = wanted
+        self.wanted = entry
         self.is_restart = is_restart
         """Whether the leader has none of the local records, so that the log must restart at the leader's start."""
         self.start = self.end = -1
@@ -298,7 +298,9 @@ class ReplicaFetcher:
                     self._session_epoch, self._told = 0, {}
         return ready
 
-    def _fetchable(self, partition: Partition, last: _FetchEntry | None, now: Now) -> FollowerState | None:
+    def _fetchable(
+        self, partition: Partition, previous_entry: _FetchEntry | None, now: Now
+    ) -> FollowerState | None:
         """Return a partition's follower state if it can be fetched now.
 
         `previous_entry` is the partition's entry in the previous Fetch, if that is still valid.
@@ -312,8 +314,12 @@ class ReplicaFetcher:
         if following is None or not following.is_ready:
             return None
         quota = partition.log.config.follower_quota
-        if quota is not None and last is not None and self._told.get(last.key) == last.told:
-            following.fetched_nothing(last.offset, now)
+        if (
+            quota is not None
+            and previous_entry is not None
+            and self._told.get(previous_entry.key) == previous_entry.told
+        ):
+            following.fetched_nothing(previous_entry.offset, now)
         until = self.throttle.spent_until(quota, partition.index, now)
         # Throttle only a replica that has been out of sync for a while: commits may wait for any other.
         if until is not None and now.mono - following.near_ns > self.brokers.lag_max_ns:
@@ -418,9 +424,9 @@ class ReplicaFetcher:
                 self._take(entry, data, now)
         self._patient_until = MonoNs(now.mono + SYNC_WAIT_NS)
 
-    def _take(self, wanted: _FetchEntry, data: PartitionData, now: Now) -> None:
+    def _take(self, entry: _FetchEntry, data: PartitionData, now: Now) -> None:
         """Handle one partition of a response: an error, a diverging epoch, or records."""
-        partition, following = wanted.partition, wanted.following
+        partition, following = entry.partition, entry.following
         # With the leader's offsets, this error means that the follower has missed tombstones or markers, and must
         # copy the log again (`requests/outdated_logs.py`).
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and data.high_watermark >= 0:
@@ -429,7 +435,7 @@ class ReplicaFetcher:
             self.out.moved.append(partition.log)
             return
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-            self._list_offsets(_OffsetLookup(self, wanted), now)
+            self._list_offsets(_OffsetLookup(self, entry), now)
             return
         if data.error_code:
             pause_ms = self.settings.backoff_ms
@@ -448,7 +454,7 @@ class ReplicaFetcher:
         records = data.records if isinstance(data.records, bytes | bytearray | memoryview) else b""
         self.throttle.record(len(records), partition.log.config.follower_quota, partition.index, now)
         fetched = FetchedRecords(memoryview(records), data.high_watermark, data.log_start_offset)
-        self.append(partition, following, fetched, wanted.offset, now)
+        self.append(partition, following, fetched, entry.offset, now)
 
     def append(
         self,
@@ -506,8 +512,9 @@ class ReplicaFetcher:
         """Truncate the log, restart it, fetch again or reject the response, as the follower has decided."""
         from rafka.core.node.replicas.truncations import announce_cut
 
+        # A log cannot be truncated while the node's shared journal still has its batches.
         if isinstance(outcome, TruncateTo | RestartAt) and not partition.log.leave_journal():
-            self.delay(partition, now, SOON_MS)  # the leader says the same again
+            self.delay(partition, now, SOON_MS)  # the next response will ask for the same truncation
         elif isinstance(outcome, TruncateTo):
             copy_prefix = announce_cut(self.out, partition, outcome.offset)
             is_committed = outcome.offset < partition.once_committed
@@ -549,17 +556,17 @@ class ReplicaFetcher:
 
     # ---- the leader's start and end offsets ----------------------------------------------------------
 
-    def _list_offsets(self, ends: _OffsetLookup, now: Now) -> None:
-        partition = ends.wanted.partition
+    def _list_offsets(self, lookup: _OffsetLookup, now: Now) -> None:
+        partition = lookup.wanted.partition
         self.delay(partition, now)  # until both offsets are known
         requested = ListOffsetsPartition(
             partition_index=partition.index,
             current_leader_epoch=partition.leader_epoch,
-            timestamp=ends.asked,
+            timestamp=lookup.asked,
         )
         topic = ListOffsetsTopic(name=partition.topic, partitions=[requested])
         request = ListOffsetsRequest(replica_id=self.brokers.node_id, topics=[topic])
-        self.channel.send(self.out, ends, self.address, request, self.settings.timeout_ms)
+        self.channel.send(self.out, lookup, self.address, request, self.settings.timeout_ms)
 
     def offset_listed(self, ends: _OffsetLookup, event: PeerEvent, now: Now) -> None:
         """Handle a ListOffsets result: ask for the start after the end, then act on both."""

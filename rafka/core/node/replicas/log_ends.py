@@ -53,10 +53,8 @@ class ReportedLogs:
             if state is None:
                 del self._watched[topic_id, index]
             elif partition is not None:
-                is_shortened, is_eligible = (
-                    (topic_id, index) in self.shortened,
-                    self.image.node_id in state.elr,
-                )
+                is_shortened = (topic_id, index) in self.shortened
+                is_eligible = self.image.node_id in state.elr
                 if _is_at_rest(partition, state) or (is_shortened and state.leader != NO_LEADER):
                     reports.append(_end_of(partition, is_shortened=is_shortened, is_eligible=is_eligible))
         return reports if reports and compares_logs(self.image) else []

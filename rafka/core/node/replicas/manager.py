@@ -532,7 +532,7 @@ class ReplicaManager:
     def _truncated(self, truncation: Truncation, error: object, now: Now) -> None:
         """Continue after a follower's truncation has ended, with `error` or with None."""
         partition = truncation.partition
-        # The truncation did not take place, and the log is intact. A later response asks for it again.
+        # The truncation did not take place, and the log is intact. A later response decides what follows.
         if error in (NOT_COPIED, START_PASSED):
             self.on_leadership(self._apply_deferred(partition, now), now)
             if partition in self._fetcher_of:
@@ -555,9 +555,8 @@ class ReplicaManager:
         self._raising.pop(partition, None)
         following = partition.following
         if refusal is None and following and following.log_start_offset > partition.log.log_start_offset:
-            self.out.moved.append(
-                partition.log
-            )  # the leader's start has moved again, which it says only once
+            # The leader's start has moved again meanwhile, and the leader reports each move only once.
+            self.out.moved.append(partition.log)
         if partition.log.holds and partition.log.remote is None:
             partition.log.move_hold(TIER_HOLD, keep_from=0, compact_to=0)
 

@@ -122,7 +122,7 @@ class DelayedFetch:
         return denied
 
     def beyond_end(
-        self, partition: Partition, wanted: FetchPartition, taken: "FetchAttempt"
+        self, partition: Partition, requested: FetchPartition, attempt: "FetchAttempt"
     ) -> PartitionData:
         """Answer a consumer whose fetch offset is beyond the end of the leader's log.
 
@@ -130,7 +130,7 @@ class DelayedFetch:
         then make it give up a correct position. So the fetch waits until later fetches of the followers prove that
         this broker still leads, or until the followers have been silent for too long.
         """
-        leading, now = partition.leading, taken.at
+        leading, now = partition.leading, attempt.at
         if leading is not None:
             if self.doubted_ns is None:
                 self.doubted_ns, self.until_ns = now.mono, max(self.until_ns, now.mono + SILENCE_NS)
@@ -138,14 +138,14 @@ class DelayedFetch:
                 # A diskless partition (`stored`) gets the proof from a commit to the object store instead.
                 if leading.stored is not None and leading.stored.doubted_ns <= self.doubted_ns:
                     leading.stored.doubt(now)
-                taken.is_doubtful = taken.is_doubtful or not leading.may_have_successor(now)
-                return refused_partition(wanted.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        epoch = wanted.last_fetched_epoch
+                attempt.is_doubtful = attempt.is_doubtful or not leading.may_have_successor(now)
+                return refused_partition(requested.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        epoch = requested.last_fetched_epoch
         diverging_epoch = (
-            partition.consumer_diverging_epoch(epoch, wanted.fetch_offset) if epoch >= 0 else None
+            partition.consumer_diverging_epoch(epoch, requested.fetch_offset) if epoch >= 0 else None
         )
         return with_diverging_epoch(
-            empty_partition(partition, wanted), diverging_epoch or ErrorCode.OFFSET_OUT_OF_RANGE
+            empty_partition(partition, requested), diverging_epoch or ErrorCode.OFFSET_OUT_OF_RANGE
         )
 
 

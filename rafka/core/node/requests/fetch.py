@@ -197,12 +197,12 @@ class FetchHandler:
             self.out.alarms.set(self.tick, MonoNs(0))
 
     def _found(
-        self, lookup: tuple[DelayedFetch, SessionKey], place: BatchLocation | ErrorCode, now: Now
+        self, lookup: tuple[DelayedFetch, SessionKey], location: BatchLocation | ErrorCode, now: Now
     ) -> None:
         """Store the result of a lookup, and make another attempt once all lookups of the fetch are done."""
         fetch, key = lookup
         del fetch.lookups[key]
-        fetch.places[key] = place
+        fetch.places[key] = location
         if not fetch.lookups and fetch not in self._divided:
             self._try_complete(fetch, now)
 
@@ -281,31 +281,31 @@ class FetchHandler:
             attempt.drop_stale_slices()
             self._conclude(fetch, attempt, now)
 
-    def _conclude(self, fetch: DelayedFetch, taken: FetchAttempt, now: Now) -> None:
+    def _conclude(self, fetch: DelayedFetch, attempt: FetchAttempt, now: Now) -> None:
         """Respond, park the fetch, or wait for its lookups."""
-        if taken.window is not None:
-            taken.window.fill(now)
+        if attempt.window is not None:
+            attempt.window.fill(now)
         is_all_missing = fetch.missing is not None and len(fetch.missing) == len(fetch.context)
-        is_enough = taken.is_urgent or taken.size_bytes >= fetch.request.min_bytes
+        is_enough = attempt.is_urgent or attempt.size_bytes >= fetch.request.min_bytes
         if fetch.lookups:
             self._of_conn.setdefault(fetch.conn, {})[fetch] = None
-        elif taken.is_doubtful and now.mono < fetch.until_ns:
-            self._wait(fetch, taken, now)
-        elif taken.is_complete and (is_enough or now.mono >= fetch.until_ns or is_all_missing):
-            self._answer(fetch, taken)
-        elif not taken.is_complete or (taken.is_divided and taken.is_outdated(fetch)):
+        elif attempt.is_doubtful and now.mono < fetch.until_ns:
+            self._wait(fetch, attempt, now)
+        elif attempt.is_complete and (is_enough or now.mono >= fetch.until_ns or is_all_missing):
+            self._answer(fetch, attempt)
+        elif not attempt.is_complete or (attempt.is_divided and attempt.is_outdated(fetch)):
             self._try_complete(fetch, now)
         else:
-            self._wait(fetch, taken, now)
+            self._wait(fetch, attempt, now)
 
-    def _take(self, fetch: DelayedFetch, taken: FetchAttempt) -> None:
+    def _take(self, fetch: DelayedFetch, attempt: FetchAttempt) -> None:
         """Read as many further partitions as a turn allows."""
         missing: dict[SessionKey, None] = fetch.missing or {}
         fetch.missing = missing
         limit_bytes = min(max(fetch.request.max_bytes, 0), self.bytes_max)
-        denied, progress_time = taken.denied, taken.at if taken.is_first else None
-        entries = taken.entries[taken.position : taken.position + PARTITIONS_A_TURN]
-        taken.position += len(entries)
+        denied, progress_time = attempt.denied, attempt.at if attempt.is_first else None
+        entries = attempt.entries[attempt.position : attempt.position + PARTITIONS_A_TURN]
+        attempt.position += len(entries)
         for entry in entries:
             key, requested = entry.key, entry.wanted
             denial = denied.get(key[0]) if denied else None
@@ -316,11 +316,17 @@ class FetchHandler:
             if partition is None:
                 assert isinstance(partition_or_error, ErrorCode)
                 data = refused_partition(requested.partition, partition_or_error)
-                if taken.is_first and partition_or_error is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
+                if attempt.is_first and partition_or_error is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
                     missing[key] = None
             elif fetch.replica_id >= 0:
                 data = self._copy(
-                    fetch, entry, partition, requested, limit_bytes - taken.size_bytes, taken, progress_time
+                    fetch,
+                    entry,
+                    partition,
+                    requested,
+                    limit_bytes - attempt.size_bytes,
+                    attempt,
+                    progress_time,
                 )
             elif entry.is_caught_up(partition) and self.nearest is None:
                 # The consumer has read everything, so its session skips the partition until that changes.
@@ -330,7 +336,7 @@ class FetchHandler:
                 # The offset is below the local files of a tiered log.
                 from rafka.core.node.requests.remote_reads import read_remote
 
-                data = read_remote(fetch, partition, requested, min(limit_bytes, LOADED_BYTES_MAX), taken)
+                data = read_remote(fetch, partition, requested, min(limit_bytes, LOADED_BYTES_MAX), attempt)
             elif (
                 fetch.is_native
                 or partition.log.needs_load(requested.fetch_offset)
@@ -340,17 +346,17 @@ class FetchHandler:
                 )
             ):
                 data = self._read_into_memory(
-                    fetch, entry, partition, min(limit_bytes, LOADED_BYTES_MAX), taken
+                    fetch, entry, partition, min(limit_bytes, LOADED_BYTES_MAX), attempt
                 )
             else:
-                data = self._read(fetch, key, partition, requested, limit_bytes - taken.size_bytes, taken)
+                data = self._read(fetch, key, partition, requested, limit_bytes - attempt.size_bytes, attempt)
             needs_response = data.error_code != 0 or data.diverging_epoch.epoch != -1
-            taken.is_urgent = taken.is_urgent or (needs_response and key not in missing)
+            attempt.is_urgent = attempt.is_urgent or (needs_response and key not in missing)
             row = PartitionRead(entry, partition, data)
-            taken.rows.append(row)
-            taken.size_bytes += row.size_bytes
-        if taken.size_bytes and taken.size_bytes >= limit_bytes:
-            taken.is_urgent = True  # more than max_bytes can never come, whatever min_bytes says
+            attempt.rows.append(row)
+            attempt.size_bytes += row.size_bytes
+        if attempt.size_bytes and attempt.size_bytes >= limit_bytes:
+            attempt.is_urgent = True  # more than max_bytes can never come, whatever min_bytes says
 
     def _partition(self, key: SessionKey) -> Partition | ErrorCode:
         topic, index = key
@@ -365,9 +371,9 @@ class FetchHandler:
         fetch: DelayedFetch,
         key: SessionKey,
         partition: Partition,
-        wanted: FetchPartition,
-        room: int,
-        taken: FetchAttempt,
+        requested: FetchPartition,
+        room_bytes: int,
+        attempt: FetchAttempt,
         end: int = -1,
     ) -> PartitionData:
         """Return one partition's part of the response, with at most `room_bytes` of the records below `end`.
@@ -376,22 +382,22 @@ class FetchHandler:
         """
         log = partition.log
         # Only a follower's fetch comes with an end, and `_copy` has already checked its offset.
-        refusal = offset_refusal(partition, wanted) if end < 0 else None
+        refusal = offset_refusal(partition, requested) if end < 0 else None
         if refusal is None and partition.following is not None and not _may_read(fetch, partition):
             refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
         if refusal is not None:
-            if refusal is ErrorCode.OFFSET_OUT_OF_RANGE and wanted.fetch_offset > log.log_end_offset:
-                data = fetch.beyond_end(partition, wanted, taken)
-                if taken.is_doubtful:
-                    self._await_followers(partition, taken.at)
+            if refusal is ErrorCode.OFFSET_OUT_OF_RANGE and requested.fetch_offset > log.log_end_offset:
+                data = fetch.beyond_end(partition, requested, attempt)
+                if attempt.is_doubtful:
+                    self._await_followers(partition, attempt.at)
                 return data
-            return refused_partition(wanted.partition, refusal)
-        data = empty_partition(partition, wanted)
+            return refused_partition(requested.partition, refusal)
+        data = empty_partition(partition, requested)
         if fetch.request.isolation_level == READ_COMMITTED:
             data.aborted_transactions = []
-        if end < 0 and wanted.last_fetched_epoch >= 0:
+        if end < 0 and requested.last_fetched_epoch >= 0:
             diverging_epoch = partition.consumer_diverging_epoch(
-                wanted.last_fetched_epoch, wanted.fetch_offset
+                requested.last_fetched_epoch, requested.fetch_offset
             )
             if diverging_epoch is not None:
                 return with_diverging_epoch(data, diverging_epoch)
@@ -399,47 +405,54 @@ class FetchHandler:
             end = data.high_watermark if data.aborted_transactions is None else data.last_stable_offset
             if self.nearest is not None:
                 rack = fetch.request.rack_id
-                data.preferred_read_replica = self.nearest.replica(partition, rack, wanted.fetch_offset)
+                data.preferred_read_replica = self.nearest.replica(partition, rack, requested.fetch_offset)
                 if data.preferred_read_replica != NO_NODE:
-                    taken.is_urgent = True
+                    attempt.is_urgent = True
                     return data
-        if wanted.fetch_offset >= end:
+        if requested.fetch_offset >= end:
             return data
         # A follower that has received corrupt batches sets `verify`. Only a lookup on disk checks them.
-        location_in_memory = None if wanted.verify else log.find(wanted.fetch_offset)
-        location = location_in_memory or self._place(fetch, key, partition, wanted)
+        location_in_memory = None if requested.verify else log.find(requested.fetch_offset)
+        location = location_in_memory or self._place(fetch, key, partition, requested)
         if isinstance(location, ErrorCode):
-            return refused_partition(wanted.partition, partition.read_refusal(location))
+            return refused_partition(requested.partition, partition.read_refusal(location))
         if location is None:
-            taken.is_complete = False
+            attempt.is_complete = False
         else:
-            is_first = taken.size_bytes == 0
-            bytes_max = min(wanted.partition_max_bytes, room)
+            is_first = attempt.size_bytes == 0
+            bytes_max = min(requested.partition_max_bytes, room_bytes)
             # A later partition returns no partial first batch, which the client could not use.
             if is_first or bytes_max >= location.size_bytes:
                 pieces = log.slices(location, max(bytes_max, 0), end, at_least_one=is_first)
                 data.records = pieces or b""
                 if log.transactions is not None and pieces and data.aborted_transactions is not None:
-                    data.aborted_transactions = aborted_transactions(log, wanted.fetch_offset, pieces[0], end)
+                    data.aborted_transactions = aborted_transactions(
+                        log, requested.fetch_offset, pieces[0], end
+                    )
                 enough_bytes = min(bytes_max, fetch.request.min_bytes)
                 if pieces and pieces[0].length < enough_bytes and not log.reaches(pieces[0], end):
-                    taken.is_urgent = True  # the remaining records need another fetch
+                    attempt.is_urgent = True  # the remaining records need another fetch
             else:
-                taken.is_urgent = True  # the batch will never fit into this response
+                attempt.is_urgent = True  # the batch will never fit into this response
         return data
 
     def _read_into_memory(
-        self, fetch: DelayedFetch, entry: SessionEntry, partition: Partition, limit: int, taken: FetchAttempt
+        self,
+        fetch: DelayedFetch,
+        entry: SessionEntry,
+        partition: Partition,
+        limit: int,
+        attempt: FetchAttempt,
     ) -> PartitionData:
         """Like `_read`, and have the records loaded into memory before the response is sent."""
-        data = self._read(fetch, entry.key, partition, entry.wanted, limit - taken.size_bytes, taken)
+        data = self._read(fetch, entry.key, partition, entry.wanted, limit - attempt.size_bytes, attempt)
         if size_bytes := records_size(data):
             offset = entry.wanted.fetch_offset
             if fetch.hides_fillers and partition.log.may_have_fillers(offset, fetch.version):
-                taken.load_without_fillers(partition, data, offset, fetch.version)
+                attempt.load_without_fillers(partition, data, offset, fetch.version)
             else:
-                taken.load(partition, data)
-            taken.is_urgent = taken.is_urgent or taken.size_bytes + size_bytes >= limit
+                attempt.load(partition, data)
+            attempt.is_urgent = attempt.is_urgent or attempt.size_bytes + size_bytes >= limit
         return data
 
     def _copy(
@@ -447,9 +460,9 @@ class FetchHandler:
         fetch: DelayedFetch,
         entry: SessionEntry,
         partition: Partition,
-        wanted: FetchPartition,
+        requested: FetchPartition,
         room: int,
-        taken: FetchAttempt,
+        attempt: FetchAttempt,
         now: Now | None,
     ) -> PartitionData:
         """Serve one partition of a follower's fetch, with the records that are written, whether committed or not.
@@ -458,49 +471,50 @@ class FetchHandler:
         """
         leading = partition.leading
         if leading is None:
-            return refused_partition(wanted.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        epoch = wanted.current_leader_epoch
+            return refused_partition(requested.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        epoch = requested.current_leader_epoch
         state = fetch.request.replica_state
         refusal = partition.epoch_refusal(epoch) or leading.refusal(
             fetch.replica_id, state.replica_epoch, names_epoch=epoch >= 0
         )
-        if refusal is None and wanted.last_fetched_epoch >= 0:
-            diverging_epoch = partition.diverging_epoch(wanted.last_fetched_epoch, wanted.fetch_offset)
+        if refusal is None and requested.last_fetched_epoch >= 0:
+            diverging_epoch = partition.diverging_epoch(requested.last_fetched_epoch, requested.fetch_offset)
             if diverging_epoch is not None:
-                return with_diverging_epoch(empty_partition(partition, wanted), diverging_epoch)
-            if partition.is_unproven(wanted.last_fetched_epoch, wanted.fetch_offset):
+                return with_diverging_epoch(empty_partition(partition, requested), diverging_epoch)
+            if partition.is_unproven(requested.last_fetched_epoch, requested.fetch_offset):
                 refusal = ErrorCode.OFFSET_OUT_OF_RANGE
-        refusal = refusal or offset_refusal(partition, wanted)
+        refusal = refusal or offset_refusal(partition, requested)
         if refusal is not None:
-            return refused_partition(wanted.partition, refusal)
+            return refused_partition(requested.partition, refusal)
         # Compaction may have removed tombstones or markers that a follower so far behind has never seen.
-        if wanted.fetch_offset < max(leading.high_watermark, partition.log.removals.offset):
+        if requested.fetch_offset < max(leading.high_watermark, partition.log.removals.offset):
             from rafka.core.node.requests.outdated_logs import outdated_refusal
 
-            if outdated_result := outdated_refusal(fetch, partition, wanted, self.hints.image, taken.at):
+            if outdated_result := outdated_refusal(fetch, partition, requested, self.hints.image, attempt.at):
                 return outdated_result
         if now is not None:
-            node_id, start = fetch.replica_id, wanted.log_start_offset
-            if wanted.fetch_offset > leading.copies[node_id].end_offset:
+            node_id, start = fetch.replica_id, requested.log_start_offset
+            if requested.fetch_offset > leading.copies[node_id].end_offset:
                 epoch = partition.leader_epoch
-                self.partitions.history.replicated(partition.log, epoch, node_id, wanted.fetch_offset, now)
-            has_moved = leading.fetched(node_id, state.replica_epoch, wanted.fetch_offset, start, now)
-            if has_moved or partition.purges or partition.doubts:  # both wait for followers
+                self.partitions.history.replicated(partition.log, epoch, node_id, requested.fetch_offset, now)
+            has_moved = leading.fetched(node_id, state.replica_epoch, requested.fetch_offset, start, now)
+            # DeleteRecords requests (`purges`) and delayed produce errors (`doubts`) also wait for followers' fetches.
+            if has_moved or partition.purges or partition.doubts:
                 self.out.moved.append(partition.log)
         quota = partition.log.config.leader_quota
-        if self.throttle.spent_until(quota, partition.index, taken.at) and leading.can_spare(
+        if self.throttle.spent_until(quota, partition.index, attempt.at) and leading.can_spare(
             fetch.replica_id
         ):
-            return empty_partition(partition, wanted)
-        data = self._read(fetch, entry.key, partition, wanted, room, taken, partition.log.written_offset)
+            return empty_partition(partition, requested)
+        data = self._read(fetch, entry.key, partition, requested, room, attempt, partition.log.written_offset)
         if partition.log.is_damaged and data.records:
-            taken.load(partition, data)
+            attempt.load(partition, data)
         if self.nearest is not None and not fetch.context.is_told(entry, data.high_watermark):
-            taken.is_urgent = True  # its consumers wait for that
+            attempt.is_urgent = True  # the follower's own consumers wait for the new high watermark
         return data
 
     def _place(
-        self, fetch: DelayedFetch, key: SessionKey, partition: Partition, wanted: FetchPartition
+        self, fetch: DelayedFetch, key: SessionKey, partition: Partition, requested: FetchPartition
     ) -> BatchLocation | ErrorCode | None:
         """Return the result of an earlier lookup of the fetch offset on disk, or start one and return None."""
         location = fetch.places.get(key)
@@ -508,18 +522,20 @@ class FetchHandler:
             del fetch.places[key]  # the log was cleaned or truncated since
             location = None
         if location is None:
-            script = partition.lookup(wanted.fetch_offset, fetch.replica_id if wanted.verify else NO_NODE)
+            script = partition.lookup(
+                requested.fetch_offset, fetch.replica_id if requested.verify else NO_NODE
+            )
             fetch.lookups[key] = run(script, self.out, bind(self._found, (fetch, key)))
         return location
 
     # ---- answering and waiting ---------------------------------------------------------------------
 
-    def _answer(self, fetch: DelayedFetch, taken: FetchAttempt) -> None:
+    def _answer(self, fetch: DelayedFetch, attempt: FetchAttempt) -> None:
         """Build the response from an attempt's results, and send it."""
         context = fetch.context
         topics: list[FetchableTopicResponse] = []
         leader_endpoints: dict[int, NodeEndpoint] = {}
-        for row in taken.rows:
+        for row in attempt.rows:
             entry, data, size_bytes = row.entry, row.data, row.size_bytes
             if data.error_code:
                 if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR and fetch.version < STORAGE_ERROR_FROM:
@@ -529,7 +545,7 @@ class FetchHandler:
                     self._hint(entry.key, data, leader_endpoints)
             has_diverged = data.diverging_epoch.epoch != -1
             if size_bytes:
-                self._given(fetch, row, taken.at)
+                self._given(fetch, row, attempt.at)
             # An incremental response leaves out the partitions that have nothing new (KIP-227).
             is_included = context.is_answered(
                 entry,
@@ -550,11 +566,11 @@ class FetchHandler:
         response = fetch_response(
             context.session_id, topics, list(leader_endpoints.values()) if leader_endpoints else []
         )
-        if taken.loads is None:
+        if attempt.loads is None:
             self.out.effects.append(Reply(fetch.conn, fetch.correlation, response))
         else:
             reply = Reply(fetch.conn, fetch.correlation, response)
-            self._loaded.send(reply, taken.loads, is_native=fetch.is_native, decrypts=fetch.replica_id < 0)
+            self._loaded.send(reply, attempt.loads, is_native=fetch.is_native, decrypts=fetch.replica_id < 0)
 
     def _mark_idle(self, fetch: DelayedFetch, row: PartitionRead) -> None:
         """Skip a partition until it changes, if the reader is caught up and knows the high watermark."""
@@ -580,30 +596,30 @@ class FetchHandler:
         else:
             self.throttle.record(row.size_bytes, log.config.leader_quota, row.partition.index, now)
 
-    def _hint(self, key: SessionKey, data: PartitionData, hinted: dict[int, NodeEndpoint]) -> None:
+    def _hint(self, key: SessionKey, data: PartitionData, leader_endpoints: dict[int, NodeEndpoint]) -> None:
         """Add the current leader and its address to the response."""
         leader, epoch = self.hints.leader(*key)
         data.current_leader = LeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch)
         endpoint = self.hints.place(leader)
         if endpoint is not None:
             node_id, host, port, rack = endpoint
-            hinted[node_id] = NodeEndpoint(node_id=node_id, host=host, port=port, rack=rack)
+            leader_endpoints[node_id] = NodeEndpoint(node_id=node_id, host=host, port=port, rack=rack)
 
-    def _wait(self, fetch: DelayedFetch, taken: FetchAttempt, now: Now) -> None:
+    def _wait(self, fetch: DelayedFetch, attempt: FetchAttempt, now: Now) -> None:
         """Park a fetch until one of its partitions changes, or until its time is up."""
         if now.mono < self._awaited.get(fetch.replica_id, 0):
             fetch.until_ns = min(fetch.until_ns, now.mono + SOON_NS)
         # The double negation rounds up to whole milliseconds.
-        left_ms = -(-(SOON_NS if taken.is_doubtful else fetch.until_ns - now.mono) // 1_000_000)
+        left_ms = -(-(SOON_NS if attempt.is_doubtful else fetch.until_ns - now.mono) // 1_000_000)
         context = fetch.context
         context.ticket = self.purgatory.park(fetch, self._timed_out, now, left_ms)
         self._of_conn.setdefault(fetch.conn, {})[fetch] = None
-        for row in taken.rows:
+        for row in attempt.rows:
             partition = row.partition
             if partition is not None:
                 # A partition that was read in an earlier turn wakes the fetch at any change.
                 seen_offsets = (
-                    None if taken.is_divided else partition.visible_offsets(to_follower=context.is_follower)
+                    None if attempt.is_divided else partition.visible_offsets(to_follower=context.is_follower)
                 )
                 context.wait_in(partition, seen_offsets)
 

@@ -49,10 +49,10 @@ class PartitionRead:
         return self.partition is not None and self.partition.version != self.version
 
 
-def empty_partition(partition: Partition, wanted: FetchPartition) -> PartitionData:
+def empty_partition(partition: Partition, requested: FetchPartition) -> PartitionData:
     """Build a partition's part of a response, with its current offsets and no records."""
     data = object.__new__(PartitionData)
-    data.partition_index = wanted.partition
+    data.partition_index = requested.partition
     data.error_code = 0
     data.high_watermark = partition.high_watermark
     data.last_stable_offset = partition.last_stable_offset
@@ -92,15 +92,15 @@ def with_diverging_epoch(data: PartitionData, diverging_epoch: tuple[int, int] |
     return data
 
 
-def offset_refusal(partition: Partition, wanted: FetchPartition) -> ErrorCode | None:
+def offset_refusal(partition: Partition, requested: FetchPartition) -> ErrorCode | None:
     """Return the error for a fetch with the wrong epoch, or of an offset that cannot be read here."""
     log = partition.log
-    refusal = partition.epoch_refusal(wanted.current_leader_epoch)
+    refusal = partition.epoch_refusal(requested.current_leader_epoch)
     if refusal is not None:
         return refusal
-    if log.is_offline and wanted.fetch_offset >= partition.high_watermark:
+    if log.is_offline and requested.fetch_offset >= partition.high_watermark:
         return ErrorCode.KAFKA_STORAGE_ERROR
-    if log.log_start_offset <= wanted.fetch_offset <= log.log_end_offset:
+    if log.log_start_offset <= requested.fetch_offset <= log.log_end_offset:
         return None
     # Only the leader knows the valid range. OFFSET_OUT_OF_RANGE would make a consumer reset its position.
     return ErrorCode.OFFSET_OUT_OF_RANGE if partition.following is None else ErrorCode.NOT_LEADER_OR_FOLLOWER

@@ -89,7 +89,8 @@ class SliceLoad:
         """
         data = self.data
         if result is not True and not isinstance(data, PartitionData):
-            # A member would acknowledge absent records as gaps. They are delivered again when their locks expire.
+            # This is a ShareFetch, whose consumer would acknowledge absent records as gaps. So it is told of none, and
+            # they are delivered again when their locks expire.
             data.acquired_records = []
             plain.clear()
         data.records = plain

@@ -19,15 +19,15 @@ from rafka.core.types import Now
 
 
 def outdated_refusal(
-    fetch: DelayedFetch, partition: Partition, wanted: FetchPartition, image: Image, now: Now
+    fetch: DelayedFetch, partition: Partition, requested: FetchPartition, image: Image, now: Now
 ) -> PartitionData | None:
     """Return the response to a follower that is behind and cannot continue its log; None if it can."""
     log, leading, node_id = partition.log, partition.leading, fetch.replica_id
     assert leading is not None
     if not partition.policy.has_local_writers and node_id in leading.isr.maximal:
-        return None  # the gaps ahead of it are the source's
-    broker_epoch, offset = fetch.request.replica_state.replica_epoch, wanted.fetch_offset
-    is_empty = offset == wanted.log_start_offset
+        return None  # in a mirrored partition, the gaps ahead of an in-sync follower come from the source cluster
+    broker_epoch, offset = fetch.request.replica_state.replica_epoch, requested.fetch_offset
+    is_empty = offset == requested.log_start_offset
     position = FollowerFetch(node_id, broker_epoch, partition.leader_epoch, offset, is_empty)
     held_until = now.mono + leading.brokers.lag_max_ns
     # If the follower can continue, this also keeps compaction from removing what it has yet to fetch.
@@ -35,7 +35,7 @@ def outdated_refusal(
         return None
     broker = image.brokers.get(node_id)
     if broker is None or broker.epoch < broker_epoch:  # its release is not known yet
-        return empty_partition(partition, wanted)
+        return empty_partition(partition, requested)
     if not OUTDATED_LOGS.is_in(broker.features):
         log.out.note(
             "warning",
@@ -47,6 +47,6 @@ def outdated_refusal(
         # Treat the follower as one that starts from nothing, so that its next fetches pass without a warning.
         log.removals.admits(evolve(position, is_empty=True), held_until)
         return None
-    data = empty_partition(partition, wanted)
+    data = empty_partition(partition, requested)
     data.error_code = ErrorCode.OFFSET_OUT_OF_RANGE
     return data

@@ -500,7 +500,7 @@ def _refusal(
         timestamp == LATEST and (log.log_end_offset or replica_id >= 0)
     )
     if not is_local and log.awaits_remote:
-        return ErrorCode.LEADER_NOT_AVAILABLE  # the list of extents is on its way
+        return ErrorCode.LEADER_NOT_AVAILABLE  # it is not known yet which records are in the object store
     return _not_yet(partition, version) if timestamp == LATEST and replica_id < 0 else None
 
 

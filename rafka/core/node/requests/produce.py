@@ -268,13 +268,13 @@ class ProduceHandler:
             assert isinstance(pending, PartitionAppend)
             self.lost(pending, pending.verdict)
 
-    def refuse_plain(self, one: PlainProduce, code: ErrorCode, partition: Partition) -> None:
+    def refuse_plain(self, produce: PlainProduce, code: ErrorCode, partition: Partition) -> None:
         """Answer a plain produce, which the fast path has appended, with an error."""
-        result = accepted(one.head.index)
+        result = accepted(produce.head.index)
         self._fail(result, code, partition)
-        response = produce_response([topic_results(one.head.topic, one.head.topic_id, [result])])
-        refused = DelayedProduce(one.conn, one.correlation, response, one.head.acks)
-        refused.is_hinted = one.head.api_version >= HINTS_FROM
+        response = produce_response([topic_results(produce.head.topic, produce.head.topic_id, [result])])
+        refused = DelayedProduce(produce.conn, produce.correlation, response, produce.head.acks)
+        refused.is_hinted = produce.head.api_version >= HINTS_FROM
         self._reply(refused)
 
     def _timed_out(self, request: DelayedProduce, now: Now) -> None:
@@ -425,13 +425,13 @@ class ProduceHandler:
             result.log_start_offset = partition.log.log_start_offset
 
     def _refuse(
-        self, result: PartitionProduceResponse, why: BatchRejection, partition: Partition | None = None
+        self, result: PartitionProduceResponse, rejection: BatchRejection, partition: Partition | None = None
     ) -> None:
-        self._fail(result, why.error_code, partition)
-        result.error_message = why.message or None
+        self._fail(result, rejection.error_code, partition)
+        result.error_message = rejection.message or None
         result.record_errors = [
             BatchIndexAndErrorMessage(batch_index=index, batch_index_error_message=text)
-            for index, text in why.record_errors
+            for index, text in rejection.record_errors
         ]
 
 

@@ -71,9 +71,9 @@ class ProduceFastPath:
     _cohorts: dict[Partition, Cohort] = field(factory=dict)
     """The cohorts that may still grow in this turn."""
 
-    def try_plain(self, one: PlainProduce, now: Now) -> bool:
+    def try_plain(self, produce: PlainProduce, now: Now) -> bool:
         """Append a plain produce. Return False if nothing was done, so that it needs the general path."""
-        return self._append(one, now) is not None
+        return self._append(produce, now) is not None
 
     def try_shared(self, produces: Sequence[PlainProduce], now: Now) -> bool:
         """Like `try_plain`, for several produces whose records have been combined into the batch of the first.
@@ -111,9 +111,9 @@ class ProduceFastPath:
         if self.purgatory.finish(cohort.ticket):
             self._fail(cohort, code)
 
-    def _append(self, one: PlainProduce, now: Now) -> Cohort | None:
+    def _append(self, produce: PlainProduce, now: Now) -> Cohort | None:
         """Append a produce's batch, and return the cohort in which it waits. None: nothing was done."""
-        head = one.head
+        head = produce.head
         by_id = head.api_version >= IDS_FROM
         topic_partitions = (
             self.partitions.by_id(head.topic_id) if by_id else self.partitions.by_name(head.topic)
@@ -122,25 +122,25 @@ class ProduceFastPath:
         if (
             partition is None
             or partition.topic in INTERNAL_TOPICS
-            or one.conn in self.backlog.queues
+            or produce.conn in self.backlog.queues
             or (head.options is not None and not head.options.allows_plain())
             or partition.append_refusal(acks=head.acks, now=now) is not None
         ):
             return None
         config = partition.log.config
         if head.transactional_id is None and config.stores_unchanged:
-            return self._take(partition, one, now)
-        if config.allows_plain and len(one.records) <= SMALL_BYTES:
-            return self._take_checked(partition, one, now)
+            return self._take(partition, produce, now)
+        if config.allows_plain and len(produce.records) <= SMALL_BYTES:
+            return self._take_checked(partition, produce, now)
         return None
 
-    def _take(self, partition: Partition, one: PlainProduce, now: Now) -> Cohort | None:
+    def _take(self, partition: Partition, produce: PlainProduce, now: Now) -> Cohort | None:
         """Append a batch unchanged, and return its cohort. Return None and do nothing if it needs the general path.
 
         The comparisons repeat those of `one_batch`, `check_header`, `needs_records` and `accept`, to save their
         calls.
         """
-        view = one.records
+        view = produce.records
         size_bytes = len(view)
         log = partition.log
         config = log.config
@@ -171,7 +171,7 @@ class ProduceFastPath:
             and max_timestamp - now.wall <= config.message_timestamp_after_max_ms
             and (base_timestamp == max_timestamp or (base_timestamp < max_timestamp and count > 1))
             and (not attributes or config.max_decompressed_message_bytes == DECOMPRESSED_BYTES_MAX)
-            and (one.head.is_built_here or summed(view[CRC_STARTS:], 0) == crc)
+            and (produce.head.is_built_here or summed(view[CRC_STARTS:], 0) == crc)
         ):
             return None
         header = None
@@ -184,9 +184,11 @@ class ProduceFastPath:
         # Some topics need every record parsed. With "auto", a connection's batches are parsed from time to time.
         if config.reads_all or (
             config.record_validation == "auto"
-            and now.mono >= self.backlog.validator.sampler.paused_until.get(one.conn, 0)
+            and now.mono >= self.backlog.validator.sampler.paused_until.get(produce.conn, 0)
         ):
-            validated = self.backlog.validate_plain(one.conn, partition, (view, header or Header(view)), now)
+            validated = self.backlog.validate_plain(
+                produce.conn, partition, (view, header or Header(view)), now
+            )
             if validated is None or validated[0] is not view:
                 return None
         # `append_plain` declines with a negative offset, for example if the batch needs a new segment.
@@ -203,31 +205,31 @@ class ProduceFastPath:
                 self.partitions.mark(partition)
             if partition.watchers:
                 partition.wake_watchers()
-        one.base_offset = offset
-        one.log_start_offset = log.log_start_offset
-        one.log_append_time_ms = -1
-        return self._wait(partition, one, now, may_join=is_plain)
+        produce.base_offset = offset
+        produce.log_start_offset = log.log_start_offset
+        produce.log_append_time_ms = -1
+        return self._wait(partition, produce, now, may_join=is_plain)
 
-    def _take_checked(self, partition: Partition, one: PlainProduce, now: Now) -> Cohort | None:
+    def _take_checked(self, partition: Partition, produce: PlainProduce, now: Now) -> Cohort | None:
         """Like `_take`, but with the general path's checks: for a small batch in a transaction, or one that the
         topic changes.
 
         The conditions of `accept` are checked before validation. Validation is charged to the connection's CPU
         budget, and would be charged twice if the request went to the general path afterwards.
         """
-        log, sent = partition.log, one_batch(one.records)
+        log, sent = partition.log, one_batch(produce.records)
         if isinstance(sent, BatchRejection) or check_header(sent[1], log.config) is not None or log.lacks_key:
             return None
-        if not self._is_next(partition, sent[1], one.head.transactional_id):
+        if not self._is_next(partition, sent[1], produce.head.transactional_id):
             return None
-        validated = self.backlog.validate_plain(one.conn, partition, sent, now)
+        validated = self.backlog.validate_plain(produce.conn, partition, sent, now)
         if validated is None:
             return None
         segment, batch = log.active, timed(validated, log.config, now)
-        one.base_offset = self.partitions.append(partition, [batch], now)
-        one.log_start_offset = log.log_start_offset
-        one.log_append_time_ms = batch[1].max_timestamp if batch[1].is_log_append_time else -1
-        return self._wait(partition, one, now, may_join=log.active is segment)
+        produce.base_offset = self.partitions.append(partition, [batch], now)
+        produce.log_start_offset = log.log_start_offset
+        produce.log_append_time_ms = batch[1].max_timestamp if batch[1].is_log_append_time else -1
+        return self._wait(partition, produce, now, may_join=log.active is segment)
 
     def _is_next(self, partition: Partition, header: Header, transactional_id: str | None) -> bool:
         """Return whether a batch follows its producer's last one, inside its open transaction if there is one."""
@@ -237,7 +239,7 @@ class ProduceFastPath:
             return not (header.is_transactional or partition.log.has_open_transaction(header.producer_id))
         return header.is_transactional and self.is_verified(transactional_id, partition, header)
 
-    def _wait(self, partition: Partition, one: PlainProduce, now: Now, *, may_join: bool) -> Cohort:
+    def _wait(self, partition: Partition, produce: PlainProduce, now: Now, *, may_join: bool) -> Cohort:
         """Make a produce wait for the commit of the batch that was just appended, and return its cohort.
 
         `may_join` says that the batch did not start a segment, so that it can share a write with the previous
@@ -245,7 +247,7 @@ class ProduceFastPath:
         """
         cohort = self._cohorts.get(partition)
         end_offset = partition.log.log_end_offset
-        head = one.head
+        head = produce.head
         waiters = partition.lines[head.acks]
         if (
             may_join
@@ -254,9 +256,9 @@ class ProduceFastPath:
             and cohort.writes == partition.log.writes
             and waiters.extend(end_offset, cohort)
         ):
-            cohort.members.append(one)
+            cohort.members.append(produce)
             return cohort
-        cohort = self._cohorts[partition] = Cohort(self, one, partition)
+        cohort = self._cohorts[partition] = Cohort(self, produce, partition)
         waiters.wait(end_offset, cohort)
         self.purgatory.park(cohort, self._timed_out, now, max(cohort.timeout_ms, 0))
         self.partitions.history.follow(partition.log, partition.leader_epoch, cohort.members, now)

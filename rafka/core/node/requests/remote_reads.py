@@ -16,43 +16,43 @@ from rafka.core.replication.partition import Partition
 
 
 def read_remote(
-    fetch: DelayedFetch, partition: Partition, wanted: FetchPartition, limit: int, taken: FetchAttempt
+    fetch: DelayedFetch, partition: Partition, requested: FetchPartition, limit: int, attempt: FetchAttempt
 ) -> PartitionData:
     """Return a partition's part of a fetch response.
 
     `limit` is the size limit of the whole response, and `attempt` has what the response holds so far.
     """
-    log, offset = partition.log, wanted.fetch_offset
-    refusal = partition.epoch_refusal(wanted.current_leader_epoch)
+    log, offset = partition.log, requested.fetch_offset
+    refusal = partition.epoch_refusal(requested.current_leader_epoch)
     if refusal is None and partition.following is not None:
         refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
     if refusal is None and offset < max(log.earliest_offset, 0):
         refusal = ErrorCode.OFFSET_OUT_OF_RANGE
     if refusal is not None:
-        return refused_partition(wanted.partition, refusal)
-    data = empty_partition(partition, wanted)
+        return refused_partition(requested.partition, refusal)
+    data = empty_partition(partition, requested)
     if fetch.request.isolation_level == 1:  # read_committed
         data.aborted_transactions = []
     if log.remote is None:
         return data
-    room_bytes = min(wanted.partition_max_bytes, limit - taken.size_bytes)
-    window = taken.window = taken.window or ReadWindow()
+    room_bytes = min(requested.partition_max_bytes, limit - attempt.size_bytes)
+    window = attempt.window = attempt.window or ReadWindow()
     try:
-        chunk = log.remote.reader.peek(offset, window, taken.at)
+        chunk = log.remote.reader.peek(offset, window, attempt.at)
     except Exception as error:
         if not log.out.contains(error):
             raise
         chunk = ErrorCode.KAFKA_STORAGE_ERROR
     if isinstance(chunk, ErrorCode):
-        return refused_partition(wanted.partition, chunk)
+        return refused_partition(requested.partition, chunk)
     if chunk is not None:
-        records, end = chunk.cut(offset, max(room_bytes, 0), at_least_one=not taken.size_bytes)
+        records, end = chunk.cut(offset, max(room_bytes, 0), at_least_one=not attempt.size_bytes)
         # A chunk that has been read to its end makes room for the chunk of another partition.
         window.used_bytes -= len(chunk.data) if end == chunk.end_offset else 0
         data.records = bytearray(records) if fetch.is_native else records
-        taken.is_urgent = True  # the following records need another fetch
+        attempt.is_urgent = True  # the following records need another fetch
         if records and chunk.may_have_fillers and fetch.hides_fillers:
-            taken.load_without_fillers(partition, data, offset, fetch.version)
+            attempt.load_without_fillers(partition, data, offset, fetch.version)
         if data.aborted_transactions is not None and records:
             data.aborted_transactions = [
                 AbortedTransaction(producer_id=producer_id, first_offset=first)
