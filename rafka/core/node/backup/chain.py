@@ -73,6 +73,7 @@ class ChainWriter:
         self.is_orphaned = False
         """Whether the store has lost `point`, so that no further point can build on it."""
         self.inventory = Inventory()
+        """Checks that the store still has all objects of the chain."""
         self._segments = ChainSegments(node.brokers, chain, self._segments_changed, spare)
         self._session = self._pieces_bytes = 0
         self._pieces = bytearray()
@@ -178,6 +179,8 @@ class ChainWriter:
     def _take(self, cut: Cut, piece: CopiedPiece) -> bool:
         """Record a copied piece, and return whether more of the partition must be copied to reach the cut."""
         before = self.progress.pop(cut.key)
+        # The end OUTDATED says that the log does not continue the copy. Without progress, the next attempt starts
+        # anew.
         if piece.end_offset != OUTDATED:
             least_end = max(before.least_end, piece.least_end)
             self.progress[cut.key] = CopyProgress(
@@ -187,6 +190,7 @@ class ChainWriter:
             self._pieces_bytes += piece.size_bytes
             if piece.end_offset < cut.end_offset and piece.size_bytes:
                 return True
+            # `least_end` is the lowest end at which a restore point is consistent despite compaction.
             if least_end <= cut.end_offset:
                 return False
         topic = self.node.image.topic_by_id(cut.topic_id)
@@ -226,6 +230,7 @@ class ChainWriter:
                 )
             )
             for cut, _ in cluster_cut.cuts
+            # This inner loop only gives the partition's progress a name.
             for copied in (self.progress[cut.key],)
         ]
         state = PointState(self.cluster_id, cuts, cluster_cut.metadata)

@@ -115,7 +115,10 @@ class ChainSegments:
             self._end(key)
 
     def completed(self, cut: Cut) -> Cut:
-        """Return the cut for a restore point: that of the partition's pieces, extended by the segments below them."""
+        """Return the cut for a restore point: that of the partition's pieces, extended by the segments below them.
+
+        A cut is the range of a partition's offsets in a restore point. Its `stored_end` is where the segments end.
+        """
         tiered = self._tiered.get(cut.key)
         if tiered is None or tiered.copied.end_offset < max(cut.start_offset, tiered.copied.start_offset + 1):
             return cut._replace(stored_end=0, stored_epoch=-1)

@@ -233,16 +233,16 @@ class BackupCoordinator:
         The alarm is set at most a second ahead, because an erasure or a changed interval may make the attempt due
         sooner.
         """
-        began, failures = self._attempts[chain]
+        began_at, failures = self._attempts[chain]
         image = self.node.image
         erasures = {
             image.topics[name].topic_id: len(topic_erasures.entries)
             for name, topic_erasures in image.erasures.items()
         }
-        is_current = began and not failures and erasures == self._erasures_begun.get(chain)
-        due = began + self._setting(BACKUP_INTERVAL) * MS if is_current else 0
-        if now.mono < due:
-            self.node.out.alarms.set(bind(self._attempt, chain), MonoNs(min(due, now.mono + 1_000 * MS)))
+        is_up_to_date = began_at and not failures and erasures == self._erasures_begun.get(chain)
+        due_at = began_at + self._setting(BACKUP_INTERVAL) * MS if is_up_to_date else 0
+        if now.mono < due_at:
+            self.node.out.alarms.set(bind(self._attempt, chain), MonoNs(min(due_at, now.mono + 1_000 * MS)))
             return
         self._attempts[chain] = now.mono, failures
         self._erasures_begun[chain] = erasures
@@ -250,6 +250,7 @@ class BackupCoordinator:
         next(writer for writer in writers if writer.chain == chain).attempt(now)
 
     def _attempted(self, writer: ChainWriter, now: Now) -> None:
+        """Handle the end of an attempt. A new chain replaces the old one once it has its first restore point."""
         if writer.is_orphaned:
             self._give_up(writer, writer.problem, now)
             self.check(now)
@@ -277,6 +278,7 @@ class BackupCoordinator:
 
 
 def _problem_of(script: Script[None]) -> Script[str]:
+    """Run a script, and return why it failed, or an empty string."""
     try:
         yield from script
     except BackupError as error:

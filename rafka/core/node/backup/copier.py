@@ -1,8 +1,9 @@
-"""Serves a COPY request on a leader: reads logs from the end of what the backup has up to a cut, and uploads them.
+"""Serves a COPY request of the backup on a leader: uploads the records that the backup does not have yet.
 
-The batches read from one partition are a piece, and all pieces of the request go into one object, a bundle. The
-leader keeps no state between requests, and holds no record back from retention. Batches are checked as they are
-read, and stay as they are stored, so those of an encrypted topic remain ciphertext.
+Each partition is read from the end of its last copy up to its cut, which is its end in the next restore point. The
+batches read from one partition are a piece, and all pieces of the request go into one object, a bundle. The leader
+keeps no state between requests, and holds no record back from retention. Batches are checked as they are read, and
+stay as they are stored, so those of an encrypted topic remain ciphertext.
 """
 
 from collections.abc import Iterable
@@ -28,6 +29,7 @@ from rafka.core.shape import field, mutable
 TOMBSTONES_NS: Final = 60_000_000_000
 """How long the cleaner keeps tombstones and markers for a backup that has not asked for more."""
 _GAP_MAX: Final = 1 << 30
+"""The most offsets that one empty batch spans, when it stands in for lost records."""
 
 
 @mutable(repr=False)
@@ -106,6 +108,7 @@ class Copier:
             is_thinned = is_thinned or header.base_offset > end or header.count <= header.last_offset_delta
             end, epoch = header.last_offset + 1, header.leader_epoch
             views.append(view)
+        # No restore point may end below `least_end`.
         least_end = piece.least_end
         data = b"".join(views)
         if not views:  # compaction has removed all up to the cut

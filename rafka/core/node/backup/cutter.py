@@ -1,7 +1,9 @@
-"""A leader's part in cutting a restore point, which fixes the end offset of each partition in it.
+"""A leader's part in making a restore point of the backup: it reports each partition's cut, its committed offsets.
 
-This module answers all steps of `steps.py` except COPY and SEGMENTS. From HOLD to CONFIRM, a transaction
-coordinator holds new commits back, so that no transaction is committed in some cuts and open in others.
+The backup's coordinator asks for the cuts in a round of steps (`steps.py`). This module answers all steps except
+COPY and SEGMENTS. From HOLD to CONFIRM, a transaction coordinator holds new commits back, so that no transaction is
+committed in some cuts and open in others. CONFIRM also proves that this broker still led its partitions when they
+were cut.
 """
 
 from typing import Final
@@ -54,11 +56,12 @@ class Cutter:
     first_count: int
     """A random number that is added to the count of commits, so that the count does not repeat after a restart."""
     _holds: dict[int, int] = field(factory=dict)
-    """When each session's hold ends."""
+    """By the session id of each round that holds commits back: the monotonic time at which its hold ends."""
     _held: list[tuple[Requested, ClientIdentity]] = field(factory=list)
     """The EndTxn requests that wait for the holds to end."""
     _waiting: list[_Waiting] = field(factory=list)
     _commits: int = 0
+    """The last known number of transactions that this broker has committed."""
     _boundaries: SegmentBoundaries = field(factory=SegmentBoundaries)
 
     def handle(self, event: Requested, now: Now) -> None:
@@ -137,6 +140,7 @@ class Cutter:
                 if waited_ns < PROOF_NS:
                     for partition, _ in waiting.unproven:
                         partition.changed()  # a fetch session skips an idle partition
+                        # A diskless partition (`stored`) gets the proof from a commit to the object store instead.
                         if partition.stored is not None and partition.stored.doubted_ns <= waiting.since:
                             partition.stored.doubt(now)
                     return False

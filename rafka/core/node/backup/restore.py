@@ -134,6 +134,8 @@ class Restoration:
     def _write_lists(self, node_id: int) -> Script[ExtentsByLog]:
         """Write the node's replica of `__remote_extents`, if it has one, and return the borrowed extents that it
         lists.
+
+        That internal topic says which object holds which offsets (an extent) of each tiered partition.
         """
         log = self._files(Cut(self.image.topics[REMOTE_EXTENTS].topic_id, 0, 0, 0, 0, 0), node_id)
         if log is None:

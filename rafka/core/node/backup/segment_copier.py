@@ -74,6 +74,7 @@ class SegmentCopier:
         first = extents.index_of(offset)
         if copied.start_offset < offset and not _has_end(extents, first, copied):
             return None
+        # Look at as many extents as there are spare segments to reuse, but at least one.
         last = max(min(extents.index_of(cut.stored_end), first + len(spare)), first + 1)
         wanted = [extents.at(index) for index in range(first, last)]
         return _reused(wanted, spare) or self._copies((chain, wanted[0]), self._copy(chain, wanted[0]))

@@ -96,23 +96,25 @@ class BackupService:
     def handle(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
         """Serve a BackUpLogs or a DescribeBackup."""
         request = event.body
-        asker = event.conn, event.correlation
+        reply_to = event.conn, event.correlation
         if not isinstance(request, BackUpLogsRequest):
-            self._reply(asker, self.describe(now), now)
+            self._reply(reply_to, self.describe(now), now)
         elif reason := self._refusal or _fault_of(request):
-            self._reply(asker, BackUpLogsResponse(error_code=ErrorCode.INVALID_REQUEST, reason=reason), now)
+            self._reply(
+                reply_to, BackUpLogsResponse(error_code=ErrorCode.INVALID_REQUEST, reason=reason), now
+            )
         elif request.step == BackupStep.COPY:
             node, chain = self._node, ChainId(self._source, request.chain)
             bundle_nonce = node.entropy.below(1 << 63)
             bundle_bytes = broker_number(BACKUP_BUNDLE, node.image.layers())
             copier = Copier(node.partitions, chain, request.session, bundle_nonce, bundle_bytes, now.mono)
             script = until(lambda: not self._is_serving, copier.copy(wanted_in(request.rows)))
-            run(script, node.out, bind(self._reply, asker))
+            run(script, node.out, bind(self._reply, reply_to))
         elif request.step == BackupStep.SEGMENTS:
             (wanted,) = wanted_in(request.rows[:WANTED_BYTES])
             spare = extents_in(request.rows[WANTED_BYTES:])
             self._reply(
-                asker, self._segments.answer(ChainId(self._source, request.chain), *wanted, spare), now
+                reply_to, self._segments.answer(ChainId(self._source, request.chain), *wanted, spare), now
             )
         else:
             self._cutter.handle(event, now)
@@ -135,6 +137,7 @@ class BackupService:
         return response
 
     def _reply(self, asker: tuple[ConnId, int], response: object, _now: Now) -> None:
+        """Send a response. It is None if the copy was stopped, because this node no longer serves."""
         stopped = BackUpLogsResponse(error_code=ErrorCode.BROKER_NOT_AVAILABLE)
         self._node.out.effects.append(Reply(*asker, response or stopped))
 
@@ -142,6 +145,7 @@ class BackupService:
 def _fault_of(request: BackUpLogsRequest) -> str:
     """Return why a request is malformed; empty if it is valid."""
     step, size_bytes = request.step, len(request.rows)
+    # COPY has one row for each partition. SEGMENTS has one such row, followed by the rows of spare segments.
     has_whole_rows = (step == BackupStep.COPY and not size_bytes % WANTED_BYTES) or (
         step == BackupStep.SEGMENTS and size_bytes % EXTENT_BYTES == WANTED_BYTES
     )

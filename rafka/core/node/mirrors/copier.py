@@ -150,6 +150,7 @@ class PartitionCopier:
         self.source.end_offset = data.high_watermark
         self.wake(self)
         if (diverging := data.diverging_epoch).end_offset >= 0:
+            # The source's log differs from this one. `common_end` is where the epoch that both have ends first.
             common_end = min(diverging.end_offset, max(log.epoch_end(diverging.epoch)[1], 0))
             if self.source.start_offset < self._end <= diverging.end_offset:
                 # The epoch that the source names reaches this log's end, so it may only have forgotten later
@@ -164,6 +165,8 @@ class PartitionCopier:
         if (new_records := self.history.new_records(self, records, now)) is None:
             return
         records = new_records
+        # The source may again have records before this log's start, which is called a revival. That must be
+        # recorded before anything is appended.
         if len(records) < HEADER_BYTES:
             if fetch_offset > self.facts.revived_to:
                 self.facts.is_revival_recorded(data.log_start_offset, fetch_offset, self.source)
@@ -249,7 +252,8 @@ class PartitionCopier:
     def step(self, share: int, now: Now) -> int:
         """Trim, skip or append, as far as that is possible now.
 
-        `share` is how many more batches the link may append in this turn of the node. Returns what is left of it.
+        `batches_left` is how many more batches the link may append in this turn of the event loop. Return what
+        remains of it.
         """
         partition, log = self.partition, self.partition.log
         if partition.following is not None or self.node.partitions.of_log(log) is None:
@@ -266,6 +270,7 @@ class PartitionCopier:
         return share
 
     def _append_unread(self, share: int, now: Now) -> int:
+        """Check and append fetched batches until `batches_left` is used up, and return what remains of it."""
         data = memoryview(self._unread)
         batches: list[Batch] = []
         position = 0
@@ -322,12 +327,12 @@ class PartitionCopier:
         partition.acks.wait(self._end, self)
 
     def committed(self, _now: Now, /) -> None:
-        """See `CommitWaiter`."""
+        """Continue after appended batches were committed in this cluster."""
         self.lag.committed(self.partition.high_watermark)
         self.wake(self)
 
     def lost(self, _code: ErrorCode, _now: Now, /) -> None:
-        """See `CommitWaiter`."""
+        """Continue after appended batches were lost, or the leadership has ended."""
         self.wake(self)
 
     # ---- records that the source no longer has -------------------------------------------------------

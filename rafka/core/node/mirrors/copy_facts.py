@@ -1,8 +1,14 @@
-"""Reports the ways in which the copy of one partition differs from its source.
+"""Reports the ways in which the copy of one mirrored partition differs from its source in the other cluster.
 
 Such a finding must outlast this leader, so it is reported to the controller as a fact (`MirrorFact`). A fact is
 "recorded" once the metadata image shows it. The copier waits for that before it appends anything that would hide
-the difference from the next leader.
+the difference from the next leader. Most facts are a range of offsets:
+
+    SKIPPED    the source deleted these records before they were copied
+    REVIVED    the source has these records again, but they lie before this log's start
+    THINNED    these offsets were copied so late that compaction may have removed tombstones from them
+    UNPROVEN   these records could not be compared, because the source had compacted or erased them
+    DIVERGED   the source no longer has these records, or has replaced them
 """
 
 from rafka.core.metadata.mirrors.model import MirrorFact, fact
@@ -26,6 +32,7 @@ class CopyFacts:
     """The end of the offsets that have been reported as `MirrorFact.THINNED`."""
 
     def _recorded(self, kind: MirrorFact) -> tuple[int, ...]:
+        """Return the numbers of a fact in the metadata; empty if it is not recorded."""
         return fact(self.node.image, self.partition.topic, self.partition.index, kind)
 
     def is_revival_recorded(self, start: int, fetch_offset: int, source: SourcePartition) -> bool:

@@ -31,8 +31,9 @@ class ErasureRounds(Rounds):
     def __init__(self, node: NodeContext, source: SourceCluster) -> None:
         super().__init__(node, source, "erasures")
         self._copied: dict[Uuid, tuple[int, int]] = {}
-        """By local topic id: how many erasures have been copied, and the source's epoch at which these were all, or
-        0.
+        """By local topic id: the number of erasures that have been copied, and a leader epoch of the source.
+
+        In that epoch the source had no further erasures. It is 0 while more remain to be copied.
         """
         self._due: dict[str, tuple[Uuid, int]] = {}
         """The topics of this round by their names at the source, each with its local id and the source's epoch."""
@@ -60,6 +61,7 @@ class ErasureRounds(Rounds):
         self.ask([(self.source.address, versions_request())] if self._due else [], self._describe, now)
 
     def _describe(self, outcomes: StageOutcomes, now: Now) -> None:
+        """Ask for the new erasures of each due topic, if ApiVersions shows that the source supports erasures."""
         requests: list[tuple[Receiver, Message]] = []
         for address, _, response in outcomes:
             if not isinstance(response, ApiVersionsResponse):
@@ -82,6 +84,7 @@ class ErasureRounds(Rounds):
         self.ask(requests, self._adopt, now)
 
     def _adopt(self, outcomes: StageOutcomes, now: Now) -> None:
+        """Send the source's new erasures to this cluster's controller."""
         image = self.node.image
         requests: list[tuple[Receiver, Message]] = []
         for _, request, response in outcomes:
@@ -112,6 +115,7 @@ class ErasureRounds(Rounds):
         self.ask(requests, self._adopted, now)
 
     def _adopted(self, outcomes: StageOutcomes, now: Now) -> None:
+        """Note the erasures that the controller has accepted, and end the round."""
         for _, request, response in outcomes:
             assert isinstance(request, EraseRecordsRequest)
             if not isinstance(response, EraseRecordsResponse):

@@ -1,4 +1,6 @@
-"""Fetches a mirror's partitions from one broker of the source, in a fetch session (KIP-227).
+"""Fetches a mirror's partitions from one broker of the source cluster, in a fetch session (KIP-227).
+
+Each partition has a `PartitionCopier`, which says where to fetch and appends the records.
 
 Only one request is in flight. On a link with high latency the size of a response therefore decides the throughput,
 and a single partition may fill it. On a link with little bandwidth a large response would time out. So the size
@@ -34,6 +36,7 @@ TIMEOUT_MS: Final = 30_000
 FIRST_BYTES: Final = 1 << 20
 LEAST_BYTES: Final = 64 << 10
 QUICK_MS, SLOW_MS = 2_000, 6_000
+"""A response that takes less than QUICK_MS may double the size limit. One that takes more than SLOW_MS halves it."""
 IDS_FROM: Final = 13
 """The first version of Fetch that names topics by id."""
 EARLIEST, LATEST = -2, -1
@@ -67,26 +70,26 @@ class SourceFetcher:
         """Send a Fetch, unless one is in flight or no partition is ready."""
         if self._asked or now.mono < self._rest_until:
             return
-        asked = self._asked = {
+        ready = self._asked = {
             key: copier
             for key, copier in self.copiers.items()
             if copier.is_ready(now) and copier not in self.looked_up
         }
-        if not asked:
+        if not ready:
             return
         if any(
             key in self._told and (copier.problem or not copier.history.is_checked)
-            for key, copier in asked.items()
+            for key, copier in ready.items()
         ):
             # An incremental fetch omits unchanged partitions, but these need an answer, so send a full fetch.
             self._session_epoch, self._told = 0, {}
         recent_ns = now.mono - WAIT_MS * MS
-        is_hurried = any(
+        expects_more_soon = any(
             copier.appended_ns > recent_ns or copier.history.is_reading
             for key, copier in self.copiers.items()
-            if key not in asked
+            if key not in ready
         )
-        positions = {key: (*copier.position(), bytes_max) for key, copier in asked.items()}
+        positions = {key: (*copier.position(), bytes_max) for key, copier in ready.items()}
         changed = grouped(
             (key[0], _wanted(key[1], *position))
             for key, position in positions.items()
@@ -97,7 +100,7 @@ class SourceFetcher:
         self._asked_ns = now.mono
         self._size_bytes = min(self._size_bytes, bytes_max)
         request = FetchRequest(
-            max_wait_ms=SOON_MS if is_hurried or self.looked_up else WAIT_MS,
+            max_wait_ms=SOON_MS if expects_more_soon or self.looked_up else WAIT_MS,
             min_bytes=1,
             max_bytes=self._size_bytes,
             session_id=self._session_id,
@@ -126,6 +129,7 @@ class SourceFetcher:
                 copier.fail(f"cannot fetch from {self.address[0]}:{self.address[1]}: {reason}", now)
             self.source.refresh(now)
         elif response.error_code:
+            # A lost session is replaced at once. If a full fetch was refused, the next one waits.
             self._rest_until = 0 if self._session_epoch else now.mono + BACKOFF_NS
             self._lose_session()
         else:

@@ -94,17 +94,18 @@ class GroupRounds(Rounds):
         self._listed: set[_Place] = set()
         """The keys of all commits that the source had in the last round."""
         self._joined: set[str] = set()
-        """The groups that have had members at the source, if the mirror has a prefix."""
+        """The groups that have had members at the source, if the mirror has a prefix. Only they have a protocol
+        type.
+        """
         self._fetched: list[tuple[str, OffsetFetchResponseTopics]] = []
+        """The offsets that this round has read from the source, as pairs of a group id and a topic."""
         self._returned: set[Uuid] = set()
         """The ids of this cluster's own topics whose copies at the source are read by the source's groups."""
         self._has_more = False
         self._count = 0
         """The number of rounds so far."""
         self._is_unsure = False
-        """Whether the mirror may not describe the source's `__consumer_offsets`, and so cannot tell if groups are
-        missing.
-        """
+        """Whether groups may be missing unnoticed, because the mirror may not describe the source's offsets topic."""
 
     def first_stage(self, now: Now) -> None:
         """Ask each broker of the source for its groups."""
@@ -128,6 +129,9 @@ class GroupRounds(Rounds):
         self.ask(requests, self._fetch, now)
 
     def _check_coordinators(self, offsets: MetadataResponseTopic) -> None:
+        """Fail the round if a partition of the source's `__consumer_offsets` has no leader, and so hides its
+        groups.
+        """
         self._is_unsure = offsets.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
         leaderless = [
             partition.partition_index
@@ -159,6 +163,7 @@ class GroupRounds(Rounds):
             selected = [
                 group_id
                 for group_id in group_ids
+                # A group id with a tenant's prefix belongs to that tenant, and is not copied.
                 if self.source.mirror.groups.selects(group_id) and not prefix_of(group_id)
             ]
             requests += ((receiver, request) for request in _offset_fetches(selected))
@@ -196,8 +201,8 @@ class GroupRounds(Rounds):
         return topic.topic_id if metadata is None else metadata.topic_id
 
     def _copies_in(self, outcomes: StageOutcomes) -> Iterator[tuple[Uuid, TopicImage]]:
-        """Yield the source's id of each topic that mirrors an unmirrored topic of this cluster, with that local
-        topic.
+        """Yield the source's topics that mirror an unmirrored topic of this cluster, as (id at the source, local
+        topic).
         """
         image = self.node.image
         for _, _, response in outcomes:
@@ -328,8 +333,9 @@ class GroupRounds(Rounds):
             if (end := ends.get((topic.name, index))) is None:
                 self.failed("offsets", f"the end of {topic.name}-{index} is not known")
                 continue
+            # An offset beyond the high watermark here is limited to it. `end` is that offset and its leader epoch.
             offset, epoch = commit[:2] if commit[0] <= end[0] else end
-            is_reached = epoch <= max(end[1], topic.partitions[index].leader_epoch)
+            is_epoch_reached = epoch <= max(end[1], topic.partitions[index].leader_epoch)
             local_offset = local_offsets.get(key, -1)
             local_group = local_groups[group]
             if local_group.group_state not in _WITHOUT_MEMBERS:
@@ -345,12 +351,14 @@ class GroupRounds(Rounds):
             elif self._is_own(key, local_offset, commit[0]):
                 where = f"{local_offset} in {topic.name}-{index}, where the source has {commit[0]}"
                 notices.setdefault(group, f"keeps its own offset {where}: reset it here if it is to follow")
-            elif offset > local_offset or (offset == commit[0] and (offset < local_offset or is_reached)):
+            elif offset > local_offset or (
+                offset == commit[0] and (offset < local_offset or is_epoch_reached)
+            ):
                 # The offset moves forward, follows the source back, or is committed again with its epoch.
                 entry = OffsetCommitRequestPartition(
                     partition_index=index,
                     committed_offset=offset,
-                    committed_leader_epoch=epoch if is_reached else -1,
+                    committed_leader_epoch=epoch if is_epoch_reached else -1,
                     committed_metadata=commit[2],
                     expected_offset=max(local_offset, -1),
                 )
@@ -405,6 +413,7 @@ class GroupRounds(Rounds):
         return coordinator, OffsetCommitRequest(group_id=group, topics=topics)
 
     def _committed(self, outcomes: StageOutcomes, now: Now) -> None:
+        """Note which commits this cluster has accepted, and end the round."""
         for _, request, response in outcomes:
             if not isinstance(request, OffsetCommitRequest):
                 continue
@@ -417,6 +426,7 @@ class GroupRounds(Rounds):
                 for partition in topic.partitions
                 if partition.error_code
             ]
+            # The offset has changed here since this round read it, so the next round compares it again.
             if ErrorCode.UNSTABLE_OFFSET_COMMIT in codes:
                 self._has_more = True
                 continue

@@ -1,4 +1,5 @@
-"""What a partition's leader does when the partition stops or starts being mirrored.
+"""What a partition's leader does when the partition stops or starts being mirrored from another cluster, the
+source.
 
 A failover makes a mirrored partition writable. The leader aborts the open transactions and resets the producers,
 because their ids came from the source and this cluster hands out the same ids. Once these markers are committed, it
@@ -9,7 +10,8 @@ A rewind truncates a partition to the history that it shares with the source, so
 replica truncates its log before it takes its role (`replicas/manager.py`). The leader reports once every replica
 that could be elected has done so.
 
-Both reports go to the controller, as a `MirrorFact`.
+Both reports go to the controller, which stores them in the metadata as a `MirrorFact`: a kind, and a list of
+numbers.
 """
 
 from typing import Final
@@ -78,6 +80,7 @@ class Handover:
             )
             for producer_id in (() if log.transactions is None else log.transactions.open)
         ]
+        # Each marker in `aborts` ends one open transaction without committing it.
         views = [memoryview(build_marker(marker, now.wall)) for marker in (*aborts, PRODUCER_RESET)]
         self.node.partitions.append(partition, [(view, Header(view)) for view in views], now)
         partition.acks.wait(log.log_end_offset, self)

@@ -70,6 +70,7 @@ class HistoryCheck:
     def compare(self, theirs: Header) -> HistoryFinding:
         """Compare the first batch that the source returned for `offset` with the local one, and advance the check."""
         local = self._own
+        # No difference is known yet. Compare the epochs first, and then the last batch.
         if self._differs_at is None:
             if theirs.base_offset >= self.end:
                 return HistoryFinding.UNPROVEN

@@ -137,7 +137,8 @@ class HistoryGuard:
     def _may_pass_unproven(self, copier: GuardedCopier, check: HistoryCheck, first: Header) -> bool:
         """Whether copying may go on although the check could not prove that the histories are equal.
 
-        It may at the cut of a compacted log that a rewind has compared already, or once the fact is recorded.
+        It may if a rewind has just compared the logs and truncated this compacted log to its present end. Otherwise
+        the controller must first record that the records are unproven.
         """
         is_at_cut = first.base_offset < check.end or (first.is_control and first.base_offset == check.end)
         if is_at_cut and check.end == self.rewound_to and copier.partition.log.config.cleanup_compact:

@@ -1,7 +1,9 @@
-"""All the work that one broker does for one mirror.
+"""All the work that one broker does for one mirror, which copies topics from another cluster, the source.
 
-Each broker copies the mirrored partitions that it leads. One chosen broker also follows the source's topics, group
-offsets and erasures. The package's docstring shows how the parts fit together.
+Each broker copies the mirrored partitions that it leads, each with a `PartitionCopier`. During a failover or a
+rewind, a `Handover` takes the copier's place. One chosen broker also follows the source's topics, group offsets and
+erasures, in periodic `Rounds`. A fact is a finding about a partition that the controller has stored in the
+metadata. The package's docstring shows how the parts fit together.
 """
 
 from typing import Final
@@ -48,11 +50,17 @@ class MirrorLink:
         """The record bytes that this link has fetched so far."""
         self._reporter = FactReporter(node, mirror.name)
         self._placed: PlacedOffsets = {}
+        """The group offsets that this broker has committed for the mirror. They are kept here to outlast the
+        rounds.
+        """
         self._handovers: dict[Partition, Handover] = {}
         self._rewinds: dict[TopicIdPartition, int] = {}
         """The offset of each partition's last rewind under this leader."""
         self._begun: set[TopicIdPartition] | None = None
-        """The partitions that an earlier copier may have followed, on any broker; None before the first image."""
+        """The partitions that an earlier copier may have followed, on any broker; None before the first image.
+
+        For these, records that the source has deleted before they were copied are a loss that must be reported.
+        """
         self._fetchers: dict[Address, SourceFetcher] = {}
         self._busy: dict[PartitionCopier, None] = {}
         """The copiers that have work besides fetching."""
@@ -152,12 +160,13 @@ class MirrorLink:
         handover: Handover | None,
         now: Now,
     ) -> None:
-        """Give a partition the handover or copier that its state needs, reusing the existing one if it still
+        """Give a partition the handover or the copier that its state needs. An existing one is kept if it still
         applies.
         """
         image, name, index = self.node.image, topic.name, partition.index
         assert self._begun is not None
         is_stopping = image.own_config(name)[MIRROR_STATE] == STOPPING
+        # The failover of this partition is complete: the offset at which the copied records end is recorded.
         if is_stopping and fact(image, name, index, MirrorFact.CUT):
             return
         if rewind := fact(image, name, index, MirrorFact.REWIND):
@@ -209,29 +218,32 @@ class MirrorLink:
         if index >= len(topic.partitions):
             return f"the source has no such partition{IF_RESTORED}"
         remote = topic.partitions[index]
-        known = copier.source
-        if remote.leader_epoch >= known.leader_epoch:  # a broker may report a former leader (KIP-320)
-            known.leader_id, known.leader_epoch = remote.leader_id, remote.leader_epoch
-        if known.leader_epoch < copier.partition.log.epochs.latest:
-            return f"the source's leader epoch {known.leader_epoch} is older than the copied records{IF_RESTORED}"
-        if remote.leader_epoch < known.leader_epoch and known.leader_id == NO_NODE:
-            return f"the source's leader epoch is {remote.leader_epoch}, and was {known.leader_epoch}{IF_RESTORED}"
-        return source.brokers.get(known.leader_id, "it has no leader at the source")
+        source_partition = copier.source
+        if (
+            remote.leader_epoch >= source_partition.leader_epoch
+        ):  # a broker may report a former leader (KIP-320)
+            source_partition.leader_id, source_partition.leader_epoch = remote.leader_id, remote.leader_epoch
+        if source_partition.leader_epoch < copier.partition.log.epochs.latest:
+            return f"the source's leader epoch {source_partition.leader_epoch} is older than the copied records{IF_RESTORED}"
+        if remote.leader_epoch < source_partition.leader_epoch and source_partition.leader_id == NO_NODE:
+            return f"the source's leader epoch is {remote.leader_epoch}, and was {source_partition.leader_epoch}{IF_RESTORED}"
+        return source.brokers.get(source_partition.leader_id, "it has no leader at the source")
 
     def _distribute(self, by_leader: dict[Address, list[PartitionCopier]]) -> None:
+        """Give each fetcher the copiers whose partitions its broker leads. Existing ones keep their order."""
         for address in by_leader:
             if address not in self._fetchers:
                 self._fetchers[address] = SourceFetcher(self.source, address, self._fetched)
         for address, fetcher in self._fetchers.items():
-            wanted = {
+            assigned = {
                 (copier.source.topic_id, copier.partition.index): copier
                 for copier in by_leader.get(address, ())
             }
-            for key in wanted.keys() - fetcher.copiers.keys():
-                wanted[key].history.interrupted()
+            for key in assigned.keys() - fetcher.copiers.keys():
+                assigned[key].history.interrupted()
             fetcher.copiers = {
-                key: copier for key, copier in fetcher.copiers.items() if key in wanted
-            } | wanted
+                key: copier for key, copier in fetcher.copiers.items() if key in assigned
+            } | assigned
 
     # ---- copying -------------------------------------------------------------------------------------
 
@@ -243,6 +255,7 @@ class MirrorLink:
         self.node.out.alarms.set(self._pump, MonoNs(0))
 
     def _fetched(self, size_bytes: int, now: Now) -> None:
+        """Charge a response to the bandwidth limit. Unused time counts for at most one fetch's worth of bytes."""
         self.fetched_bytes += size_bytes
         if self._bytes_per_second:
             began = max(self._spent_until, now.mono - SECOND // FETCHES_A_SECOND)
@@ -255,14 +268,14 @@ class MirrorLink:
         for partition, handover in list(self._handovers.items()):
             if handover.is_due:
                 node.supervisor.call("mirrors", partition, handover.step, now)
-        share = BATCHES_A_TURN
+        batches_left = BATCHES_A_TURN
         for copier in list(self._busy):
-            if share <= 0:
+            if batches_left <= 0:
                 break
             del self._busy[copier]
             if self.copiers.get(copier.partition) is copier:
-                share_left = node.supervisor.call("mirrors", copier.partition, copier.step, share, now)
-                share = share if share_left is None else share_left
+                remaining = node.supervisor.call("mirrors", copier.partition, copier.step, batches_left, now)
+                batches_left = batches_left if remaining is None else remaining
                 if copier.has_work:
                     self._busy[copier] = None
         retry_at = now.mono + BACKOFF_NS
@@ -275,7 +288,7 @@ class MirrorLink:
         else:
             self._fetch(now)
         if self.copiers or self._handovers:
-            node.out.alarms.set(self._pump, MonoNs(0 if share <= 0 else retry_at))
+            node.out.alarms.set(self._pump, MonoNs(0 if batches_left <= 0 else retry_at))
 
     def _fetch(self, now: Now) -> None:
         bytes_max = self.source.mirror.fetch_bytes_max

@@ -96,7 +96,7 @@ class Rounds:
             self._next_stage(self._outcomes, now)
 
     def failed(self, what: str, why: Message | str | int) -> None:
-        """Note a failure of this round. `why` is a reason or an error code."""
+        """Note a failure of this round, in reading or writing `subject`. `reason` is a text or an error code."""
         self._failures.append(f"{what}: {code_of(why).name if isinstance(why, int) else why}")
 
     def finish(self, now: Now, *, has_more: bool = False, refusals: Iterable[str] = ()) -> None:

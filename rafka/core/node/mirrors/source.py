@@ -77,6 +77,7 @@ class SourceCluster:
     """The request of `take_turns`, by its receiver, while it is in flight."""
 
     def _known(self) -> list[Address]:
+        """Return the configured bootstrap servers and the brokers from the metadata, without duplicates."""
         servers = [address for server in self.mirror.servers if (address := address_of(server))]
         return list(dict.fromkeys([*servers, *self.brokers.values()]))
 

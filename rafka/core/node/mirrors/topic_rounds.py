@@ -84,7 +84,9 @@ class TopicRounds(Rounds):
         self._unreversed: set[str] = set()
         """The topics that have failed over from this cluster to the source, and are not being mirrored back."""
         self._uncopied: dict[str, dict[str, str]] = {}
-        """The protections of the mirrored topics and their settings that stay behind, by the source's names."""
+        """By a topic's name at the source: its encryption and legal hold (its protections), and the settings not
+        copied.
+        """
         self._protected: set[str] = set()
         """The topics of this round that differ only in their protections."""
 
@@ -99,6 +101,7 @@ class TopicRounds(Rounds):
         self.ask([(self.source.address, all_topics())], self._describe, now)
 
     def _describe(self, outcomes: StageOutcomes, now: Now) -> None:
+        """Take the source's metadata, and ask for the ACLs and the settings that are due to be compared."""
         source = self.source
         source.learn(outcomes[0][2], now)
         if source.problem:
@@ -143,7 +146,7 @@ class TopicRounds(Rounds):
         return not topic.is_internal and mirror.selects_topic(name)
 
     def _is_followed(self, name: str, topic: MetadataResponseTopic) -> bool:
-        """Whether this mirror is copying the topic now, and the source has not replaced it with one of the same
+        """Whether this mirror is copying the topic now, and the source has not replaced it with another of that
         name.
         """
         image, mirror = self.node.image, self.source.mirror
@@ -155,6 +158,7 @@ class TopicRounds(Rounds):
         return is_mirrored and source_id(image, mirror.prefix + name) == topic.topic_id
 
     def _update(self, outcomes: StageOutcomes, now: Now) -> None:
+        """Send the controller the topics and ACLs that differ from the source's."""
         source, mirror = self.source, self.source.mirror
         request = UpdateMirrorRequest(
             name=mirror.name, revision=mirror.revision, source_cluster_id=source.cluster_id
@@ -190,7 +194,9 @@ class TopicRounds(Rounds):
         )
 
     def _with_settings(self, result: DescribeConfigsResult) -> SourceTopic | None:
-        """Return a topic with its settings, if it is new here or they differ."""
+        """Return a topic with its settings, if it is new here or they differ. Otherwise note any reason to leave it
+        out.
+        """
         image, source, name = self.node.image, self.source, result.resource_name
         topic = source.topics.get(name)
         local_name = source.mirror.prefix + name
@@ -203,6 +209,7 @@ class TopicRounds(Rounds):
             self._refusals[name] = f"the source does not show its settings: {code_of(result.error_code).name}"
             return None
         source_config = {entry.name: entry.value or "" for entry in result.configs}
+        # The origins are the ids of the clusters through which the topic's records have been mirrored.
         origins = entries(source_config.get(MIRROR_ORIGINS, ""))
         settings = self._followed_settings(result)
         uncopied = uncopied_settings(result, source.mirror)
@@ -246,6 +253,9 @@ class TopicRounds(Rounds):
         )
 
     def _followed_settings(self, result: DescribeConfigsResult) -> dict[str, str]:
+        """Return the settings to copy: those that the source's topic overrides, or that differ from the defaults
+        here.
+        """
         defaults = resolve.topic_defaults(self.node.image.layers())
         settings = {}
         for entry in result.configs:
@@ -278,6 +288,7 @@ class TopicRounds(Rounds):
         return [SourceAcl(**acl_fields(acl)) for acl in acls]
 
     def _updated(self, outcomes: StageOutcomes, now: Now) -> None:
+        """Take the controller's response. The changed topics are compared again in the next round."""
         _, request, response = outcomes[0]
         assert isinstance(request, UpdateMirrorRequest)
         if isinstance(response, UpdateMirrorResponse) and not response.error_code:

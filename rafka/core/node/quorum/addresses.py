@@ -32,6 +32,7 @@ class PeerAddresses:
 
     def begin(self, moves: Moves, voters: VoterSet, out: Outbox) -> None:
         """Take the stored moves. Remove their file once the voter set has caught up with it."""
+        # A move still matters if the voter set has its old address.
         if any(_stored(node_id, voters) == old != new for node_id, (old, new) in moves.items()):
             self.moves = moves
         elif moves:

@@ -54,6 +54,7 @@ from rafka.core.types import ConnId, MonoNs, Now, Token
 SNAPSHOT_RETRY_NS: Final = 60_000 * MS
 SUPERSEDED: Final = "`rafka quorum rewrite` has replaced the metadata that this node had: start it again"
 _FOR_LEADERS: Final = (API_KEYS["Fetch"], API_KEYS["FetchSnapshot"], API_KEYS["UpdateRaftVoter"])
+"""The requests that only a leader can answer."""
 
 
 class RaftManager:
@@ -65,6 +66,8 @@ class RaftManager:
         self.config = config
         log = Log(DIRECTORY, out, LogConfig(), (METADATA_TOPIC_ID, 0))
         self.partition = Partition(METADATA_TOPIC, METADATA_TOPIC_ID, 0, log)
+        """The metadata log as a partition, for the code that also handles ordinary logs."""
+        # Raft knows the bootstrap servers by the ids -2, -3 and so on.
         bootstrap = tuple(-2 - index for index in range(len(config.bootstrap)))
         self.raft = Raft(config.key, config.raft, entropy, bootstrap)
         self.raft.has_listener = bool(config.endpoints) or not self.has_peers
@@ -90,24 +93,27 @@ class RaftManager:
         self._is_troubled = False
         """Whether the disk has failed since the last successful sync of the log."""
         self._now = Now(MonoNs(0), 0)  # type: ignore[arg-type]
+        """The time of the latest call, for the callbacks that get none."""
         self._ticket = 0
         self._waiters: dict[int, CommitWaiter] = {}
-        """Who waits for each proposal or voter change, by its ticket: the number under which Raft reports the
-        outcome.
+        """Who waits for each proposal or voter change, by ticket. A ticket is the number under which Raft reports
+        it.
         """
         self._proposed: dict[int, list[Message]] = {}
         """The records of this node's own proposals by base offset, which saves decoding them."""
         self._asked: dict[Token, messages.Request] = {}
+        """This replica's Raft requests that await a response."""
         self._requests: dict[int, Requested] = {}
         """Peers' requests that await a response, by the correlation id that Raft knows."""
         self._correlation = 0
         self._fetches: dict[ReplicaKey, int] = {}
-        """The newest fetch of each replica."""
+        """The correlation id of the newest fetch of each replica."""
         self._bytes_since_snapshot = 0
         self._is_saving = False
         self._snapshot_at = 0
         """The earliest time for a snapshot after one failed on a full disk."""
         self._contained_ms = 0
+        """The latest timestamp of the records that were read into the image, for the header of the next snapshot."""
         self.dated_ms = 0
         """The timestamp of the last record in the image, by the clock of the controller that wrote it."""
         self._full_at = -1
@@ -276,6 +282,7 @@ class RaftManager:
         base_offset = raft.log.end_offset
         batch = build_data(values, base_offset, raft.epoch, now.wall)
         ticket = self._next_ticket(waiter)
+        # Raft gets only the number of records. The encoded batch is attached if Raft has appended it.
         raft.propose(None, len(records), ticket)
         if raft.log.end_offset > base_offset:
             assert batch.data is not None
@@ -351,6 +358,7 @@ class RaftManager:
             else None
         )
         error = None if response is None else response.error
+        # A request for a vote that has failed is repeated at other addresses, in case the voter has moved.
         guesses = self.addresses.answered(event.token, request.to, error, self.raft.voters)
         if guesses is None:
             return
@@ -509,6 +517,8 @@ class RaftManager:
         from rafka.core.node.quorum.image_snapshot import restore_image
 
         snapshot, offset = effect.snapshot, self.image.offset
+        # Another generation means that an operator has forced a new quorum (`rewrite.py`). Applying its snapshot to
+        # the running node would treat the topics that it lacks as deleted.
         if offset >= 0 and generation_of(offset) != generation_of(snapshot.id.end_offset):
             self._break(SUPERSEDED, ErrorCode.NOT_CONTROLLER, now)  # what the snapshot lacks was not deleted
             return

@@ -64,6 +64,7 @@ class VoterProbe:
         self._conclude(now)
 
     def _conclude(self, now: Now) -> None:
+        # The probe ends when no more answers are needed, or when too few requests are left to give them.
         if not self._is_over and not 0 < self._needed <= len(self._asked):
             self._is_over = True
             self._done(self._failed if self._needed > 0 else {}, now)

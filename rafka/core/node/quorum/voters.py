@@ -107,6 +107,7 @@ class _VoterChange:
             VoterProbe(quorum, remaining.majority - remaining.has(raft.key), probed).send(others, now)
 
     def _probed(self, voters: tuple[ReplicaKey, ...], failed: dict[int, ErrorCode], now: Now) -> None:
+        """Make the change if the probe has succeeded, and the voters are still those from before it."""
         quorum, body = self._quorum, self._event.body
         assert isinstance(body, AddRaftVoterRequest | RemoveRaftVoterRequest)
         key = ReplicaKey(body.voter_id, body.voter_directory_id)
@@ -204,7 +205,10 @@ def described(
         nodes=[
             Node(
                 node_id=voter.key.id,
-                listeners=[Listener(name=e.name, host=e.host, port=e.port) for e in voter.endpoints],
+                listeners=[
+                    Listener(name=endpoint.name, host=endpoint.host, port=endpoint.port)
+                    for endpoint in voter.endpoints
+                ],
             )
             for voter in info.nodes
             if version >= 2

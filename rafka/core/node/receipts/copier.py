@@ -1,8 +1,9 @@
 """Compares a partition's hash tree between replicas, and copies the leaves that a replica cannot compute itself.
 
-For receipts, each replica keeps a Merkle tree whose leaves are the partition's batches (`keeper.py`). Both tasks
-use one request: a replica names a tree size, and the other answers with its root at that size, or at its own size
-if that is smaller.
+A receipt is a signed proof that a partition has a record. For receipts, each replica keeps a Merkle tree whose
+leaves are the partition's batches (`keeper.py`). The tree's size is its number of leaves, and its right edge is the
+set of hashes that is needed to append further leaves. Both tasks use one request: a replica names a tree size, and
+the other answers with its root at that size, or at its own size if that is smaller.
 
 A follower asks its leader every few seconds. If the roots differ, a binary search over the sizes finds the first
 batch that differs. The follower reports that batch and takes the leader's leaf, because the leader has signed it.
@@ -83,6 +84,7 @@ def answer_replica(keeper: TreeKeeper, question: bytes) -> Script[bytes]:
     end = yield from tree.end_at(size)
     root = yield from tree.root(size)
     edge = b"".join((yield from tree.edge_at(size))) if asked_size < first else b""
+    # `end` is an end offset with its leader epoch. Each leaf begins with the end offset of its batch.
     leaves = (yield from tree.leaves(size, min(tree.size, size + LEAVES_MAX))) if up_to > end[0] else []
     leaves = [leaf for leaf in leaves if leaf[0] <= up_to]
     hashes = b""
@@ -107,12 +109,14 @@ class TreeCopier:
     _asked: tuple[HashTree, int, int] | None = None
     """The tree, the size and the receiving broker of the request in flight."""
     _ask_at: int = 0
+    """The monotonic time in nanoseconds before which no request is sent, after a failure."""
     _compare_at: int = 0
+    """The monotonic time in nanoseconds at which the roots are next compared with the leader's."""
     _agreed: tuple[int, int, int] = (-1, -1, -1)
     """The leader epoch, start and size at which the roots were last equal."""
     _search: tuple[int, _Answer] | None = None
-    """The bounds of the binary search: a size with equal roots, and the answer for a larger size with different
-    ones.
+    """The bounds of the binary search: a size with equal roots, and the answer for a larger size whose roots
+    differ.
     """
     _failures: int = 0
     _progress: tuple[int, int] = (-2, 0)
@@ -169,6 +173,7 @@ class TreeCopier:
         self._search = None
         topic = image.topic_by_id(keeper.partition.topic_id)
         replicas = () if topic is None else topic.partitions[keeper.partition.index].replicas
+        # The key is False only for the leader, which therefore sorts first.
         others = sorted(
             (node_id for node_id in replicas if node_id != image.node_id),
             key=keeper.partition.leader_id.__ne__,

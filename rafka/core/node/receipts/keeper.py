@@ -1,13 +1,16 @@
 """Keeps the hash tree of one replica in step with its log.
 
-The tree is a Merkle tree with one leaf per batch (`core/receipts/tree.py`). Receipts, the proofs that a record is
-in the partition, refer to a *head*: the tree's signed size and root.
+The tree is a Merkle tree with one leaf per batch. It is stored in tiles, which are blocks of 16 hashes
+(`core/receipts/tree.py`). Receipts, the proofs that a record is in the partition, refer to a *head*: the tree's
+signed size and root.
 
 The tree is a function of its start offset and of the committed, synced batches from there on. So replicas agree
 without a vote, and a head needs no sync of its own: after a crash or a fail-over the same leaves are computed
-again. Two things make that true. First, retention and compaction never pass the saved tree (`RECEIPTS_HOLD`).
-Second, a replica that lacks a batch, or got it compacted, does not guess: it `is_blocked` until `copier.py` brings
-the leaves from another replica, and stays out of the ISR for that long (`LogState.lacks_originals`).
+again. Two things make that true. First, a hold on the log (`RECEIPTS_HOLD`) keeps retention and compaction from
+passing the saved tree. Second, a replica that lacks a batch, or got it compacted, does not guess: it `is_blocked`
+until `copier.py` brings the leaves from another replica, and stays out of the ISR for that long
+(`LogState.lacks_originals`). The log's `altered_offset` is the end of such batches, and is NEVER after a restart,
+until the keeper has looked for them.
 
 Two scripts (generators of disk operations) run side by side. One reads the log: it checks the tree after a
 truncation, and adds leaves. The other changes the files: it loads the tree, cuts it, extends it by copied leaves,
@@ -42,9 +45,10 @@ from rafka.core.time_units import SECOND
 from rafka.core.types import Now
 
 SAVE_NS: Final = 30 * SECOND
-"""With SAVE_TILES, it bounds the work after a restart."""
+"""A growing tree is saved after this time, or after SAVE_TILES new tiles. That bounds the work after a restart."""
 SAVE_TILES: Final = 1024
 UNSAVED_TILES_MAX: Final = 8 * SAVE_TILES
+"""A tree stops growing while it has this many unsaved tiles."""
 RETRY_NS: Final = SECOND // 2
 SURVEY_NS: Final = SECOND // 20
 """The least time between two looks at all segments, however many requests there are."""
@@ -56,8 +60,11 @@ class ReceiptCounts:
     """The events of a node's trees, for its metrics."""
 
     documents: int = 0
+    """The heads, receipts and proofs that were sent to clients."""
     differences: int = 0
+    """The batches that were found to differ from their leaf, or from the leader's batch."""
     broken: int = 0
+    """The unclean elections that have broken receipts, or may have."""
 
 
 @value
@@ -70,6 +77,7 @@ class CopiedLeaves:
     """A tree to continue in place of `onto`, or None."""
     leaves: list[TreeEntry]
     hashes: bytes
+    """The packed hashes of the single records in those leaves' batches."""
 
 
 @mutable(repr=False)
@@ -83,7 +91,7 @@ class TreeKeeper:
     on_change: Callable[[Partition, Now], None]
     """Called when a script has ended."""
     start: int | None = None
-    """From the metadata; None while receipts are off, or the start is not decided."""
+    """The offset at which the tree starts, from the metadata. None while receipts are off, or it is not decided."""
     proposal: int | None = None
     """The start that this replica would propose as leader."""
     tree: HashTree | None = None
@@ -96,13 +104,14 @@ class TreeKeeper:
     save_until: int = 0
     """A DeleteRecords waits for the tree to be saved up to this offset."""
     is_asked: bool = False
-    """Whether a client has lately asked for a document."""
+    """Whether a client has lately asked for a head, a receipt or a proof."""
     trouble: str = ""
     """The last failure, until a script of its kind succeeds."""
     is_abandoned: bool = False
     _writing: StartedScript[RafkaError | None] | None = None
     """The script that is changing the tree's files."""
     _incidents: list[TreeIncident] = field(factory=list)
+    """The problems of this tree that operators are told of, such as lost or changed batches."""
     _saved_incidents: list[TreeIncident] = field(factory=list)
     _is_loaded: bool = False
     _checked_generation: int = -1
@@ -111,6 +120,7 @@ class TreeKeeper:
     """The size to which the tree is about to be cut, if it is."""
     _copied: CopiedLeaves | None = None
     _has_copied: bool = False
+    """Whether copied leaves have just been added, so that the tree should try to grow from its own log again."""
     _recent: list[Batch] = field(factory=list)
     """The batches that were hashed last, kept while clients are asking for receipts."""
     _is_reading: bool = False
@@ -182,7 +192,7 @@ class TreeKeeper:
             self.out.moved.append(self.log)
 
     def cut(self, size: int, end_offset: int) -> None:
-        """Drop the leaves from an index on, which begin at an offset."""
+        """Schedule the removal of all leaves after the first `size`. The remaining leaves end at `end_offset`."""
         self._cut_size = size
         keep_from, compact_to = min(self.hold.keep_from, end_offset), min(self.hold.compact_to, end_offset)
         self.log.move_hold(RECEIPTS_HOLD, keep_from=keep_from, compact_to=compact_to)
@@ -220,7 +230,9 @@ class TreeKeeper:
         self.is_asked = False
 
     def work(self, now: Now, *, may_grow: bool = True) -> None:
-        """Start the scripts that are due."""
+        """Start the scripts that are due. Without `may_grow`, the tree is not extended just because the log has
+        grown.
+        """
         log = self.log
         if log.is_offline or log.is_truncating or self.is_abandoned:
             return
@@ -291,10 +303,10 @@ class TreeKeeper:
         log = self.log
         while tree.end < target and len(tree.unsaved) < UNSAVED_TILES_MAX:
             size, offset = tree.size, max(tree.end, log.log_start_offset)
-            is_here = self.copy_until <= tree.end and offset < log.written_offset
+            is_in_log = self.copy_until <= tree.end and offset < log.written_offset
             hashed = (
                 unless_failed((yield from log.hash_batches(offset, is_urgent=self.is_asked)))
-                if is_here
+                if is_in_log
                 else []
             )
             if self.ready_tree is not tree or tree.size != size:
@@ -328,19 +340,23 @@ class TreeKeeper:
     def _check(self, tree: HashTree) -> Script[None]:
         """Cut the leaves of batches that the log has lost. Only an unclean election takes committed ones."""
         log, self._recent = self.log, []
-        generation, low, high = log.generation, tree.first - 1, tree.size
-        if not (yield from self._is_in_log(tree, high)):
+        generation, agreeing_size, differing_size = log.generation, tree.first - 1, tree.size
+        if not (yield from self._is_in_log(tree, differing_size)):
             # Search by bisection for the largest size that still agrees with the log.
-            while high - low > 1:
-                middle = (low + high) // 2
-                low, high = (middle, high) if (yield from self._is_in_log(tree, middle)) else (low, middle)
-            end_offset, _ = yield from tree.end_at(max(low, tree.first))
+            while differing_size - agreeing_size > 1:
+                middle = (agreeing_size + differing_size) // 2
+                agreeing_size, differing_size = (
+                    (middle, differing_size)
+                    if (yield from self._is_in_log(tree, middle))
+                    else (agreeing_size, middle)
+                )
+            end_offset, _ = yield from tree.end_at(max(agreeing_size, tree.first))
             if self.tree is not tree or generation != log.generation:
                 return
             self.counts.broken += 1
             self.out.note("error", BROKEN, log=log.directory, from_offset=end_offset, to_offset=tree.end)
             self.remember(TreeIncident(IncidentKind.BROKEN, end_offset, tree.end))
-            self.cut(low, end_offset)
+            self.cut(agreeing_size, end_offset)
         if self.tree is tree:
             self._checked_generation, self.is_blocked = generation, False
 
@@ -373,6 +389,8 @@ class TreeKeeper:
         if now.mono < self._survey_at:
             return None
         self._survey_at = now.mono + SURVEY_NS
+        # An erasure, or below a compaction, is about to remove records. Their hashes must be saved first, because
+        # the receipts of the other records in their batches need them.
         if self.hold.compact_to < log.erasure.wanted_offset <= tree.end:
             return self._keep_hashes(tree, log.erasure.wanted_offset)
         if log.config.cleanup_compact:
@@ -385,16 +403,20 @@ class TreeKeeper:
         return None
 
     def _is_save_due(self, tree: HashTree, now: Now) -> bool:
+        """Whether to save: after enough time or growth, or because a deletion of records waits for it."""
         log, following = self.log, self.partition.following
         if tree.end <= self.hold.keep_from:
             return log.earliest_offset > self._pruned_for
         if now.mono >= self._save_at or len(tree.unsaved) >= SAVE_TILES:
             return True
-        wanted = max(self.save_until, 0 if following is None else following.log_start_offset)
-        wanted = max(wanted, log.expired_offset(tree.end, now.wall))
-        return self.hold.keep_from < wanted <= tree.end
+        deletion_offset = max(self.save_until, 0 if following is None else following.log_start_offset)
+        deletion_offset = max(deletion_offset, log.expired_offset(tree.end, now.wall))
+        return self.hold.keep_from < deletion_offset <= tree.end
 
     def _load(self, start: int | None, now: Now) -> Script[None]:
+        """Load the tree that begins at `start` from its files, or begin an empty one. If `start` is None, remove
+        them.
+        """
         log, loaded = self.log, None
         try:
             loaded = None if start is None else (yield from checkpoint.load(log, start))
@@ -411,6 +433,7 @@ class TreeKeeper:
     def _save(self, tree: HashTree, kept: KeptHashes) -> Script[None]:
         """Save the tree, or its replacement, and use it from then on."""
         log, former, log_start = self.log, self.tree, self.log.earliest_offset
+        # All records with stored hashes have been deleted, so a new, empty file of hashes begins.
         if kept.count and kept.end <= log_start:
             kept = KeptHashes(kept.number + 1, 0, kept.end, kept.complete_to)
         before = (former, tree.first, self.kept.number)
@@ -426,6 +449,7 @@ class TreeKeeper:
             yield from checkpoint.sweep(log, tree, kept)
 
     def _saved(self, tree: HashTree, kept: KeptHashes, end: int) -> None:
+        """Use a tree that is saved up to the offset `end`, and let retention and compaction advance accordingly."""
         self.tree, self.kept = tree, kept
         if self._cut_size is None:
             compact_to = min(end, max(kept.complete_to, tree.layout.start))

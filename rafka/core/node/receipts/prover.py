@@ -61,6 +61,7 @@ class ProofRequest:
     """No head from before the request can have gone beyond this offset."""
     deadline: int
     is_transactional: bool = False
+    """Whether the record has turned out to be in a transaction, whose end the request must then wait for."""
 
 
 @mutable
@@ -72,7 +73,9 @@ class _ProvedBatch:
     leaf: bytes
     records: RecordHashes
     levels: list[list[bytes]]
+    """The hashes of the tree of the batch's records, level by level from the leaves to the root."""
     generation: int
+    """The log's generation when the batch was read. It changes when segments are truncated or replaced."""
 
 
 @mutable(repr=False)
@@ -89,6 +92,7 @@ class Prover:
     _is_proving: bool = False
     _awaits_commit: bool = False
     _cached_for: HashTree | None = None
+    """The tree to which the cached `_head` and `_batch` belong."""
     _head: ProofDocument | None = None
     _batch: _ProvedBatch | None = None
 
@@ -130,7 +134,9 @@ class Prover:
     # ---- waiting -------------------------------------------------------------------------------------
 
     def _sort(self, request: ProofRequest, now: Now | None) -> None:
-        """Refuse a request, let it wait, or queue it to be proved."""
+        """Refuse a request, let it wait, or queue it to be proved. `now` is None for a new one, which cannot time
+        out yet.
+        """
         try:
             awaited = self._awaited(request)
         except ProofRefusal as refusal:
@@ -140,8 +146,8 @@ class Prover:
         if awaited is None:
             self._ready.append(request)
         elif now is not None and now.mono >= request.deadline:
-            why = f"The broker still waits for {awaited}: ask again."
-            self.reply(request.event, ProofRefusal(ErrorCode.REQUEST_TIMED_OUT, why))
+            message = f"The broker still waits for {awaited}: ask again."
+            self.reply(request.event, ProofRefusal(ErrorCode.REQUEST_TIMED_OUT, message))
         else:
             self._waiting.append(request)
             if partition.high_watermark <= offset < partition.log.log_end_offset and not self._awaits_commit:
@@ -165,29 +171,33 @@ class Prover:
             return f"its key to be in the metadata log{_because(self.publisher.trouble)}"
         if tree is None:
             return f"the partition's tree to be opened{_because(keeper.trouble)}"
+        # A negative `proof_size` asks for the current tree. The tree must reach the record of a receipt. Any other
+        # request needs the requested size, or else everything that was committed when it arrived.
         size = max(body.proof_size, body.proof_from_size)
         is_covered = tree.size >= size if body.proof_size >= 0 else is_receipt
-        needed = max(body.proof_offset + 1 if is_receipt else 0, 0 if is_covered else request.committed)
-        if tree.end >= needed:
+        needed_end = max(body.proof_offset + 1 if is_receipt else 0, 0 if is_covered else request.committed)
+        if tree.end >= needed_end:
             is_open = request.is_transactional and body.proof_offset >= partition.last_stable_offset
             return "the record's transaction, and all earlier ones, to end" if is_open else None
-        if keeper.limit < needed:
-            return f"offset {needed - 1} to be committed and synced"
+        if keeper.limit < needed_end:
+            return f"offset {needed_end - 1} to be committed and synced"
         return f"its tree to grow beyond offset {tree.end}{_because(keeper.trouble)}"
 
     def _check_offset(self, offset: int) -> None:
         log, start = self.keeper.log, self.keeper.start
         if not 0 <= offset < log.log_end_offset:
-            why = f"There is no record at offset {offset}: the partition ends at {log.log_end_offset}."
+            message = f"There is no record at offset {offset}: the partition ends at {log.log_end_offset}."
         elif offset < log.earliest_offset:
-            why = f"The record at offset {offset} was deleted: the partition starts at {log.earliest_offset}."
+            message = (
+                f"The record at offset {offset} was deleted: the partition starts at {log.earliest_offset}."
+            )
         elif start is not None and offset < start:
-            why = (
+            message = (
                 f"The record at offset {offset} is older than the partition's tree, which starts at {start}."
             )
         else:
             return
-        raise ProofRefusal(ErrorCode.OFFSET_OUT_OF_RANGE, why)
+        raise ProofRefusal(ErrorCode.OFFSET_OUT_OF_RANGE, message)
 
     # ---- proving -------------------------------------------------------------------------------------
 
@@ -233,6 +243,7 @@ class Prover:
             return head
         if body.proof_kind == ProofKind.RECEIPT:
             return (yield from self._receipt(request, tree, head, key, budget))
+        # The size 0, of the empty tree, needs no check.
         earlier = body.proof_from_size and _checked_size(tree, body.proof_from_size)
         if earlier > size:
             raise ProofRefusal(
@@ -268,8 +279,8 @@ class Prover:
     ) -> Script[ProofDocument | None]:
         offset, with_record = request.body.proof_offset, request.body.proof_with_record
         if offset >= head["end"]:
-            why = f"The tree of size {head['size']} ends before offset {offset}: ask for a larger one."
-            raise ProofRefusal(ErrorCode.INVALID_REQUEST, why)
+            message = f"The tree of size {head['size']} ends before offset {offset}: ask for a larger one."
+            raise ProofRefusal(ErrorCode.INVALID_REQUEST, message)
         batch = self._batch
         is_known = batch is not None and batch.generation == self.keeper.log.generation
         if (
@@ -314,8 +325,8 @@ class Prover:
         batch = keeper.recent_batch(offset) or (yield from read_batches(log, offset, 1))[0]
         header = batch[1]
         if header.is_control and header.base_offset <= offset:
-            why = f"Offset {offset} holds the marker that ends a transaction, not a record."
-            raise ProofRefusal(ErrorCode.INVALID_RECORD, why)
+            message = f"Offset {offset} holds the marker that ends a transaction, not a record."
+            raise ProofRefusal(ErrorCode.INVALID_RECORD, message)
         if header.base_offset > offset or offset < tree.first_offset:
             raise _removed(offset)
         index, (end, epoch, leaf) = yield from tree.find(offset)
@@ -324,6 +335,7 @@ class Prover:
             raise self._changed(header)
         records = yield from budget.run(hash_records(batch, keeper.codecs, offset), log.pause)
         hashes = list(records.hashes.values())
+        # Compaction or an erasure has removed some of the batch's records. Their hashes were stored before that.
         if offset in records.hashes and len(hashes) <= header.last_offset_delta:
             reader = KeptHashReader(tree.layout, keeper.kept)
             hashes = yield from budget.run(reader.hashes_in((yield from reader.entries(header))), log.pause)
@@ -346,16 +358,18 @@ class Prover:
         if header.is_transactional and log.transactions is not None:
             aborted = log.transactions.aborted.overlapping(offset, offset + 1)
             if any(producer_id == header.producer_id for producer_id, _, _ in aborted):
-                why = f"The record at offset {offset} belongs to an aborted transaction."
-                raise ProofRefusal(ErrorCode.INVALID_RECORD, why)
+                message = f"The record at offset {offset} belongs to an aborted transaction."
+                raise ProofRefusal(ErrorCode.INVALID_RECORD, message)
 
     def _changed(self, header: Header) -> ProofRefusal:
         keeper = self.keeper
         keeper.counts.differences += 1
         keeper.remember(TreeIncident(IncidentKind.CHANGED, header.base_offset, header.last_offset + 1))
         keeper.out.note("error", CHANGED, log=keeper.log.directory, offset=header.base_offset)
-        why = f"The batch at offset {header.base_offset} on this broker is not the one that was committed."
-        return ProofRefusal(ErrorCode.CORRUPT_MESSAGE, why)
+        message = (
+            f"The batch at offset {header.base_offset} on this broker is not the one that was committed."
+        )
+        return ProofRefusal(ErrorCode.CORRUPT_MESSAGE, message)
 
 
 def receipts_are_off() -> ProofRefusal:
@@ -365,14 +379,14 @@ def receipts_are_off() -> ProofRefusal:
 
 def _checked_size(tree: HashTree, size: int) -> int:
     if size > tree.size:
-        why = (
+        message = (
             f"The tree has {tree.size} batches, not {size}. If a head of this tree says otherwise, "
             "an unclean election has lost committed records."
         )
-        raise ProofRefusal(ErrorCode.INVALID_REQUEST, why)
+        raise ProofRefusal(ErrorCode.INVALID_REQUEST, message)
     if size < tree.first:
-        why = f"The tree of size {size} was deleted with its records: the oldest has size {tree.first}."
-        raise ProofRefusal(ErrorCode.OFFSET_OUT_OF_RANGE, why)
+        message = f"The tree of size {size} was deleted with its records: the oldest has size {tree.first}."
+        raise ProofRefusal(ErrorCode.OFFSET_OUT_OF_RANGE, message)
     return size
 
 
@@ -406,8 +420,8 @@ def _record(row: RecordRow, header: Header) -> ProofDocument:
         + sum(2 + len(name) + len(header_value or b"") for name, header_value in headers)
     )
     if size > max(ENCLOSED_BYTES_MAX, header.size_bytes):
-        why = f"The record unpacks to {size} bytes, too many to enclose: ask for its receipt without it."
-        raise ProofRefusal(ErrorCode.INVALID_RECORD, why)
+        message = f"The record unpacks to {size} bytes, too many to enclose: ask for its receipt without it."
+        raise ProofRefusal(ErrorCode.INVALID_RECORD, message)
     pairs = [[name, _base64(content)] for name, content in headers]
     return {"timestamp": timestamp, "key": _base64(key), "value": _base64(value), "headers": pairs}
 

@@ -100,6 +100,7 @@ class ReceiptService:
         visit = SupervisedVisit(node.supervisor, "receipts", self._visit)
         self._sweep: Sweep[Partition] = Sweep(node.out.alarms, visit, self._end_round)
         self._is_resting = False
+        """Whether the current round also frees the caches of trees that no client has used lately."""
         self._is_abandoned = False
         """Whether this instance has failed. It then keeps no trees, and only lets its held requests time out."""
         self._is_busy = False
@@ -259,8 +260,8 @@ class ReceiptService:
     def _hold_deletion(
         self, event: Requested, body: DeleteRecordsRequest, client: ClientIdentity, now: Now
     ) -> bool:
-        """Hold a DeleteRecords back until the trees have saved the leaves of its records; False if they already
-        have.
+        """Hold a DeleteRecords back until the trees have saved the leaves of its records. Return whether it is
+        held.
         """
         offsets, topics = [], []
         for topic in body.topics:

@@ -37,8 +37,9 @@ CHANGED: Final = "a log does not end where the last shutdown left it: its files 
 
 @mutable(repr=False)
 class LeaderEpochs:
-    """Raises the leader epochs of one start. Call `read`, then `begin` once the logs are open, then `tick` each
-    turn.
+    """Raises the leader epochs for one start of a single node.
+
+    Call `read`, then `begin` once the logs are open, and then `tick` in each turn of the event loop.
     """
 
     out: Outbox

@@ -47,6 +47,7 @@ class HighWatermarks:
     rewind_of: Callable[[Partition], tuple[int, ...]] | None = None
     """Returns the offset to which a log is being rewound, if it is."""
     _is_urgent: bool = False
+    """Whether a rewind of a mirrored log waits for the next save."""
     _saved: bytes = b""
     """The entries in the file."""
     shortened: dict[TopicIdPartition, int] = field(factory=dict)
@@ -94,15 +95,20 @@ class HighWatermarks:
                 self.out.alarms.set(self._save, MonoNs(0))
 
     def _limited(self, partition: Partition, offset: int) -> int:
+        """Return an offset, lowered to the one to which the partition is being rewound."""
         return offset if self.rewind_of is None else min((offset, *self.rewind_of(partition)))
 
     def _committed(self, partition: Partition) -> int:
+        """Return the high watermark to save. A shortened log keeps its old one, so that another restart notices
+        too.
+        """
         committed = min(max(partition.high_watermark, partition.once_committed), partition.log.durable_offset)
         return self._limited(
             partition, max(committed, self.shortened.get((partition.topic_id, partition.index), 0))
         )
 
     def _rest(self, _result: None, now: Now) -> None:
+        """Schedule the next save."""
         self.out.alarms.set(self._save, MonoNs(0 if self._is_urgent else now.mono + INTERVAL_NS))
 
     def _save(self, now: Now) -> None:

@@ -9,11 +9,12 @@ coordinator of `__remote_extents`. The archiver has one request to the shard in 
 
 A trim drops extents from the start of the list. A cut drops extents from its end, if the leader's log lacks them.
 
-The list always changes first, and the local files follow. The hold TIER_HOLD keeps the files until an append or a
-trim is committed, and followers delete only what their leader has deleted.
+The list always changes first, and the local files follow. A hold on the log (TIER_HOLD) keeps retention from
+deleting the files until an append or a trim is committed, and followers delete only what their leader has deleted.
 
 A fork is a topic that begins with the extents of another topic, its parent. The shard refuses the first open of a
 fork's list. The leader then waits until the parent's newest records are uploaded, and has the parent's list copied.
+A cluster that was restored from a backup borrows extents: it reads the backup's objects until it has copied them.
 """
 
 from collections.abc import Callable
@@ -116,6 +117,7 @@ class Archiver:
     """The monotonic time in nanoseconds before which a failed upload is not repeated."""
     _is_uploading: bool = False
     _is_moving_start: bool = False
+    """Whether the local log's start offset is being changed."""
     _is_closed: bool = False
 
     @property
@@ -267,6 +269,7 @@ class Archiver:
         offset: int = 0,
         extents: bytes = b"",
     ) -> None:
+        """Send a request about this partition's list to the shard. `extents` is the encoded extent of an append."""
         partition = self.partition
         request = UpdateExtentsRequest(
             operation=operation,
@@ -284,6 +287,7 @@ class Archiver:
             end = offset
         else:
             end = 0
+        # A diskless partition's next leader has no log, so the producers' state is stored with the list.
         if partition.log.config.is_diskless and end > self.end_offset:
             request.producers = _newest_producers(partition, end)
         self._call = self.tools.client.ask(ExtentCall(request, bind(self._answered, on_done)))
@@ -292,6 +296,7 @@ class Archiver:
         self, on_done: Callable[[UpdateExtentsResponse, Now], None], response: UpdateExtentsResponse, now: Now
     ) -> None:
         self._call = None
+        # This is a fork, whose parent's list has not been copied yet.
         if response.error_code == NOT_INHERITED:
             self._inherit(now)
         elif response.error_code:  # a deposed leader tries again only with the node's next check
@@ -323,7 +328,10 @@ class Archiver:
     def _listed(
         self, so_far: tuple[UpdateExtentsResponse | None, Extents], page: UpdateExtentsResponse, _now: Now
     ) -> None:
-        """Take one page of the list. Readers keep the previous list until the last page has come."""
+        """Take one page of the list. Readers keep the previous list until the last page has come.
+
+        `so_far` has the first page, if this is a later one, and the extents of all earlier pages.
+        """
         head, extents = so_far[0] or page, so_far[1]
         if page.list_version != head.list_version:
             return
@@ -354,6 +362,7 @@ class Archiver:
         self._take_head(head)
 
     def _take_head(self, head: UpdateExtentsResponse) -> None:
+        """Apply the list's committed start and end offsets to the log, which may then delete what is uploaded."""
         self._list = head
         self.end_offset = head.end_offset
         self.extents.drop_below(head.start_offset)
@@ -382,8 +391,12 @@ class Archiver:
             )
             return False
         if not self._has(head.end_offset, head.last_epoch):
-            kept = (self.extents.at(index) for index in reversed(range(len(self.extents))))
-            ends = (extent.end_offset for extent in kept if self._has(extent.end_offset, extent.last_epoch))
+            newest_first = (self.extents.at(index) for index in reversed(range(len(self.extents))))
+            ends = (
+                extent.end_offset
+                for extent in newest_first
+                if self._has(extent.end_offset, extent.last_epoch)
+            )
             end = next(ends, min(head.start_offset, log.log_start_offset))
             fields = {"log": log.directory, "from_offset": end, "to_offset": head.end_offset}
             self.tools.out.note(
@@ -428,6 +441,7 @@ class Archiver:
         )
 
     def _upload_next(self, now: Now) -> None:
+        """Begin the upload that is due. Without one, let failed uploads be collected, or rewrite an object."""
         due = self._due_range(now.wall)
         self._due_ms = (self._due_ms or now.wall) if due.start < due.stop else None
         if due.start < due.stop:
@@ -488,6 +502,6 @@ class Archiver:
 
 
 def _newest_producers(partition: Partition, offset: int) -> bytes:
-    """Return a snapshot of the producers at an offset."""
+    """Return a snapshot of the PRODUCERS_MAX most recently active producers, as they were at an offset."""
     states = partition.log.producers.durable(offset)
     return snapshot_of(dict(sorted(states.items(), key=lambda entry: entry[1][2])[-PRODUCERS_MAX:]))

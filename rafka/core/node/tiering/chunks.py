@@ -30,9 +30,12 @@ from rafka.core.types import Buffer
 READS_MAX: Final = 4
 """How often the same bytes are read before they count as damaged."""
 BATCH_NS: Final = 1_000
+"""The estimated CPU time for each batch of a chunk. DECRYPTION_NS is added for an encrypted batch."""
 DECRYPTION_NS: Final = 15_000
 OVERHEAD_BYTES: Final = 1 << 10
+"""The estimated memory of a cache entry, besides its content."""
 INDEX: Final = -1
+"""The chunk number under which an extent's index is cached."""
 
 ChunkKey = tuple[bytes, Extent, int, int]
 """The reading topic's id, the extent, the chunk's number or INDEX, and the number of erasures applied to it."""
@@ -58,6 +61,7 @@ class ChunkCache:
     last_failure: str = ""
     """Why the last load that failed did so."""
     _entries: dict[ChunkKey, tuple[RemoteChunk | LoadedIndex, int]] = field(factory=dict)
+    """Each entry with its estimated size in bytes, least recently used first."""
     _reported: str = ""
     """The last object whose loss or damage was logged."""
 
@@ -186,6 +190,7 @@ def _divided(log: Log, stored: bytes, aborted: AbortIndex, *, is_foreign: bool) 
         header = Header(view, position)
         end, cost_ns = position + header.size_bytes, BATCH_NS
         may_be_erased = is_filtered and is_covered(log, header)
+        # The batch may be empty, or a marker that only Rafka knows. Consumers' fetches must leave such batches out.
         if may_be_erased or header.count <= header.last_offset_delta or header.resets_producers:
             chunk.may_have_fillers = True
         if not is_changed and (is_foreign or header.codec == ENCRYPTED or may_be_erased):

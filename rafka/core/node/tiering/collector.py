@@ -41,6 +41,7 @@ class Collector:
     _after: str | None = None
     """The name after which the listing continues; None if it has ended."""
     _list_at: int = 0
+    """The monotonic time in nanoseconds at which the next listing is due."""
     _failures: int = 0
     _last_failure: str = ""
     _is_busy: bool = False
@@ -115,6 +116,7 @@ class Collector:
             self._last_failure = answer.text
             return False
         for entry in answer.entries:
+            # A bundle is an object with the newest records of many diskless partitions.
             object_id, bundle = object_id_of(entry.name), bundle_id_of(entry.name)
             if (object_id is not None and shard.is_garbage(object_id)) or (bundle and shard.is_spent(bundle)):
                 self.garbage[entry.name] = None

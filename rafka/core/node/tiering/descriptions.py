@@ -1,5 +1,7 @@
 """Answers DescribeStorage: each topic's size on this broker and in the object store, and any problem with the
 store.
+
+The response also lists the recent failures of the node's optional services.
 """
 
 from typing import TYPE_CHECKING, Final, cast
@@ -28,7 +30,10 @@ if TYPE_CHECKING:
     from rafka.core.node.tiering.service import TieringService
 
 PARTITION_NS: Final = 3_000
-"""With the next two, the estimated CPU time of a visit, by which the pass is spread over several turns."""
+"""The estimated CPU time of visiting a partition, by which the pass is spread over several turns.
+
+SEGMENT_NS is added for each segment, and ARCHIVER_NS for a tiered partition that this broker leads.
+"""
 SEGMENT_NS: Final = 100
 ARCHIVER_NS: Final = 25_000
 FAILURES_MAX: Final = 100
@@ -42,7 +47,9 @@ class StorageDescriber:
         self._node = node
         self._sweep = Sweep(node.out.alarms, self._visit, self._answer)
         self._waiting: list[Requested] = []
+        """The requests that wait for the next pass."""
         self._served: list[Requested] = []
+        """The requests that the running pass will answer."""
         self._topics: dict[Uuid, DescribedStorageTopic] = {}
 
     @property
@@ -142,8 +149,10 @@ def _wants_only_tiered(event: Requested) -> bool:
 
 
 def _add_remote(row: DescribedStorageTopic, archiver: "Archiver", now: Now) -> None:
+    """Add the sizes in the object store, and the upload lag, of a partition that this broker leads."""
     if not row.problem and (problem := archiver.problem(now)):
         row.problem = f"partition {archiver.partition.index}: {problem}"
+    # The partition's list of objects has not been loaded yet.
     if archiver.partition.log.remote is None:
         row.unlisted_partitions += 1
         row.unlisted_ms = max(row.unlisted_ms, (now.mono - archiver.began_at) // 1_000_000)

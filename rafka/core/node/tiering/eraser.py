@@ -73,7 +73,8 @@ class StoreEraser:
     def step(self, extents: Extents, head: UpdateExtentsResponse, nonce: int) -> Script[Extent | str | None]:
         """Scan or copy the next extent, or report the end of the work.
 
-        Returns a new extent that replaces the one with the same offsets, or the reason why its put failed, or None.
+        `head` has the list's version, and `nonce` is a random number for the name of a new object. Returns a new
+        extent that replaces the one with the same offsets, or the reason why its put failed, or None.
         """
         self._must_pause = False
         extent = extents.after(self._offset)
@@ -132,6 +133,7 @@ class StoreEraser:
             yield batch, Header(batch)
 
     def _has_hit(self, extent: Extent, index: ExtentIndex) -> Script[bool]:
+        """Return whether an extent has an erased record."""
         for number in range(len(index.chunks)):
             chunk = yield from self._chunk(extent, index, number)
             if (yield from self._budget.run(self._search(extent, chunk), self.partition.log.pause)):
@@ -177,8 +179,8 @@ class StoreEraser:
     # ---- the end -------------------------------------------------------------------------------------
 
     def _finish(self, extents: Extents, head: UpdateExtentsResponse) -> Script[None]:
-        """Have the remaining older objects deleted, or tell the controller that the store is free of erased
-        records.
+        """Have the remaining older objects deleted, or tell the controller that the store has no erased records
+        left.
         """
         partition, brokers = self.partition, self.client.brokers
         erasures = partition.log.config.erasures
@@ -187,6 +189,7 @@ class StoreEraser:
         self._must_pause = True
         if unlisted := (yield from self._unlisted(extents, head.home)):
             self.problem = f"older objects are not deleted yet, such as {unlisted[0].name}"
+            # The request carries the objects as extents, in which only the fields of an object's name are set.
             rows = (
                 Extent(
                     0,

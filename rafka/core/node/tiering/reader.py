@@ -37,8 +37,10 @@ CONSUMERS: Final = 8
 LOADS_MAX: Final = 64
 """The most loads for one partition, so that clients cannot queue loads without limit."""
 _GAP_MAX: Final = 1 << 30
+"""The most offsets that one empty batch spans, when it stands in for lost records."""
 _END_OFFSET: Final = attrgetter("end_offset")
 _LATEST: Final = 1 << 63
+"""A timestamp later than any record's. A search for it finds nothing, but sees the largest timestamp."""
 
 
 @mutable(repr=False)
@@ -125,6 +127,7 @@ class RemoteReader:
     def _cached(self, offset: int) -> tuple[RemoteChunk | None, int]:
         """Return the chunk of an offset if it is in memory, and the key of its load."""
         log, extent = self.partition.log, self.extents.after(offset)
+        # No extent has the offset, but the local log starts after it: an unclean election has lost it.
         if extent is None:
             end = min(log.log_start_offset, offset + _GAP_MAX)
             return _gap(offset, end), end

@@ -37,7 +37,9 @@ from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 
 VISIT_NS: Final = 30_000
+"""The estimated CPU time of looking at one partition."""
 LOADS_MAX: Final = 16
+"""The most reads from the object store that the node's fetches have in flight."""
 
 
 class TieringService:
@@ -62,7 +64,11 @@ class TieringService:
         self._loads = ScriptPool(out, max(1, min(LOADS_MAX, self.cache.bytes_max // (4 * chunk_bytes))))
         visit = SupervisedVisit(node.supervisor, "tiering", self._visit)
         self._checks = Sweep(out.alarms, visit, self._schedule_check)
+        """The periodic pass over all tiered partitions. A `Sweep` spreads a pass over several turns of the event
+        loop.
+        """
         self._changes = Sweep(out.alarms, visit, self._changes_visited)
+        """The pass over the partitions in `_changed`, whose leader or settings have changed."""
         self._changed: dict[Partition, None] = {}
         self._asked: dict[Partition, None] = {}
         """The followed partitions whose request for the start offset of their tiered records is in flight."""
@@ -100,9 +106,7 @@ class TieringService:
             node.out.alarms.set(self._check, MonoNs(now.mono + min(100 * MS, self._interval_ns)))
 
     def on_leadership(self, partition: Partition) -> None:
-        """Close an outdated archiver at once, so that its list of extents is no longer served, and schedule a
-        visit.
-        """
+        """Close an outdated archiver at once, so that its objects are no longer served, and schedule a visit."""
         archiver = self.archivers.get(partition)
         if archiver is not None and not self._is_current(archiver):
             self.archivers.pop(partition).close(self._node.router.stages.now)
@@ -134,6 +138,7 @@ class TieringService:
         if not self._is_serving:
             return
         self.collector.check(now)
+        # A restored cluster may still read objects of the backup that it came from, which must then keep them.
         if (shard := self.collector.shard) is not None and (source := lender_of(self._node.image)):
             self._pin = self._pin or Pin(self._node.out, source, self.collector.interval_ns)
             self._pin.check(shard, now)

@@ -43,12 +43,15 @@ from rafka.core.sweep import Sweep
 from rafka.core.types import MonoNs, Now
 
 GETS_MAX: Final = 32
+"""The most requests to the object store in flight. It is also the number of bundles in a short round."""
 ROUND_BUNDLES: Final = 256
 ROUND_PIECES: Final = 32_000
 ROUND_BYTES: Final = 64 << 20
+"""With the two numbers above, the limits of one round."""
 SETTLE_NS: Final = 20_000_000
 """How often a log that is about to be emptied is asked whether its writes have ended."""
 BATCH_NS: Final = 10_000
+"""The estimated CPU time of appending one batch, besides a nanosecond for each byte."""
 FAILURES_REPORTED: Final = 4
 """After this many failures in a row a warning is logged, and the pause grows no further."""
 
@@ -69,6 +72,7 @@ class TailReplay:
     pieces: deque[BundlePiece] = field(factory=deque)
     """The pieces of that page that have yet to be appended."""
     is_busy: bool = False
+    """Whether a step is in progress, or a round has pieces of this partition."""
     problem: str = ""
     _version: int = -1
     """The version of the list; -1 until the list has been opened."""
@@ -119,6 +123,7 @@ class TailReplay:
         if now.mono < self._retry_at:
             self._wake_at(self._retry_at)
         elif self._version < 0:
+            # With this offset, the response has the list's version but none of its extents.
             self._ask(ExtentOperation.OPEN, INT64_MAX, self._opened)
         elif tail is None:
             self._ask(ExtentOperation.TAIL, 0, self._listed)
@@ -130,6 +135,7 @@ class TailReplay:
             return False
         elif tail.has_more:
             self._ask(ExtentOperation.TAIL, log.log_end_offset, self._listed)
+        # `wanted_offset` is the end of the committed records.
         elif log.log_end_offset != tail.wanted_offset:
             self.begin_anew("the disk has not taken the records", now)
         elif log.log_start_offset < tail.start_offset:
@@ -293,13 +299,14 @@ class BundleReader:
         return not self._spans
 
     def begin(self, replays: list[TailReplay], *, are_all: bool) -> None:
-        """Begin a round with the oldest bundles that any replay needs. A replay that is late catches up with the
+        """Begin a round with the oldest bundles that any replay needs, so that a late replay catches up with the
         others.
 
         A long round saves writes to the logs. But it is used only if these replays are all that need pieces
         (`are_all`) and none has failed, because much of it would otherwise be read again.
         """
         bundles_max = ROUND_BUNDLES if are_all and not any(replay.problem for replay in replays) else GETS_MAX
+        # By bundle: the replays whose next piece is in it, each with the index of that piece.
         waiting: dict[BundleKey, list[tuple[TailReplay, int]]] = {}
         for replay in replays:
             waiting.setdefault(replay.pieces[0].bundle, []).append((replay, 0))

@@ -51,6 +51,7 @@ class DisklessService:
         backlog = node.produces.backlog
         wait_ns = settings.broker_session_timeout_ms * MS // 2
         self._takeovers = backlog.validator.takeovers = Takeovers(out.alarms, wait_ns, backlog.wake)
+        """Makes produces wait for the partitions whose logs are being rebuilt, instead of refusing them."""
         self._tail_bytes: dict[Partition, int] = {}
         """For each partition that this broker leads: the bytes put into bundles since it last asked for an extent."""
         self._changed: dict[Partition, None] = {}
@@ -159,6 +160,7 @@ class DisklessService:
         """Start, advance or end the rebuilding of a partition's log. Return the estimated CPU time in nanoseconds."""
         node, log, replay = self._node, partition.log, self.replays.get(partition)
         is_here = node.partitions.of_log(log) is partition
+        # `partition.stored` tracks the commits to the object store. It is set only while the rebuilt log is valid.
         if not is_here or log.is_offline or log.is_damaged:
             partition.stored = None
         if partition.stored is None:
@@ -203,6 +205,7 @@ class DisklessService:
             self._reader.begin(ready, are_all=len(ready) == unread)
 
     def _lead(self, replay: TailReplay, now: Now) -> None:
+        """Begin to lead a partition whose log has been rebuilt."""
         partition = replay.partition
         assert replay.tail is not None
         self.writer.learn(replay.tail)
@@ -227,6 +230,7 @@ class DisklessService:
     # ---- extents -------------------------------------------------------------------------------------
 
     def _stored(self, partition: Partition, size_bytes: int, now: Now) -> None:
+        """Count a committed piece. Once a partition has TAIL_BYTES in bundles, have them uploaded as an extent."""
         self._tail_bytes[partition] += size_bytes
         if self._tail_bytes[partition] >= TAIL_BYTES:
             self._node.out.alarms.set(bind(self._upload_now, partition), now.mono)

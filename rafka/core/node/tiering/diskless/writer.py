@@ -33,6 +33,7 @@ from rafka.core.store.failures import backoff_ns
 from rafka.core.types import MonoNs, Now
 
 READS_MAX: Final = 128
+"""The most partitions whose logs are read at the same time."""
 FAILURES_REPORTED: Final = 4
 """The number of failed bundles in a row that is logged. The pause after a failure grows no further."""
 
@@ -72,11 +73,11 @@ class BundleWriter:
     puts: int = 0
     """The number of objects that it has tried to put."""
     _home: bytes = b""
+    """The id of the cluster's folder in the store, which is part of each bundle's name."""
     _generation: int = 0
+    """The shard's current generation, a period of time. It refuses bundles whose generation is too old."""
     _nonce: int = 0
-    """Counts up from a random number, so that the names of the bundles sort in the order in which a replay needs
-    them.
-    """
+    """A counter with a random start, so that the bundles' names sort in the order in which they were written."""
     _due: dict[Partition, None] = field(factory=dict)
     """The partitions that need a piece in the next bundle."""
     _next_at: int = 0
@@ -96,7 +97,7 @@ class BundleWriter:
         self._home, self._generation = response.home, response.generation
 
     def add(self, partition: Partition, now: Now) -> None:
-        """Give a partition a piece in the next bundle, with or without batches."""
+        """Give a partition a piece in the next bundle. A piece without batches proves that this broker still leads."""
         stored = partition.stored
         if stored is not None:
             stored.waiting_ns = min(stored.waiting_ns, now.mono)
@@ -115,16 +116,16 @@ class BundleWriter:
     def _begin(self, now: Now) -> None:
         if self._has_stopped:
             return
-        taken = list(islice(self._due, PIECES_MAX))
-        for partition in taken:
+        partitions = list(islice(self._due, PIECES_MAX))
+        for partition in partitions:
             del self._due[partition]
         self._is_busy = True
         self._next_at = now.mono + (0 if self._due else self.interval_ns)
         self._nonce = (self._nonce or int.from_bytes(self.entropy.bytes(8)) >> 1) + 1
         identity = BundleId(self._home, self._generation, self._nonce)
-        bundle = _Bundle(identity, len(taken))
+        bundle = _Bundle(identity, len(partitions))
         ScriptPool(self.out, READS_MAX).add_each(
-            (self._supervised_read(bundle, due_partition) for due_partition in taken),
+            (self._supervised_read(bundle, due_partition) for due_partition in partitions),
             bind(self._was_read, bundle),
         )
 
@@ -138,10 +139,10 @@ class BundleWriter:
         if stored is None or partition.leading is None:
             return
         end = stored.end_offset
-        wanted = log.durable_offset
+        durable_end = log.durable_offset
         parts: list[bytes] = []
         crc = 0
-        while end < wanted and bundle.read_bytes < self.bytes_max:
+        while end < durable_end and bundle.read_bytes < self.bytes_max:
             read = log.read_stored(end, min(ON_LOOP_BYTES, self.bytes_max))
             batches = yield from until(lambda: partition.stored is not stored, read)
             if batches is None:
@@ -149,7 +150,7 @@ class BundleWriter:
             if isinstance(batches, ErrorCode):
                 break
             views = []
-            for view, header in (batch for batch in batches if batch[1].last_offset < wanted):
+            for view, header in (batch for batch in batches if batch[1].last_offset < durable_end):
                 if (header.base_offset, header.leader_epoch) != (end, stored.leader_epoch):
                     log.mark_damaged()  # no CRC covers these
                     return
@@ -161,9 +162,9 @@ class BundleWriter:
             parts.append(b"".join(views))
             crc = crc32c_from(crc, parts[-1])
             bundle.read_bytes += len(parts[-1])
-        if end < wanted:
+        if end < durable_end:
             self._due[partition] = None
-        if parts or end == wanted:
+        if parts or end == durable_end:
             size_bytes, identity = sum(map(len, parts)), bundle.identity
             offsets = stored.leader_epoch, stored.end_offset, end
             location = bundle.size_bytes, size_bytes, crc
@@ -208,6 +209,7 @@ class BundleWriter:
             self._failed(bundle, "a put has outlasted remote.log.orphan.check.interval.ms", now)
             return
         self._failures = 0
+        # For a commit, `extents` has one byte for each piece, which says whether it was accepted.
         for (partition, stored, piece), is_accepted in zip(bundle.pieces, response.extents, strict=True):
             if partition.stored is not stored:
                 if is_accepted and piece.size_bytes:  # a rebuild in the same epoch may have missed it
