@@ -75,7 +75,9 @@ class ChainWriter:
         self.inventory = Inventory()
         """Checks that the store still has all objects of the chain."""
         self._segments = ChainSegments(node.brokers, chain, self._segments_changed, spare)
-        self._session = self._pieces_bytes = 0
+        self._session = 0
+        """A random id by which the leaders recognise this writer's requests; 0 before the first attempt."""
+        self._pieces_bytes = 0
         self._pieces = bytearray()
         """The encoded rows of the pieces copied since `point`."""
         self._round: Round | None = None

@@ -132,7 +132,8 @@ class Copier:
         log = partition.log
         if not log.config.cleanup_compact and not log.removals.offset:
             return True
-        reader = -1 - self.chain.number % 2  # two chains are copied at a time
+        # The copy poses as a follower with the id -1 or -2, because two chains may be copied at the same time.
+        reader = -1 - self.chain.number % 2
         fetch = FollowerFetch(reader, self.session, partition.leader_epoch, offset, is_empty)
         return log.removals.admits(fetch, self.mono_ns + TOMBSTONES_NS)
 

@@ -136,10 +136,10 @@ class BackupService:
             response.problem = f"broker {image.node_id}: {self._refusal}"
         return response
 
-    def _reply(self, asker: tuple[ConnId, int], response: object, _now: Now) -> None:
+    def _reply(self, reply_to: tuple[ConnId, int], response: object, _now: Now) -> None:
         """Send a response. It is None if the copy was stopped, because this node no longer serves."""
         stopped = BackUpLogsResponse(error_code=ErrorCode.BROKER_NOT_AVAILABLE)
-        self._node.out.effects.append(Reply(*asker, response or stopped))
+        self._node.out.effects.append(Reply(*reply_to, response or stopped))
 
 
 def _fault_of(request: BackUpLogsRequest) -> str:

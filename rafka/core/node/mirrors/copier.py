@@ -179,9 +179,8 @@ class PartitionCopier:
         if len(records) >= HEADER_BYTES:
             self._unread = memoryview(records)
             self._skip_to = min(fetch_offset, size_at(records, 0)[0])
-            if (
-                self._skip_to <= self._end < fetch_offset and not self.is_new
-            ):  # the source starts inside this batch
+            if self._skip_to <= self._end < fetch_offset and not self.is_new:
+                # The source's log starts inside this batch, so the records before that start count as lost.
                 self.facts.is_loss_recorded(self._end, fetch_offset)
         elif data.high_watermark == fetch_offset:
             self._skip_to = fetch_offset
@@ -249,7 +248,7 @@ class PartitionCopier:
             or self.source.start_offset > log.log_start_offset
         )
 
-    def step(self, share: int, now: Now) -> int:
+    def step(self, batches_left: int, now: Now) -> int:
         """Trim, skip or append, as far as that is possible now.
 
         `batches_left` is how many more batches the link may append in this turn of the event loop. Return what
@@ -257,7 +256,7 @@ class PartitionCopier:
         """
         partition, log = self.partition, self.partition.log
         if partition.following is not None or self.node.partitions.of_log(log) is None:
-            return share
+            return batches_left
         self._trim(now)
         if self._end != log.log_end_offset:
             self._unread, self._skip_to = _NOTHING, 0
@@ -266,16 +265,16 @@ class PartitionCopier:
         elif self._skip_to > self._end:
             self._skip(now)
         elif self._unread:
-            return self._append_unread(share, now)
-        return share
+            return self._append_unread(batches_left, now)
+        return batches_left
 
-    def _append_unread(self, share: int, now: Now) -> int:
+    def _append_unread(self, batches_left: int, now: Now) -> int:
         """Check and append fetched batches until `batches_left` is used up, and return what remains of it."""
         data = memoryview(self._unread)
         batches: list[Batch] = []
         position = 0
         end, epoch = self._end, self.partition.log.epochs.latest
-        while share > 0:
+        while batches_left > 0:
             if len(data) - position < HEADER_BYTES or size_at(data, position)[1] > len(data) - position:
                 position = len(data)  # the response ends inside a batch
                 break
@@ -288,7 +287,7 @@ class PartitionCopier:
                 break
             batches.append((data[position : position + header.size_bytes], header))
             position += header.size_bytes
-            share -= 1 + header.size_bytes // BATCH_BYTES
+            batches_left -= 1 + header.size_bytes // BATCH_BYTES
             end, epoch = header.last_offset + 1, header.leader_epoch
         # `fail` may have dropped the unread batches during the loop.
         if self._unread:
@@ -297,7 +296,7 @@ class PartitionCopier:
             self._notice_thinning(batches, now)
             self._append(batches, now)
             self.is_new = False
-        return share
+        return batches_left
 
     def _may_follow(self, header: Header, end: int, epoch: int, now: Now) -> bool:
         """Whether a batch can be appended after one that ends at `end` in `epoch`."""

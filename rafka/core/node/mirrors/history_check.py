@@ -67,26 +67,26 @@ class HistoryCheck:
         self._own = result[0][1] if isinstance(result, list) and result else None
         self.on_read(now)
 
-    def compare(self, theirs: Header) -> HistoryFinding:
+    def compare(self, remote: Header) -> HistoryFinding:
         """Compare the first batch that the source returned for `offset` with the local one, and advance the check."""
         local = self._own
         # No difference is known yet. Compare the epochs first, and then the last batch.
         if self._differs_at is None:
-            if theirs.base_offset >= self.end:
+            if remote.base_offset >= self.end:
                 return HistoryFinding.UNPROVEN
-            if theirs.leader_epoch != self.log.epochs.at(self.end - 1):
-                self.offset = min(self.offset, theirs.base_offset)
+            if remote.leader_epoch != self.log.epochs.at(self.end - 1):
+                self.offset = min(self.offset, remote.base_offset)
                 return HistoryFinding.PARTED
             if self.offset < self.end - 1:
                 self.offset = self.end - 1
                 self.read()
                 return HistoryFinding.UNDECIDED
-            if theirs.last_offset == self.offset and (local is None or _may_be_same(local, theirs)):
-                is_same = local is not None and local.crc == theirs.crc
+            if remote.last_offset == self.offset and (local is None or _may_be_same(local, remote)):
+                is_same = local is not None and local.crc == remote.crc
                 return HistoryFinding.SAME if is_same else HistoryFinding.UNPROVEN
             self._differs_at = self.end
         # The logs differ somewhere. Take one step of the binary search between `start` and `_differs_at`.
-        if local is not None and _may_be_same(local, theirs):
+        if local is not None and _may_be_same(local, remote):
             self.start = local.last_offset + 1
         else:
             self._differs_at = self.offset if local is None else min(self.offset, local.base_offset)

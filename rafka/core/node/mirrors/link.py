@@ -134,9 +134,8 @@ class MirrorLink:
                 if partition.following is None and not node.is_opening(partition):
                     arguments = topic, partition, copiers.get(partition), handovers.get(partition), now
                     node.supervisor.call("mirrors", partition, self._lead, *arguments)
-        leaders = {partition_image.leader for topic in topics for partition_image in topic.partitions} - {
-            NO_NODE
-        }
+        leaders = {partition_image.leader for topic in topics for partition_image in topic.partitions}
+        leaders.discard(NO_NODE)
         # The limit is divided evenly among the leaders, rounding up.
         self._bytes_per_second = -(-mirror.bytes_per_second // max(len(leaders), 1))
         self._assign(now)
@@ -218,16 +217,14 @@ class MirrorLink:
         if index >= len(topic.partitions):
             return f"the source has no such partition{IF_RESTORED}"
         remote = topic.partitions[index]
-        source_partition = copier.source
-        if (
-            remote.leader_epoch >= source_partition.leader_epoch
-        ):  # a broker may report a former leader (KIP-320)
-            source_partition.leader_id, source_partition.leader_epoch = remote.leader_id, remote.leader_epoch
-        if source_partition.leader_epoch < copier.partition.log.epochs.latest:
-            return f"the source's leader epoch {source_partition.leader_epoch} is older than the copied records{IF_RESTORED}"
-        if remote.leader_epoch < source_partition.leader_epoch and source_partition.leader_id == NO_NODE:
-            return f"the source's leader epoch is {remote.leader_epoch}, and was {source_partition.leader_epoch}{IF_RESTORED}"
-        return source.brokers.get(source_partition.leader_id, "it has no leader at the source")
+        remembered = copier.source
+        if remote.leader_epoch >= remembered.leader_epoch:  # a broker may report a former leader (KIP-320)
+            remembered.leader_id, remembered.leader_epoch = remote.leader_id, remote.leader_epoch
+        if remembered.leader_epoch < copier.partition.log.epochs.latest:
+            return f"the source's leader epoch {remembered.leader_epoch} is older than the copied records{IF_RESTORED}"
+        if remote.leader_epoch < remembered.leader_epoch and remembered.leader_id == NO_NODE:
+            return f"the source's leader epoch is {remote.leader_epoch}, and was {remembered.leader_epoch}{IF_RESTORED}"
+        return source.brokers.get(remembered.leader_id, "it has no leader at the source")
 
     def _distribute(self, by_leader: dict[Address, list[PartitionCopier]]) -> None:
         """Give each fetcher the copiers whose partitions its broker leads. Existing ones keep their order."""

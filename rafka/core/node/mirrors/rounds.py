@@ -95,9 +95,9 @@ class Rounds:
             assert self._next_stage is not None
             self._next_stage(self._outcomes, now)
 
-    def failed(self, what: str, why: Message | str | int) -> None:
+    def failed(self, subject: str, reason: Message | str | int) -> None:
         """Note a failure of this round, in reading or writing `subject`. `reason` is a text or an error code."""
-        self._failures.append(f"{what}: {code_of(why).name if isinstance(why, int) else why}")
+        self._failures.append(f"{subject}: {code_of(reason).name if isinstance(reason, int) else reason}")
 
     def finish(self, now: Now, *, has_more: bool = False, refusals: Iterable[str] = ()) -> None:
         """End the round, and schedule the next.

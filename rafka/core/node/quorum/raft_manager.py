@@ -520,7 +520,7 @@ class RaftManager:
         # Another generation means that an operator has forced a new quorum (`rewrite.py`). Applying its snapshot to
         # the running node would treat the topics that it lacks as deleted.
         if offset >= 0 and generation_of(offset) != generation_of(snapshot.id.end_offset):
-            self._break(SUPERSEDED, ErrorCode.NOT_CONTROLLER, now)  # what the snapshot lacks was not deleted
+            self._break(SUPERSEDED, ErrorCode.NOT_CONTROLLER, now)
             return
         try:
             self._contained_ms = restore_image(self.image, snapshot.id, snapshot.data)
@@ -586,9 +586,9 @@ class RaftManager:
             wall_ms=now.wall,
         )
 
-        def saved(is_there: bool, now: Now) -> None:
+        def saved(is_durable: bool, now: Now) -> None:
             self._is_saving = False
-            if is_there:
+            if is_durable:
                 raft.save_snapshot(end_offset, data)
                 self.is_due = True
             else:

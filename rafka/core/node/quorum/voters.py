@@ -104,7 +104,9 @@ class _VoterChange:
                 for voter_key in remaining.keys
                 if voter_key != raft.key
             }
-            VoterProbe(quorum, remaining.majority - remaining.has(raft.key), probed).send(others, now)
+            # This node counts towards the majority without a probe, if it remains a voter.
+            needed = remaining.majority - (1 if remaining.has(raft.key) else 0)
+            VoterProbe(quorum, needed, probed).send(others, now)
 
     def _probed(self, voters: tuple[ReplicaKey, ...], failed: dict[int, ErrorCode], now: Now) -> None:
         """Make the change if the probe has succeeded, and the voters are still those from before it."""
@@ -142,13 +144,13 @@ class _VoterChange:
         del now
         self._answer(code)
 
-    def _answer(self, code: ErrorCode, why: str = "") -> None:
+    def _answer(self, code: ErrorCode, message: str = "") -> None:
         if self._is_answered:
             return
         self._is_answered = True
         is_add = isinstance(self._event.body, AddRaftVoterRequest)
         response_code = ErrorCode.NOT_LEADER_OR_FOLLOWER if code is ErrorCode.NOT_CONTROLLER else code
-        text = None if code is ErrorCode.NONE else why or MESSAGES.get(response_code, response_code.name)
+        text = None if code is ErrorCode.NONE else message or MESSAGES.get(response_code, response_code.name)
         if is_add and response_code is ErrorCode.INVALID_REQUEST:
             text = "A voter needs a listener that others can dial."
         body: Message = (

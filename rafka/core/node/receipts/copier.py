@@ -220,7 +220,7 @@ class TreeCopier:
         keeper, answer = self.keeper, _answer_in(data)
         if keeper.ready_tree is not tree or answer.size < tree.first:
             return False
-        if answer.size > asked_size:  # the other's tiles begin later
+        if answer.size > asked_size:  # the other replica no longer has its tree at the requested size
             return self._search is None and self._adopt(tree, asked_size, answer)
         is_equal = (yield from tree.root(answer.size)) == answer.root
         if keeper.ready_tree is not tree:

@@ -59,10 +59,10 @@ class Collector:
         shard: ExtentShard | None = None if runtime is None else runtime.shards.get(0)
         return shard
 
-    def add(self, found: ObjectId | BundleId) -> None:
+    def add(self, object_id: ObjectId | BundleId) -> None:
         """Delete an object soon."""
         if len(self.garbage) < GARBAGE_MAX:
-            self.garbage[found.name] = None
+            self.garbage[object_id.name] = None
         else:
             self._list_at = 0
         if not self._failures:

@@ -129,9 +129,8 @@ class DisklessService:
         self._client.send()
         # The failure may have come from a hook, in the middle of a change of roles.
         self._node.out.alarms.set(bind(partition.policy.takeover_changed, partition.log), now.mono)
-        self._node.out.alarms.set(
-            self._changes_visited, MonoNs(0)
-        )  # other replays may have waited for this one
+        # Other replays may have waited for this one.
+        self._node.out.alarms.set(self._changes_visited, MonoNs(0))
 
     def retry_partition(self, partition: Partition, _now: Now) -> None:
         """Rebuild the partition's log from the store."""
