@@ -37,8 +37,9 @@ class AuditAppender:
     out: Outbox
     partitions: Partitions
     _last: Record | None = None
-    _end: _LogEnd | None = None
     """The last record of the log; None if the next record begins a new chain."""
+    _end: _LogEnd | None = None
+    """The end of the log at which `_last` is valid. If the log ends elsewhere, the last record is read again."""
     _is_loading: bool = False
     _unlogged_head: str = ""
     """The newest committed end of the chain that has yet to be written to the node's log output."""
@@ -54,6 +55,7 @@ class AuditAppender:
             return
         log, records = partition.log, []
         for offset, entry in enumerate(entries, log.log_end_offset):
+            # The link to the previous record consists of that record's hash and timestamp.
             previous = ("", 0) if self._last is None else (hash_of(self._last), self._last.timestamp or 0)
             self._last = chained(
                 offset, now.wall, AuditLink(*previous, writer, log.config.retention_ms), entry

@@ -39,8 +39,9 @@ class BrokerLiveness:
     listener: str
     """The name of the inter-broker listener."""
     controller_alarm: Alarm
+    """The controller's periodic work, which fences a broker whose session has expired."""
     _conns: dict[ConnId, Incarnation] = field(factory=dict)
-    """The connections that have carried heartbeats, and their brokers."""
+    """The connections that have carried heartbeats, each with its broker's incarnation: node id and broker epoch."""
     _followers: dict[ConnId, int] = field(factory=dict)
     """The connections that have carried metadata fetches, and their nodes."""
     _asked: dict[Token, Incarnation] = field(factory=dict)

@@ -47,12 +47,16 @@ class ClusterClock:
     _taken: Now = Now(MonoNs(0), WallMs(0))
     """The corrected time of this turn."""
     _reading: int = 0
-    """The wall clock's reading in this turn; see `reading_of`."""
+    """The wall clock's reading in this turn: its offset from the monotonic clock, in ms (`reading_of`).
+
+    A reading stays the same as time passes, so readings from different moments can be compared.
+    """
     _told: int | None = None
     """The reading sent in the last heartbeat; None if there was none, or a jump has invalidated it."""
     _others: int | None = None
     """The reading on which most clocks agree; None: not known."""
     _undecided_since: MonoNs | None = None
+    """Since when this clock has differed from the controller's without a majority that says which is right."""
     _said: str | None = None
     """The last logged problem, until it is resolved."""
 

@@ -15,6 +15,7 @@ from rafka.core.message import decode, encode
 from rafka.core.stored.default_principal_data import DefaultPrincipalData
 
 _VERSION: Final = bytes(2)
+"""The version of DefaultPrincipalData, 0 as an int16, with which an encoded principal begins."""
 
 
 def envelope_from(client: ClientIdentity, request_data: bytes) -> EnvelopeRequest:

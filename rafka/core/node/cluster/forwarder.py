@@ -80,23 +80,28 @@ class Forwarder:
     granted: list[Message] = field(factory=list)
     """Responses to the broker's own requests. The caller of `send_own` removes them."""
     _asked: dict[Token, _Forwarded] = field(factory=dict)
+    """The clients' requests that are in flight to the controller."""
     _waiting: deque[_Forwarded] = field(factory=deque)
     """Requests to retry at `_again_at`."""
     _again_at: MonoNs = MonoNs(0)
     _own: dict[Token, Message] = field(factory=dict)
+    """The broker's own requests in flight, which create topics or allocate producer ids."""
     _own_to: Address | None = None
     """The controller that received the broker's own requests."""
     _creating: dict[str, None] = field(factory=dict)
     """Topics whose automatic creation is in flight."""
     _enveloped: dict[ConnId, _Enveloped] = field(factory=dict)
+    """At a controller: the unanswered requests that came in envelopes, by their virtual connection."""
     _conns: int = 0
+    """The number of virtual connections that have been used."""
 
     # ---- at the broker -----------------------------------------------------------------------------
 
     def forward(self, event: Requested, client: ClientIdentity | None, now: Now) -> None:
         """Forward a request to the active controller. The client gets a response or an error within its timeout.
 
-        client: None sends the node's own request without an envelope, so that it has the principal of the connection.
+        If `client` is None, the request is the node's own. It is sent without an envelope, so that it has the
+        principal of the connection.
         """
         assert isinstance(event.body, Message)
         assert RULES[event.api_key].has(FORWARDED)

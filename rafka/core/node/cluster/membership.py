@@ -240,6 +240,7 @@ class ClusterMembership:
             self.lifecycle.heartbeat_now(now)
 
     def _rewind_of(self, partition: Partition) -> tuple[int, ...]:
+        """Return the offset to which a mirrored partition is being truncated, as a tuple that is empty otherwise."""
         image = self.quorum.image
         if not image.mirror_configs:
             return ()
@@ -274,6 +275,7 @@ class ClusterMembership:
     def tick(self, now: Now) -> None:
         """Pass on the broker's own controller requests and their responses, and tick the parts. Once per turn."""
         forwarder, controller = self.forwarder, self.controller
+        # `wanted` are requests for topics and producer ids that this node needs, and `granted` are their responses.
         if forwarder.granted:
             granted, forwarder.granted = forwarder.granted, []
             for answer in granted:

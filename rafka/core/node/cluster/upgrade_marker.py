@@ -49,9 +49,9 @@ class UpgradeMarker:
 
     def _mark(self, previous: int) -> Script[bool]:
         try:
-            is_there = any(entry.name == FINALIZED for entry in (yield from entries_of(ROOT)) or ())
+            exists = any(entry.name == FINALIZED for entry in (yield from entries_of(ROOT)) or ())
             is_wanted = allows_journal(previous)
-            if is_there != is_wanted:
+            if exists != is_wanted:
                 ensure((yield Write(FINALIZED, 0, [RELEASE_MARKER]) if is_wanted else Unlink(FINALIZED)))
             ensure((yield SyncDir(ROOT)))
         except StorageError as error:

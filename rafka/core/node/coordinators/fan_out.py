@@ -1,6 +1,6 @@
-"""Collects the responses to a request that was split among shards.
+"""Collects the responses to a request that was split among a coordinator's shards, one for each of its partitions.
 
-Each part is a request with its own negative correlation, so a shard treats it like any other request.
+Each part is a request with its own negative correlation id, so a shard treats it like any other request.
 """
 
 from collections.abc import Sequence

@@ -138,6 +138,7 @@ class CoordinatorRuntime(Generic[S]):
     _calls: dict[Token, tuple[int, Shard, ShardCall]] = field(factory=dict)
     _replies: FanOut = field(init=False)
     _folds: ScriptPool = field(init=False)
+    """Runs the replays of the partitions' logs, one at a time."""
 
     def __attrs_post_init__(self) -> None:
         self._replies = FanOut(self.out, self.coordinator)
@@ -332,6 +333,8 @@ class CoordinatorRuntime(Generic[S]):
         partition = self._partition(index)
         if decision.records or decision.marker is not None:
             write = _Write(self, index, shard, decision)
+            # A log pauses appends after a failed write. Records that end transactions are tried at once all the
+            # same.
             if partition and partition.log.failed and are_outcomes(partition.topic, decision.records):
                 partition.log.end_pause()
             if partition is None:

@@ -126,8 +126,8 @@ class LagMonitor:
             self.reader.read(offsets, bind(self._measured, leader), now)
             return
         registered = brokers.image.brokers.get(leader)
-        is_typed = registered is not None and LAG_REQUESTS.is_in(registered.features)
-        request = lag_request(offsets) if is_typed else legacy.lag_request(offsets)
+        knows_describe_lag = registered is not None and LAG_REQUESTS.is_in(registered.features)
+        request = lag_request(offsets) if knows_describe_lag else legacy.lag_request(offsets)
         self._asked[brokers.send(self, leader, request, channels.LAG)] = leader
 
     def answered(self, event: PeerEvent, now: Now) -> None:

@@ -126,22 +126,23 @@ class LagReader:
         return lags
 
     def _remote_lag(self, partition: Partition, offset: int, now: Now) -> OffsetLag | None:
-        """Return the lag at an offset in the object store, without a read: its time is interpolated in its extent."""
+        """Return the lag at an offset in the object store, without a read.
+
+        The record's time is interpolated within its extent, the range of offsets that is stored in the same object.
+        """
         log = partition.log
         start = max(offset, log.earliest_offset)
         extent = None if log.remote is None else log.remote.extents.after(start)
         if extent is None:
             return None
-        share = max(0, start - extent.start_offset) / (extent.end_offset - extent.start_offset)
-        written_ms = extent.first_timestamp + int(share * (extent.max_timestamp - extent.first_timestamp))
+        fraction = max(0, start - extent.start_offset) / (extent.end_offset - extent.start_offset)
+        written_ms = extent.first_timestamp + int(fraction * (extent.max_timestamp - extent.first_timestamp))
         age_ms = -1 if extent.first_timestamp < 0 else max(0, now.wall - written_ms)
         retention_ms = self._retention_ms(partition, start, now)
         return OffsetLag(max(0, partition.high_watermark - start), start - offset, age_ms, retention_ms)
 
     def _first_unread(self, partition: Partition, offset: int, end: int) -> Script[Header | ErrorCode | None]:
-        """Return the header of the first batch that a consumer would get between two offsets; None if there is
-        none.
-        """
+        """Return the header of the first batch that a consumer would get between two offsets, or None."""
         log, skipped = partition.log, 0
         while offset < end:
             key = partition.topic_id, partition.index, partition.leader_epoch, log.generation, offset

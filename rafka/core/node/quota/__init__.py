@@ -1,1 +1,1 @@
-"""Enforces client quotas on one node. Only `publisher.py` is imported before the first quota is set."""
+"""Enforces client quotas on one node. The package is not imported before the first quota is set."""

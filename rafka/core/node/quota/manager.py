@@ -53,10 +53,9 @@ class QuotaManager:
     _connection_rate: int | None = None
 
     def refresh(self, connection_rate: int | None) -> None:
-        """Apply a change of the quotas. `connection_rate` is max.connection.creation.rate, or None if it is not
-        set.
-        """
+        """Apply a change of the quotas. `connection_rate` is max.connection.creation.rate; None if it is not set."""
         self._connection_rate = connection_rate
+        # The key of a quota in the image begins with QUOTA, the entity's type and the entity's name.
         names = [key[2] for key in self.image.carried if key[0] == QUOTA and key[1] == IP]
         self._addresses = {canonical_address(name) or name: name for name in names if isinstance(name, str)}
         for (entity, key), usage in list(self.usage.items()):

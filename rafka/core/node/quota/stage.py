@@ -123,6 +123,7 @@ class QuotaStage:
         api_limits, time_limits = quotas.limits[key], quotas.limits[REQUEST_PERCENTAGE]
         if not (api_limits or time_limits) or self.peers.is_from_node(request, client):
             return request
+        # At its first request of this kind, a connection waits for the debt that other connections have left.
         if key not in quotas.used:
             quotas.used |= {key: None, REQUEST_PERCENTAGE: None}
             debt_s = wait_s(time_limits if key == MUTATION_RATE else api_limits + time_limits, 0, now.mono)

@@ -162,6 +162,7 @@ class BulkRequests:
             self.stages.out.alarms.clear(whole.proceed)
             if whole.parts and RULES[whole.request.api_key].has(EXCLUSIVE) and not self.is_stopping:
                 whole.serve(whole.rest(), now)
+                # Serving the rest has made the stages create state for the closed connection again.
                 self.stages.disconnected(conn)  # they have just heard of it again
 
     def _is_independent(self, request: Requested, array: BulkArray, entries: Sequence[Any]) -> bool:
@@ -230,7 +231,10 @@ class _BulkRequest:
         return body
 
     def _answered(self, response: Any, _now: Now) -> object:
-        """Keep a part's response. Its entries are encoded now: forty settings of each new topic add up."""
+        """Keep a part's response, and schedule the next part.
+
+        Its entries are encoded now, because encoding those of all parts at the end would take one long turn.
+        """
         entries, version = getattr(response, self.array.answered), self.request.api_version
         with suppress(LocalProtocolError):  # the session deals with that
             entries = EncodedArray(entries, version, b"".join([encode(entry, version) for entry in entries]))

@@ -78,7 +78,7 @@ def produce_response(topics: list[TopicProduceResponse]) -> ProduceResponse:
 
 
 def requested(one: PlainProduce) -> Requested:
-    """Convert a plain produce into a general request."""
+    """Convert a produce in the fast path's form into a general request."""
     head = one.head
     assert head.api_version >= PLAIN_FROM
     index, options = head.index, head.options

@@ -47,7 +47,9 @@ _ABSENT: Final[dict[str, dict[str, object]]] = {
 }
 """The fields that do not have their default in a refusal."""
 _FETCH_BY_ID_FROM: Final = 13
+"""The first version of Fetch that names topics by id. Earlier ones also get the error in each partition."""
 _NULL_PROTOCOL_FROM: Final = 7
+"""The first version of JoinGroup whose response may have no protocol name."""
 _ALSO_PER_ITEM: Final = (
     "ElectLeaders",
     "ListPartitionReassignments",
@@ -91,6 +93,7 @@ class ErrorResults:
     def result(self, kind: type[Message], item: Any) -> Any:
         """Return the result for an item of the request: a struct, a name or a partition index."""
         result = self._blank(kind)
+        # Copy the fields that identify the item into its result.
         for field in _fields(kind, self._version):
             if field in (_NAMES if isinstance(item, str) else _INDEXES) and not isinstance(item, Message):
                 setattr(result, field, item)
@@ -131,7 +134,10 @@ def _cached(function: F) -> F:
 
 @_cached
 def array_of(kind: type[Message], version: int) -> str:
-    """Return the field with the items of a request, a response or a struct: its first array but for `brokers`."""
+    """Return the field with the items of a request, a response or a struct: its first array other than `brokers`.
+
+    Each row of a `SCHEMA` begins with a field's name, its type, and the class of its structs.
+    """
     present = _fields(kind, version)
     return next(
         row[0] for row in kind.SCHEMA if row[1].startswith("[]") and row[0] in present and row[0] != "brokers"

@@ -56,9 +56,11 @@ class Router:
         self.is_holding = is_holding
         """Whether the node cannot serve yet, so that requests are held until `open`."""
         self.clients = clients
+        """The identity of each connected client."""
         self.routes: dict[int, tuple[tuple[RequestCheck, ...], RequestHandler]] = {}
+        """The checks and the handler of each API, by API key."""
         self.bulk: BulkRequests | None = None
-        """None until the first request of an API that can be divided."""
+        """Serves very large requests in parts. None until the first request of an API that can be divided."""
         self._held: list[Requested | PlainProduce] = []
         self._on_controller_listener: set[ConnId] = set()
 
@@ -106,6 +108,7 @@ class Router:
     def route(self, request: Requested, now: Now) -> None:
         """Serve a request, or hold it until `open`."""
         client = self.clients.get(request.conn)
+        # The request came out of an Envelope, or its connection has ended.
         if client is None:
             client = evolve(FORWARDED_CLIENT, client_id=request.client_id)
         elif self.is_holding and not _is_early(request, client):
@@ -163,6 +166,7 @@ class Router:
             return False
         if not self.stages.ordered:
             return True
+        # `cleared` has the topics to which a connection is already known to be allowed to write.
         topics, head = self.stages.cleared.get(produce.conn), produce.head
         return (
             topics is not None and (head.topic or head.topic_id) in topics and head.transactional_id is None

@@ -72,16 +72,17 @@ class RequestStages:
     now: Now = field(factory=lambda: Now(MonoNs(0), WallMs(0)))
     """The time of the current turn."""
     ordered: tuple[RequestStage, ...] = ()
+    """The stages that exist, in the order in which a request passes them."""
     plain_observers: list[Callable[[PlainProduce, ClientIdentity, Now], None]] = field(factory=list)
     """Called for each produce that the fast path has appended."""
     decision_observers: list["DecisionObserver"] = field(factory=list)
+    """Called with each decision of the authorizer."""
     denial_observers: list[Callable[[ClientIdentity, str, str, Now], None]] = field(factory=list)
     """Called with the client, the API and the reason when a stage denies a request without the authorizer."""
     cleared: dict[ConnId, dict[str | bytes, None]] = field(factory=dict)
-    """The topics, by name and id, to which each connection may produce outside transactions without asking any
-    stage.
+    """By connection: the names and ids of the topics to which it may produce without asking any stage.
 
-    A stage may fill this only while it is the only stage.
+    This does not apply to transactional produces. A stage may fill it only while it is the only stage.
     """
     _stages: dict[StageOrder, RequestStage] = field(factory=dict)
     amendments: dict[ConnId, dict[int, list[Amendment]]] = field(factory=dict)

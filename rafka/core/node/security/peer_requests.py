@@ -24,6 +24,7 @@ _LANES: Final = "|".join(
     channel.lane for channel in vars(channels).values() if isinstance(channel, channels.Channel)
 )
 _NODE_CLIENT_ID: Final = re.compile(rf"node-\d+-({_LANES})(-\d+)?")
+"""Matches the client id of a Rafka node: its node id and its lane, the name of one of its connections to a peer."""
 
 
 @mutable(repr=False)

@@ -1,6 +1,7 @@
-"""The positions of a share partition's deliverable batches, from its start offset to a little past its last delivery.
+"""Caches the positions of the batches that a share group can be given next from one partition.
 
-Each batch header is read once, however often and to however many members the batch is delivered.
+The cache reaches from the group's start offset to a little past its last delivery. Each batch header is read once,
+however often and to however many members the batch is delivered.
 """
 
 from bisect import bisect_left
@@ -19,6 +20,7 @@ from rafka.core.share.partition import LAST_OFFSET
 from rafka.core.types import FileSlice, Now
 
 SCAN_OFFSETS: Final = 1000
+"""The least number of offsets that a scan of the log covers, if the log has that many."""
 
 
 @mutable(repr=False)
@@ -123,9 +125,7 @@ class BatchCache:
         ]
 
     def _is_overtaken(self, scan: BatchScan) -> bool:
-        """Return whether the scanned files, with their aborted transactions, left the disk before the scan's result
-        came.
-        """
+        """Return whether the scanned files, with their aborted transactions, were deleted locally during the scan."""
         first = scan.batches[0] if scan.batches else None
         return (
             first is not None and not is_in_chunk(first) and self.partition.log.is_remote(first.last_offset)

@@ -69,10 +69,11 @@ class DelayedShareRequest:
     """Whether the request came through a listener of Rafka's native protocol."""
     outcomes: dict[TopicIdPartition, ShareOutcome] = field(factory=dict)
     writes: dict[TopicIdPartition, tuple[SharePartitionLeader, int]] = field(factory=dict)
-    """The version that each share partition has yet to store."""
+    """For each share partition with changes to store: its leader, and the version of its state that must be stored."""
     sources: dict[TopicIdPartition, SharePartitionLeader] | None = None
     """The partitions to fetch from that have had no error; None before that stage."""
     has_awaited_scans: bool = False
+    """Whether the request has already waited once for scans of the logs."""
     ticket: Ticket = Ticket(0)
     """Identifies the request in the purgatory while it is parked."""
     waits_in: list[SharePartitionLeader] = field(factory=list)
@@ -201,6 +202,7 @@ class ShareFetchHandler:
         for key in keys:
             if key in session.partitions:
                 continue
+            # The value says that the next response must include the partition.
             session.partitions[key] = True
             leader = denied.get(key[0]) or self.manager.find(session.group_id, key)
             if (
@@ -301,6 +303,7 @@ class ShareFetchHandler:
         """Return the available bytes of the partitions that have any, and set those with errors aside."""
         session, earlier = delayed.session, delayed.sources
         keys = list(session.partitions if earlier is None else earlier)
+        # Each request begins with the next partition, so that none is always last.
         if earlier is None and keys:
             session.first_partition = first = (session.first_partition + 1) % len(keys)
             keys = keys[first:] + keys[:first]
@@ -346,6 +349,7 @@ class ShareFetchHandler:
     def _park(
         self, delayed: DelayedShareRequest, leaders: list[SharePartitionLeader], until: int, now: Now
     ) -> None:
+        # The double negation rounds the time left up to whole milliseconds.
         ticket = self._purgatory.park(delayed, self._proceed, now, -((now.mono - until) // 1_000_000))
         delayed.waits_in = leaders
         for leader in leaders:
@@ -367,6 +371,7 @@ class ShareFetchHandler:
         event, session, outcomes = delayed.event, delayed.session, delayed.outcomes
         if self._latest.get(session) is delayed:
             del self._latest[session]
+        # A partition with an error stays due, so that the next response reports its recovery.
         if delayed.fetch is not None:
             for key, is_due in session.partitions.items():
                 if is_due or key in outcomes:

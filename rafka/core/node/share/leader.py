@@ -15,7 +15,7 @@ from rafka.core.share.state import SharePartitionKey
 from rafka.core.types import MonoNs, Now, Ticket
 
 UNCOUNTED_BYTES: Final = 1 << 31
-"""Satisfies any min_bytes."""
+"""The size that is reported while the log has more records than were scanned. It satisfies any min_bytes."""
 
 
 class SharePartitionLeader:

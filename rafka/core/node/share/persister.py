@@ -70,11 +70,13 @@ class StatePersister:
     error: ShareError | None = None
     """Set once the persister has stopped."""
     state_epoch: int = -1
+    """The coordinator's epoch of this share partition's state; -1 until the state has been read."""
     _start_offset: int = -1
     """The stored start offset, or the one chosen here for a share partition that has none."""
     _must_verify: bool = False
+    """Whether the state must be read again before the next write; see `verify`."""
     _is_past_end: bool = False
-    """Whether all records are older than by_duration asks for."""
+    """Whether the log has no record as new as share.auto.offset.reset=by_duration asks for, so the latest is used."""
     _sent: StateWrite | None = None
     _is_waiting: bool = False
     """Whether a request is in flight, or its backoff has not ended."""
@@ -141,6 +143,8 @@ class StatePersister:
             self.error = ShareError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         elif result.error_code:
             self.error = _UNINITIALIZED
+        # A `PartitionResult` answers a read: the one for `verify` here, and the first one below. All else answers a
+        # write.
         elif isinstance(result, PartitionResult) and self.share is not None:
             self._must_verify = False
             # A new group with the name of a deleted one may have the same state epoch.

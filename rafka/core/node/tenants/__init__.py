@@ -1,1 +1,1 @@
-"""Serves tenants on one node. Only `publisher.py` is imported until the node has a tenant or a listener for one."""
+"""Serves tenants, which are isolated namespaces in the cluster, on one node. `manager.py` connects the parts."""

@@ -57,6 +57,8 @@ class AdmissionStage:
         Otherwise admit the connection, and route the request again under the principal with the tenant's prefix.
         """
         conn = request.conn
+        # A request out of an Envelope has a negative connection id. Any other has lost its connection, and is
+        # dropped.
         if client.is_forwarded:
             return request if conn < 0 else None  # or its connection has ended
         if self._admitted.get(conn) == client.principal or request.api_key == _API_VERSIONS:

@@ -32,6 +32,7 @@ class OrphanCleaner:
     def tick(self, now: Now) -> None:
         """Search when it is due, and at every tick while there are orphans."""
         coordinators, tenants = self.coordinators, self.coordinators.image.tenants
+        # Ids count up from 1, so if there are as many tenants as the last id, none has ever been deleted.
         if now.mono < self.due_ns or self._is_deleting or len(tenants.by_name) == tenants.last_id:
             return
         self.due_ns = now.mono + SEARCH_INTERVAL_NS

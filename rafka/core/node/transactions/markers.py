@@ -145,6 +145,7 @@ class MarkerHandler:
             TRANSACTION_STATE, self.coordinators.image
         ):
             return ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT  # an older follower would stop at the marker
+        # A log pauses appends after a failed write. A marker is tried at once all the same.
         partition.log.end_pause()
         refusal = partition.append_refusal(acks=-1, now=now) or self.coordinators.marker_refusal(partition)
         return refusal or _fencing_error(partition.log, marker)

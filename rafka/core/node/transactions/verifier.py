@@ -43,6 +43,7 @@ _VERDICTS: Final[dict[int, ErrorCode]] = {
         )
     },
 }
+"""The coordinator's error codes that are final, each with the code that the producer gets."""
 
 
 class VerificationWaiter(Protocol):

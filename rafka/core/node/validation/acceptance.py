@@ -21,7 +21,11 @@ ADMIN_CLIENT_ID = "__admin_client"
 def accept(
     partition: Partition, validated: Validated, client_id: str | None, acks: int, now: Now
 ) -> Batch | BatchRejection:
-    """Return the batch to append now, or why it is refused."""
+    """Return the batch to append now, or why it is refused.
+
+    `validated` is the result of the validation: the partition at that time, the batch's header if it was readable,
+    and the batch or its rejection.
+    """
     if partition.topic in INTERNAL_TOPICS and (
         client_id != ADMIN_CLIENT_ID or partition.topic == AUDIT_TOPIC
     ):

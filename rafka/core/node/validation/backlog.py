@@ -1,8 +1,10 @@
-"""Produce requests whose validation takes more than one turn of the event loop.
+"""Queues the Produce requests whose validation takes more than one turn of the event loop.
 
-Each connection may spend TURN_NS per turn on validation. A request that needs more continues in later turns, and the
-connection's further Produce requests queue behind it, which keeps their order. Other connections are served meanwhile.
-A request for many partitions is queued in parts (`division.py`), one for each turn.
+A validation is a generator that yields the estimated CPU time of each step, or WAIT if it cannot go on until `wake`
+is called, for example because schema ids are being read. Each connection may spend TURN_NS per turn on validation.
+A request that needs more continues in later turns, and the connection's further Produce requests queue behind it,
+which keeps their order. Other connections are served meanwhile. A request for many partitions is queued in parts
+(`division.py`), one for each turn.
 
 Memory is bounded: only ACTIVE_MAX requests hold decompressed data, and the server stops reading from a connection
 with many unanswered requests. The queue of a closed connection is dropped, unless its client expected no answer.
@@ -48,7 +50,7 @@ class _Queue:
 
 @mutable
 class Backlog:
-    """Schedules validation. The owner calls `resume` from `on_due`, and clears `spent` after each turn."""
+    """The scheduler of all validations. Its owner calls `resume` from `on_due`, and clears `spent` after each turn."""
 
     validator: Validator
     alarms: Alarms[Alarm]
@@ -78,12 +80,16 @@ class Backlog:
         if self._advance(event.conn, steps):
             return results
         is_active = event.conn in self.waiting or self._runnable() < ACTIVE_MAX
+        # If too many validations are active, this one is dropped with its memory, and starts again in its turn.
         self.queues[event.conn] = _Queue(deque([event]), steps if is_active else None, results)
         self._schedule()
         return None
 
     def validate_plain(self, conn: ConnId, partition: Partition, batch: Batch, now: Now) -> Batch | None:
-        """Return the batch to store for a plain produce with a valid header. None: it needs `submit`."""
+        """Validate the batch of a produce on the fast path, whose header is valid, and return the batch to store.
+
+        Return None if the request must go through `submit` instead.
+        """
         spent = self.spent.get(conn, 0)
         result, cost = self.validator.validate_at_once(conn, partition, batch, now, TURN_NS - spent)
         if cost:

@@ -1,8 +1,8 @@
-"""Divides a Produce for many partitions into parts, each of which takes one turn, and joins their responses.
+"""Divides a Produce for many partitions into parts, one for each turn of the event loop, and joins their responses.
 
-A part is a request with the connection and correlation of the whole. A response promises nothing across partitions,
-so a part may meet another leader or other settings than the one before. The parts wait in the backlog, which keeps
-them in order with the other requests of their connection.
+A part is a request with the connection and correlation id of the whole. A response promises nothing across
+partitions, so a part may meet another leader or other settings than the one before. The parts wait in the backlog
+(`backlog.py`), which keeps them in order with the other requests of their connection.
 """
 
 from rafka.core.api.produce_request import ProduceRequest, TopicProduceData

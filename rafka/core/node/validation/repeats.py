@@ -109,11 +109,11 @@ class PendingRepeat:
     on_verdict: Callable[[BatchRejection | None, Now], None]
 
     def committed(self, _now: Now, /) -> None:
-        """See `CommitWaiter`."""
+        """Compare the batches, now that the stored one is committed."""
         self.checker.start(self)
 
     def lost(self, code: ErrorCode, now: Now, /) -> None:
-        """See `CommitWaiter`."""
+        """Refuse the repeat with the error by which the stored batch was lost."""
         self.on_verdict(BatchRejection(code, ""), now)
 
 

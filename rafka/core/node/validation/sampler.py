@@ -20,6 +20,7 @@ BURST_NS = SECOND
 RESERVE_NS = SECOND
 """The additional allowance of a connection that has had no sample for RECENT_NS."""
 DEBT_NS_MAX = 10 * SECOND
+"""However costly a sample was, the bucket is full again after this time."""
 RECENT_NS = 10 * SECOND
 PAUSE_NS = SECOND // 10
 """How long a connection is not considered again after the budget was found empty."""
@@ -29,14 +30,16 @@ SAMPLE_RECORDS_MAX = 100_000
 
 @mutable
 class Sampler:
-    """The budget of one broker. Times are monotonic nanoseconds."""
+    """Decides which batches one broker reads as samples. All times are monotonic nanoseconds."""
 
     paused_until: dict[ConnId, int] = field(factory=dict)
     """Until this time `wants` is false for a connection; the produce hot path reads it to save the call."""
     is_suspended: bool = False
     """Whether the backlog is full, so that a sample could make its producer wait for other clients' batches."""
     _full_at: int = 0
+    """The time at which the token bucket is full again."""
     _recent_until: dict[ConnId, int] = field(factory=dict)
+    """Until when each connection counts as recently sampled, and so does not get the reserve."""
     _suspects: set[ConnId] = field(factory=set)
 
     def wants(self, conn: ConnId, now_ns: int) -> bool:

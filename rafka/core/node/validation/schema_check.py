@@ -46,12 +46,13 @@ class SchemaCheck:
         """Check a batch that `check_records` has accepted."""
         reader = self._reader(prefix_of(topic) + SCHEMAS_TOPIC, now)
         suspects = yield from self._suspects(topic, config, batch, reader)
+        # An unknown id may have just been registered. Wait for a new read of the registry's topic, and check again.
         if reader is not None and any(schema_id is not None for _, _, schema_id in suspects):
             suspects.clear()
-            needed = reader.refresh(now)
-            while reader.ended < needed:
+            round_number = reader.refresh(now)
+            while reader.ended < round_number:
                 yield WAIT
-            is_current = reader.succeeded >= needed
+            is_current = reader.succeeded >= round_number
             suspects = yield from self._suspects(topic, config, batch, reader)
             if suspects and not is_current:
                 reason = f"schema ids cannot be checked while {SCHEMAS_TOPIC} is unreadable: {reader.failure}"

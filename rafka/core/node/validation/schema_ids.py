@@ -77,7 +77,7 @@ class SchemaIdReader:
         return self.begun
 
     def answered(self, event: PeerEvent, now: Now) -> None:
-        """See `Asker`."""
+        """Take the response to a ListOffsets or Fetch, or its failure."""
         if isinstance(event, Unanswered):
             self._finish(event.reason, now)
         elif isinstance(event.body, ListOffsetsResponse):
@@ -98,8 +98,8 @@ class SchemaIdReader:
         if epoch != self._epoch:
             self._offset, self._epoch = -1, epoch
         time = _EARLIEST if self._offset < 0 else _LATEST
-        wanted = ListOffsetsPartition(partition_index=0, current_leader_epoch=epoch, timestamp=time)
-        topics = [ListOffsetsTopic(name=self.topic, partitions=[wanted])]
+        requested = ListOffsetsPartition(partition_index=0, current_leader_epoch=epoch, timestamp=time)
+        topics = [ListOffsetsTopic(name=self.topic, partitions=[requested])]
         self.brokers.send(self, leader, ListOffsetsRequest(replica_id=-1, topics=topics))
 
     def _listed(self, response: ListOffsetsResponse, now: Now) -> None:
@@ -122,13 +122,13 @@ class SchemaIdReader:
         if code or self._offset >= self._end:
             self._finish(code.name if code else "", now)
         elif leader != self.brokers.image.node_id:
-            wanted = FetchPartition(
+            requested = FetchPartition(
                 partition=0,
                 current_leader_epoch=epoch,
                 fetch_offset=self._offset,
                 partition_max_bytes=FETCH_BYTES,
             )
-            topics = [FetchTopic(topic=self.topic, topic_id=self.topic_id, partitions=[wanted])]
+            topics = [FetchTopic(topic=self.topic, topic_id=self.topic_id, partitions=[requested])]
             self.brokers.send(self, leader, FetchRequest(max_bytes=FETCH_BYTES, topics=topics))
         elif (partition := self.partitions.find(self.topic, 0)) is not None:
             run(

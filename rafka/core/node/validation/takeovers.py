@@ -60,8 +60,8 @@ class Takeovers:
     def wait(
         self, partition: Partition, header: Header, conn: ConnId, timeout_ms: int, now: Now
     ) -> CpuSteps[BatchRejection | None]:
-        """Wait until a takeover succeeds, fails or reaches its deadline. Do not wait if the request could time out
-        first.
+        """Wait until a takeover succeeds, fails or reaches its deadline, unless the request could time out before
+        that.
 
         Return a rejection if the batch could overtake earlier batches of its producer (see `_MAY_OVERTAKE`).
         Otherwise return None, and the caller goes on with the usual checks.

@@ -37,7 +37,9 @@ if TYPE_CHECKING:
     from rafka.core.node.validation.takeovers import Takeovers
 
 IDS_FROM = 13
+"""The first version of Produce that names topics by id."""
 ZSTD_FROM = 7
+"""The first version of Produce that may carry batches compressed with zstd."""
 SMALL_BYTES = 16 << 10
 """Up to this size a batch may be validated without steps."""
 _WARNING_NS = 60_000_000_000
@@ -50,14 +52,15 @@ Validated = tuple[Partition | None, Header | None, Batch | BatchRejection]
 
 @mutable(repr=False)
 class Validator:
-    """Applies the settings of each batch's topic."""
+    """Checks produced batches against the settings of their topics."""
 
     partitions: Partitions
     codecs: Codecs
     make_schema_check: "Callable[[], SchemaCheck]"
     sampler: Sampler = field(factory=Sampler)
+    """Chooses the batches whose records are read although no setting requires it."""
     takeovers: "Takeovers | None" = None
-    """Set with the first diskless topic."""
+    """Makes produces wait while the log of a diskless partition is rebuilt. None until there is a diskless topic."""
     _schemas: "SchemaCheck | None" = None
     _warn_at: int = 0
 
@@ -106,11 +109,10 @@ class Validator:
     def validate_at_once(
         self, conn: ConnId, partition: Partition, batch: Batch, now: Now, spare_ns: int
     ) -> tuple[Batch | None, int]:
-        """Like `validate`, without steps, for one batch with a valid header. Return the batch to store and the
-        cost.
+        """Like `validate`, without steps, for one batch with a valid header.
 
-        The result is (None, 0) if the batch needs `validate`, because it is faulty or may cost more than
-        `spare_ns`.
+        Return the batch to store, and the estimated CPU time. The result is (None, 0) if the batch needs
+        `validate`, because it is faulty or may cost more than `spare_ns`.
         """
         view, header = batch
         config = partition.log.config
@@ -127,6 +129,7 @@ class Validator:
             return None, 0
         if not is_needed:
             self.sampler.charge(conn, cost, now.mono)
+        # The header had a wrong max_timestamp, so all further batches of this client are read.
         elif result[1].max_timestamp != header.max_timestamp:
             self.sampler.suspect(conn)
         return result, cost
@@ -173,8 +176,8 @@ class Validator:
         """
         if now.mono >= self._warn_at:
             self._warn_at = now.mono + _WARNING_NS
-            why = f"{rejection.message}; what the broker unpacks follows its {UNPACK_LIMIT}"
-            self.partitions.out.note("warning", "batch too large to unpack", topic=topic, reason=why)
+            reason = f"{rejection.message}; what the broker unpacks follows its {UNPACK_LIMIT}"
+            self.partitions.out.note("warning", "batch too large to unpack", topic=topic, reason=reason)
 
     def _sample(
         self, conn: ConnId, partition: Partition, batch: Batch, now: Now
@@ -214,8 +217,8 @@ def _is_unchanged(result: Batch | BatchRejection, batch: Batch) -> bool:
 
 def _unsupported(header: Header, request: ProduceRequest, version: int) -> BatchRejection | None:
     if header.attributes & TRANSACTIONAL and request.transactional_id is None:
-        why = "a transactional batch needs a transactional id"
-        return BatchRejection(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, why)
+        reason = "a transactional batch needs a transactional id"
+        return BatchRejection(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, reason)
     if version < ZSTD_FROM and header.attributes & CODEC_MASK == ZSTD:
         return BatchRejection(
             ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"zstd needs Produce version {ZSTD_FROM}"

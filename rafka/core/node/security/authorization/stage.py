@@ -45,6 +45,7 @@ _WAITING_READS: Final = {API_KEYS["DescribeTransactions"]} | {
     for key, rule in RULES.items()
     if rule.has(CONCURRENT) and rule.family in (Family.GROUP, Family.PARTITION)
 }
+"""The reads whose responses may wait, so that the ACLs can change before they are sent."""
 _LOG_PERIOD_NS: Final = 60_000_000_000
 _LOGGED_MAX: Final = 20
 """The distinct denials that are logged in a period."""
@@ -89,6 +90,8 @@ class AuthorizationStage:
         grants, stages = self.records.current(produce.conn, now), self._stages
         if grants is None:
             return False
+        # As the only stage, this one lets the router skip it for the connection's allowed topics
+        # (`RequestStages.cleared`), until the ACLs change or the cache expires.
         if len(stages.ordered) == 1:
             if not stages.cleared:
                 self._cleared_at = grants.changed_at
@@ -126,6 +129,7 @@ class AuthorizationStage:
             and not has_unguarded_controller(self._quorum.image)
             and not self._may_lose_groups(client)
         ):
+            # The request will be forwarded, and the controller can be relied on to authorize it.
             return request
         self._note_loaded()
         return self._authorize(RequestAccess(self.policy, request, client, now))
