@@ -434,10 +434,10 @@ class BrokerLifecycle:
         self._failures += 1
         self._due = self._not_before = _after(now, pause_ms)
 
-    def _refused(self, name: str, code: ErrorCode, **why: str) -> None:
+    def _refused(self, name: str, code: ErrorCode, **details: str) -> None:
         """Log a retriable error, unless it repeats the last one or is NOT_CONTROLLER."""
         if code not in (self._last_refusal, ErrorCode.NOT_CONTROLLER):
-            self.out.note("warning", name, reason=code.name, node=self.registration.broker_id, **why)
+            self.out.note("warning", name, reason=code.name, node=self.registration.broker_id, **details)
         self._last_refusal = code
 
     def _fail(self, sentence: str) -> None:

@@ -60,21 +60,21 @@ class ClusterClock:
     _said: str | None = None
     """The last logged problem, until it is resolved."""
 
-    def take(self, own: Now) -> Now:
+    def take(self, host_time: Now) -> Now:
         """Return the corrected time for the host's time. It is constant within a turn."""
-        if own is self._own:
+        if host_time is self._own:
             return self._taken
-        previous_reading, self._reading = self._reading, reading_of(own.wall, own)
-        self._own = self._taken = own
+        previous_reading, self._reading = self._reading, reading_of(host_time.wall, host_time)
+        self._own = self._taken = host_time
         if self._others is None:
-            return own
+            return host_time
         if self._reading - previous_reading > APART_MS:
             self._others = self._told = None
             self.has_leapt = True
-            return own
+            return host_time
         clamped = min(max(self._reading, self._others - APART_MS), self._others + APART_MS)
         if clamped != self._reading:
-            self._taken = Now(own.mono, WallMs(own.wall + clamped - self._reading))
+            self._taken = Now(host_time.mono, WallMs(host_time.wall + clamped - self._reading))
         return self._taken
 
     @property

@@ -122,7 +122,7 @@ class Forwarder:
             return
         self._send(_Forwarded(event, envelope, _after(now, timeout_ms)), now)
 
-    def send_own(self, wanted: list[Message], now: Now) -> None:
+    def send_own(self, requests: list[Message], now: Now) -> None:
         """Send the broker's own requests to the active controller, except duplicates of requests in flight."""
         address = self.controllers.address()
         if address not in (None, self._own_to):
@@ -130,7 +130,7 @@ class Forwarder:
             self._own_to = address
             self._own.clear()
             self._creating.clear()
-        for request in wanted:
+        for request in requests:
             if address is None or not self._is_new(request):
                 continue  # a client's retry repeats the request
             self._own[channels.BROKER_REQUESTS.send(self.out, self, address, request)] = request

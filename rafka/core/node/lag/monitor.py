@@ -48,9 +48,9 @@ def committed_offsets(coordinators: Coordinators) -> list[GroupOffset]:
     ]
 
 
-def partition_at(image: Image, at: ReadOffset) -> PartitionImage | None:
+def partition_at(image: Image, read_offset: ReadOffset) -> PartitionImage | None:
     """Return the partition of an offset; None if the partition does not exist, or the offset is negative."""
-    name, index, offset = at
+    name, index, offset = read_offset
     topic = image.topic(name)
     if topic is None or not 0 <= index < len(topic.partitions) or offset < 0:
         return None

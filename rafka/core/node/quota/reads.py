@@ -31,7 +31,7 @@ def request_time(body: Message) -> float:
         timestamps = [partition.timestamp for topic in body.topics for partition in topic.partitions]
         searches = sum(time >= 0 or time == _MAX_TIMESTAMP for time in timestamps)
     elif isinstance(body, DescribeProducersRequest):
-        searches = _asks_for_receipt(body)
+        searches = 1 if _asks_for_receipt(body) else 0
     return REQUEST_S + ITEM_S * item_count(body) + SEARCH_S * searches
 
 

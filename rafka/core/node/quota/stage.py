@@ -165,11 +165,8 @@ class QuotaStage:
         if produce.conn in self.mutes.muted or produce.head.client_id != client.client_id:
             return False
         limits = self._quotas_of(produce.conn, client).limits
-        byte_limits, time_limits, size_bytes = (
-            limits[PRODUCER_BYTE_RATE],
-            limits[REQUEST_PERCENTAGE],
-            len(produce.records),
-        )
+        byte_limits, time_limits = limits[PRODUCER_BYTE_RATE], limits[REQUEST_PERCENTAGE]
+        size_bytes = len(produce.records)
         if byte_limits and wait_s(byte_limits, size_bytes, now.mono):
             return False
         return not (time_limits and wait_s(time_limits, cost.produce_time(1, size_bytes), now.mono))

@@ -163,7 +163,7 @@ class BulkRequests:
             if whole.parts and RULES[whole.request.api_key].has(EXCLUSIVE) and not self.is_stopping:
                 whole.serve(whole.rest(), now)
                 # Serving the rest has made the stages create state for the closed connection again.
-                self.stages.disconnected(conn)  # they have just heard of it again
+                self.stages.disconnected(conn)
 
     def _is_independent(self, request: Requested, array: BulkArray, entries: Sequence[Any]) -> bool:
         if array.results and not all(_are_distinct(topic.partitions, array.index) for topic in entries):

@@ -77,12 +77,16 @@ def produce_response(topics: list[TopicProduceResponse]) -> ProduceResponse:
     return response
 
 
-def requested(one: PlainProduce) -> Requested:
+def requested(produce: PlainProduce) -> Requested:
     """Convert a produce in the fast path's form into a general request."""
-    head = one.head
+    head = produce.head
     assert head.api_version >= PLAIN_FROM
     index, options = head.index, head.options
-    data = partition_data(index, one.records) if options is None else options.append_of(index, one.records)
+    data = (
+        partition_data(index, produce.records)
+        if options is None
+        else options.append_of(index, produce.records)
+    )
     topic = topic_data(head.topic, head.topic_id, [data])
     body = produce_request(head.transactional_id, head.acks, head.timeout_ms, [topic])
-    return Requested(one.conn, one.correlation, PRODUCE, head.api_version, head.client_id, body)
+    return Requested(produce.conn, produce.correlation, PRODUCE, head.api_version, head.client_id, body)

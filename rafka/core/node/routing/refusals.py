@@ -90,33 +90,35 @@ class ErrorResults:
             self._add_results(response, _ITEMS.get(self._api.name, self._items_of)(body))
         return response
 
-    def result(self, kind: type[Message], item: Any) -> Any:
+    def result(self, struct_class: type[Message], item: Any) -> Any:
         """Return the result for an item of the request: a struct, a name or a partition index."""
-        result = self._blank(kind)
+        result = self._blank(struct_class)
         # Copy the fields that identify the item into its result.
-        for field in _fields(kind, self._version):
+        for field in _fields(struct_class, self._version):
             if field in (_NAMES if isinstance(item, str) else _INDEXES) and not isinstance(item, Message):
                 setattr(result, field, item)
             elif field == "entity":
-                entity: Any = struct_of(kind, field)
+                entity: Any = struct_of(struct_class, field)
                 result.entity = [
                     entity(entity_type=component.entity_type, entity_name=component.entity_name)
                     for component in item.entity
                 ]
             elif isinstance(item, Message):
                 for source in filter(item.__slots__.__contains__, _SOURCES.get(field, ())):
-                    if (content := getattr(item, source)) is not None or _fields(kind, self._version)[field]:
+                    content = getattr(item, source)
+                    is_nullable = _fields(struct_class, self._version)[field]
+                    if content is not None or is_nullable:
                         setattr(result, field, content)
-        if isinstance(item, Message) and not self._has_code(kind):
+        if isinstance(item, Message) and not self._has_code(struct_class):
             self._add_results(result, self._items_of(item))
         return result
 
-    def _blank(self, kind: type[Message]) -> Any:
-        present = _fields(kind, self._version)
-        return kind(**{field: content for field, content in self._values.items() if field in present})
+    def _blank(self, struct_class: type[Message]) -> Any:
+        present = _fields(struct_class, self._version)
+        return struct_class(**{field: content for field, content in self._values.items() if field in present})
 
-    def _has_code(self, kind: type[Message]) -> bool:
-        return any(field in _fields(kind, self._version) for field in _CODES)
+    def _has_code(self, struct_class: type[Message]) -> bool:
+        return any(field in _fields(struct_class, self._version) for field in _CODES)
 
     def _items_of(self, struct: Any) -> Iterable[object]:
         return getattr(struct, array_of(type(struct), self._version)) or ()
@@ -133,23 +135,25 @@ def _cached(function: F) -> F:
 
 
 @_cached
-def array_of(kind: type[Message], version: int) -> str:
+def array_of(struct_class: type[Message], version: int) -> str:
     """Return the field with the items of a request, a response or a struct: its first array other than `brokers`.
 
     Each row of a `SCHEMA` begins with a field's name, its type, and the class of its structs.
     """
-    present = _fields(kind, version)
+    present = _fields(struct_class, version)
     return next(
-        row[0] for row in kind.SCHEMA if row[1].startswith("[]") and row[0] in present and row[0] != "brokers"
+        row[0]
+        for row in struct_class.SCHEMA
+        if row[1].startswith("[]") and row[0] in present and row[0] != "brokers"
     )
 
 
-def struct_of(kind: type[Message], field: str) -> type[Message]:
+def struct_of(struct_class: type[Message], field: str) -> type[Message]:
     """Return the class of the structs in a field."""
-    return next(row[2] for row in kind.SCHEMA if row[0] == field and row[2] is not None)
+    return next(row[2] for row in struct_class.SCHEMA if row[0] == field and row[2] is not None)
 
 
 @_cached
-def _fields(kind: type[Message], version: int) -> dict[str, bool]:
+def _fields(struct_class: type[Message], version: int) -> dict[str, bool]:
     """Return the fields of a version, each with whether it may be null."""
-    return {field.name: field.nullable for field in fields_of(kind, version) if field.present}
+    return {field.name: field.nullable for field in fields_of(struct_class, version) if field.present}

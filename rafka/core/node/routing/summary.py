@@ -78,7 +78,8 @@ def _fields(message: Any) -> dict[str, object]:
             continue
         if field_type == "uuid":
             content = urlsafe_b64encode(content).rstrip(b"=").decode()
-        elif name in ("key_hashes", "adopted"):  # a guess of an erased key could be confirmed by them
+        elif name in ("key_hashes", "adopted"):
+            # These have hashes of erased keys, which would confirm a guess of a key. Only their number is shown.
             content = len(content)
         elif field_type == "[]uuid":
             content = [urlsafe_b64encode(uuid).rstrip(b"=").decode() for uuid in content]

@@ -54,10 +54,8 @@ class BatchCache:
     def refresh(self, start_offset: int, *, is_read_committed: bool) -> None:
         """Drop the batches that are consumed, deleted or moved. The others can be sent in this turn."""
         log = self.partition.log
-        if self._has_left_disk() or (self._generation, self._is_read_committed) != (
-            log.generation,
-            is_read_committed,
-        ):
+        has_other_view = (self._generation, self._is_read_committed) != (log.generation, is_read_committed)
+        if self._has_left_disk() or has_other_view:
             self._generation, self._is_read_committed = log.generation, is_read_committed
             self.batches, self.end_offset = [], 0
             self.cancel()

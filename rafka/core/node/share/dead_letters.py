@@ -158,10 +158,10 @@ class DeadLetterWriter(TopicWriter):
         self.context.counters.dropped_dead_letters += count
         self._warn("dead letters dropped", reason)
 
-    def _warn(self, what: str, reason: str) -> None:
+    def _warn(self, message: str, reason: str) -> None:
         if reason != self._warned_of:
             self._warned_of = reason
-            self.context.out.note("warning", what, group=self.group_id, reason=reason)
+            self.context.out.note("warning", message, group=self.group_id, reason=reason)
 
     def _details(self) -> dict[str, str | int]:
         return {"group": self.group_id}

@@ -60,7 +60,7 @@ class AdmissionStage:
         # A request out of an Envelope has a negative connection id. Any other has lost its connection, and is
         # dropped.
         if client.is_forwarded:
-            return request if conn < 0 else None  # or its connection has ended
+            return request if conn < 0 else None
         if self._admitted.get(conn) == client.principal or request.api_key == _API_VERSIONS:
             return request
         if conn in self._closing:

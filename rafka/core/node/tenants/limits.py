@@ -92,7 +92,8 @@ class LimitStage:
         if limit is None or group_id in account.new_groups or not self._would_create(group_id):
             return True
         if group_id.endswith(LINEAGE_SUFFIX):
-            # A program's record must not take the place of its consumer group, so records have a limit of their own.
+            # Such a group only stores a program's lineage: which topics it reads and writes. It must not use up the
+            # place of the program's consumer group, so these groups have a limit of their own.
             measure = LINEAGE_GROUPS
             is_full = account.held[LINEAGE_GROUPS] >= limit
         else:

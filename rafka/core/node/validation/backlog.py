@@ -66,7 +66,8 @@ class Backlog:
     def submit(self, event: Requested, now: Now) -> list[Validated] | None:
         """Validate a request. None: `resume` returns the result in a later turn."""
         assert isinstance(event.body, ProduceRequest)
-        # Nobody repeats a request with acks=0, and only CLOSED_MAX queues outlast their connections.
+        # A request with acks=0 is never retried, and would be lost if its connection closed while more than CLOSED_MAX
+        # queues exist. So in that case it is not divided.
         if is_wide(event.body) and (event.body.acks or len(self.queues) < CLOSED_MAX):
             queue = self.queues.setdefault(event.conn, _Queue(deque(), None, []))
             queue.requests += self.divided.divide(event)

@@ -131,9 +131,8 @@ class SchemaIdReader:
             topics = [FetchTopic(topic=self.topic, topic_id=self.topic_id, partitions=[requested])]
             self.brokers.send(self, leader, FetchRequest(max_bytes=FETCH_BYTES, topics=topics))
         elif (partition := self.partitions.find(self.topic, 0)) is not None:
-            run(
-                self._read_log(partition.log), self.brokers.out, self._read_on
-            )  # a local Fetch would give file slices
+            # The local log is read directly, because a local Fetch would return ranges of files and not their bytes.
+            run(self._read_log(partition.log), self.brokers.out, self._read_on)
         else:
             self._finish("the log is not open", now)
 

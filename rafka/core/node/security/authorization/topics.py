@@ -22,7 +22,8 @@ def metadata(access: RequestAccess, body: Any) -> Any:
         return body
     by_id = [topic for topic in body.topics if topic.topic_id != ZERO_UUID]
     if access.request.api_version < 12 and (by_id or any(topic.name is None for topic in body.topics)):
-        raise RequestDeniedError(Refusal(ErrorCode.INVALID_REQUEST))  # 10 and 11 only encode them
+        # Versions 10 and 11 can encode topic ids and null names, but must not use them.
+        raise RequestDeniedError(Refusal(ErrorCode.INVALID_REQUEST))
     requested = {topic.topic_id: replaced(topic, name=None) for topic in by_id} or {
         topic.name: topic for topic in body.topics
     }
