@@ -91,7 +91,7 @@ class SourceFetcher:
         )
         positions = {key: (*copier.position(), bytes_max) for key, copier in ready.items()}
         changed = grouped(
-            (key[0], _wanted(key[1], *position))
+            (key[0], _fetch_partition(key[1], *position))
             for key, position in positions.items()
             if self._told.get(key) != position
         )
@@ -189,7 +189,9 @@ class SourceFetcher:
             self.source.refresh(now)
 
 
-def _wanted(index: int, offset: int, last_epoch: int, leader_epoch: int, bytes_max: int) -> FetchPartition:
+def _fetch_partition(
+    index: int, offset: int, last_epoch: int, leader_epoch: int, bytes_max: int
+) -> FetchPartition:
     return FetchPartition(
         partition=index,
         current_leader_epoch=leader_epoch,

@@ -72,11 +72,11 @@ _HAS_MEMBERS: Final = (
     ErrorCode.REBALANCE_IN_PROGRESS,
 )
 
-_Place = tuple[str, Uuid, int]
+_OffsetKey = tuple[str, Uuid, int]
 """The key of a committed offset: group id, this cluster's topic id, and partition index."""
 _Commit = tuple[int, int, str]
 """Offset, leader epoch and metadata."""
-PlacedOffsets = dict[_Place, int]
+PlacedOffsets = dict[_OffsetKey, int]
 """The offsets that this broker has committed here. They survive a change of the mirror's settings, not a restart."""
 
 
@@ -86,12 +86,12 @@ class GroupRounds(Rounds):
     def __init__(self, node: NodeContext, source: SourceCluster, placed: PlacedOffsets) -> None:
         super().__init__(node, source, "groups")
         self._placed = placed
-        self._copied: dict[_Place, _Commit] = {}
+        self._copied: dict[_OffsetKey, _Commit] = {}
         """The source's commits that need no more copying."""
         self._renew_at = 0
-        self._wanted: dict[_Place, _Commit] = {}
+        self._wanted: dict[_OffsetKey, _Commit] = {}
         """The source's commits that this round compares with the offsets here."""
-        self._listed: set[_Place] = set()
+        self._listed: set[_OffsetKey] = set()
         """The keys of all commits that the source had in the last round."""
         self._joined: set[str] = set()
         """The groups that have had members at the source, if the mirror has a prefix. Only they have a protocol
@@ -225,7 +225,7 @@ class GroupRounds(Rounds):
         mirrored = {
             source_id(image, local.name): local for local in topics_of(image, source.mirror.name, MIRRORING)
         }
-        source_commits: dict[_Place, _Commit] = {}
+        source_commits: dict[_OffsetKey, _Commit] = {}
         fetched, self._fetched = self._fetched, []
         returned = dict(self._copies_in(outcomes))
         self._returned = {local.topic_id for local in returned.values()}
@@ -390,7 +390,7 @@ class GroupRounds(Rounds):
             if not group.error_code
         }
 
-    def _is_own(self, key: _Place, local_offset: int, source_offset: int) -> bool:
+    def _is_own(self, key: _OffsetKey, local_offset: int, source_offset: int) -> bool:
         """Whether the local offset must stay: it is ahead of the source's, and this broker did not commit it."""
         return local_offset > source_offset and local_offset != self._placed.get(key)
 

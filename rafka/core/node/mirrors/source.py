@@ -121,7 +121,7 @@ class SourceCluster:
 
     def _successor_answered(self, next_address: Address, event: PeerEvent, now: Now) -> None:
         outcome = event.body if isinstance(event, Answered) else event.reason
-        if not self._wrong_with(outcome):
+        if not self._problem_with(outcome):
             self.learn(outcome, now)
             if next_address in (addresses := self._known()):
                 self._position = addresses.index(next_address)
@@ -129,7 +129,7 @@ class SourceCluster:
     def learn(self, outcome: Message | str, now: Now) -> None:
         """Take a Metadata response, or the reason why there is none."""
         self._ask_at = now.mono + REFRESH_NS
-        self.problem = self._wrong_with(outcome)
+        self.problem = self._problem_with(outcome)
         if self.problem:
             self._position += 1
         else:
@@ -146,7 +146,7 @@ class SourceCluster:
                 topic.partitions.sort(key=lambda partition: partition.partition_index)
         self.on_learned(now)
 
-    def _wrong_with(self, outcome: Message | str) -> str:
+    def _problem_with(self, outcome: Message | str) -> str:
         """Return why the outcome of a Metadata request cannot be used; empty if it can."""
         if not isinstance(outcome, MetadataResponse):
             return f"the source cannot be reached: {outcome}"

@@ -241,11 +241,11 @@ def _state(state: description.ReplicaState, version: int, now: Now) -> ReplicaSt
         replica_id=state.key.id,
         replica_directory_id=Uuid(state.key.directory_id) if version >= 2 else ZERO_UUID,
         log_end_offset=state.log_end_offset,
-        last_fetch_timestamp=_when(state.fetch_age_ns, now),
-        last_caught_up_timestamp=_when(state.caught_up_age_ns, now),
+        last_fetch_timestamp=_timestamp_of(state.fetch_age_ns, now),
+        last_caught_up_timestamp=_timestamp_of(state.caught_up_age_ns, now),
     )
 
 
-def _when(age_ns: int, now: Now) -> int:
+def _timestamp_of(age_ns: int, now: Now) -> int:
     """Convert an age to a timestamp in ms; -1: never."""
     return -1 if age_ns < 0 else now.wall - age_ns // MS

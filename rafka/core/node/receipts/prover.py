@@ -107,14 +107,14 @@ class Prover:
         committed = max(partition.high_watermark, partition.leading.start_offset if partition.leading else 0)
         deadline = now.mono + min(max(body.proof_wait_ms, 0), WAIT_MS_MAX) * 1_000_000
         self.keeper.is_asked = True
-        self._sort(ProofRequest(event, body, topic, partition.leader_epoch, committed, deadline), None)
+        self._classify(ProofRequest(event, body, topic, partition.leader_epoch, committed, deadline), None)
         self._continue()
 
     def work(self, now: Now) -> None:
         """Go on with the requests that need not wait any longer."""
         waiting, self._waiting = self._waiting, []
         for request in waiting:
-            self._sort(request, now)
+            self._classify(request, now)
         self._continue()
 
     def rest(self) -> None:
@@ -133,7 +133,7 @@ class Prover:
 
     # ---- waiting -------------------------------------------------------------------------------------
 
-    def _sort(self, request: ProofRequest, now: Now | None) -> None:
+    def _classify(self, request: ProofRequest, now: Now | None) -> None:
         """Refuse a request, let it wait, or queue it to be proved. `now` is None for a new one, which cannot time
         out yet.
         """

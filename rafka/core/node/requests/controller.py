@@ -145,7 +145,7 @@ class ControllerRuntime:
             controller.is_active = True
         elif controller.is_active or controller.leader_id != quorum.leader_id:
             controller.resign(quorum.leader_id)
-        if not self._is_deciding and not self._waits():
+        if not self._is_deciding and not self._awaits_own_election():
             self._decide_queued(now)
 
     def _activate(self, now: Now) -> None:
@@ -168,7 +168,7 @@ class ControllerRuntime:
         for hook in self.hooks.on_decision:
             allowance = hook(event, client, now) or allowance
         decision = self.controller.handle(event, client, now, allowance)
-        if decision.records and (self._is_deciding or self._waits()):
+        if decision.records and (self._is_deciding or self._awaits_own_election()):
             self._line.append((event, client))
             return
         if decision.records:
@@ -254,13 +254,13 @@ class ControllerRuntime:
         self.out.effects += self.controller.refused(decision, code)
         self._decide_queued(now)
 
-    def _waits(self) -> bool:
+    def _awaits_own_election(self) -> bool:
         """Whether this sole voter has yet to persist its own election."""
         return self._is_sole and not self.quorum.is_active and self.quorum.refusal is ErrorCode.NOT_CONTROLLER
 
     def _decide_queued(self, now: Now) -> None:
         if self._is_booting and self._boot is not None:
-            if self._boot.records and self._waits():
+            if self._boot.records and self._awaits_own_election():
                 return
             self._is_booting = False
             self._decide(self._boot, now)

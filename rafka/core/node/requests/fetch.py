@@ -413,7 +413,7 @@ class FetchHandler:
             return data
         # A follower that has received corrupt batches sets `verify`. Only a lookup on disk checks them.
         location_in_memory = None if requested.verify else log.find(requested.fetch_offset)
-        location = location_in_memory or self._place(fetch, key, partition, requested)
+        location = location_in_memory or self._locate(fetch, key, partition, requested)
         if isinstance(location, ErrorCode):
             return refused_partition(requested.partition, partition.read_refusal(location))
         if location is None:
@@ -513,7 +513,7 @@ class FetchHandler:
             attempt.is_urgent = True  # the follower's own consumers wait for the new high watermark
         return data
 
-    def _place(
+    def _locate(
         self, fetch: DelayedFetch, key: SessionKey, partition: Partition, requested: FetchPartition
     ) -> BatchLocation | ErrorCode | None:
         """Return the result of an earlier lookup of the fetch offset on disk, or start one and return None."""
@@ -545,7 +545,7 @@ class FetchHandler:
                     self._hint(entry.key, data, leader_endpoints)
             has_diverged = data.diverging_epoch.epoch != -1
             if size_bytes:
-                self._given(fetch, row, attempt.at)
+                self._count_served(fetch, row, attempt.at)
             # An incremental response leaves out the partitions that have nothing new (KIP-227).
             is_included = context.is_answered(
                 entry,
@@ -584,7 +584,7 @@ class FetchHandler:
         elif self.nearest is None and entry.wanted.fetch_offset == partition.high_watermark:
             entry.rest(partition, None)
 
-    def _given(self, fetch: DelayedFetch, row: PartitionRead, now: Now) -> None:
+    def _count_served(self, fetch: DelayedFetch, row: PartitionRead, now: Now) -> None:
         """Count the records served. A repeated fetch may mean corrupt data, so the log verifies that range."""
         assert row.partition is not None
         log = row.partition.log

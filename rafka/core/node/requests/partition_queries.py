@@ -218,7 +218,9 @@ class PartitionQueries:
         ):
             result.timestamp, result.offset, result.leader_epoch = outcome
         elif isinstance(outcome, tuple):
-            result.error_code = _not_yet(query.partition, query.partial.event.api_version) or ErrorCode.NONE
+            result.error_code = (
+                _new_leader_refusal(query.partition, query.partial.event.api_version) or ErrorCode.NONE
+            )
         query.partial.missing -= 1
         self._answer(query.partial)
 
@@ -489,7 +491,7 @@ def _refusal(
     """Return the error with which one partition of a ListOffsets is refused, if any."""
     if partition.following is not None:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
-    refusal = _no_end(partition) or partition.epoch_refusal(requested.current_leader_epoch)
+    refusal = _offline_refusal(partition) or partition.epoch_refusal(requested.current_leader_epoch)
     if refusal is not None:
         return refusal
     timestamp = requested.timestamp
@@ -501,10 +503,10 @@ def _refusal(
     )
     if not is_local and log.awaits_remote:
         return ErrorCode.LEADER_NOT_AVAILABLE  # it is not known yet which records are in the object store
-    return _not_yet(partition, version) if timestamp == LATEST and replica_id < 0 else None
+    return _new_leader_refusal(partition, version) if timestamp == LATEST and replica_id < 0 else None
 
 
-def _not_yet(partition: Partition, version: int) -> ErrorCode | None:
+def _new_leader_refusal(partition: Partition, version: int) -> ErrorCode | None:
     """Refuse to report the end while the previous leader may have reported a higher one (KIP-207)."""
     if partition.leading is None or partition.leading.is_caught_up:
         return None
@@ -512,7 +514,7 @@ def _not_yet(partition: Partition, version: int) -> ErrorCode | None:
     return ErrorCode.OFFSET_NOT_AVAILABLE if client_knows_error else ErrorCode.LEADER_NOT_AVAILABLE
 
 
-def _no_end(partition: Partition) -> ErrorCode | None:
+def _offline_refusal(partition: Partition) -> ErrorCode | None:
     """Refuse to report the end of an offline log, whose high watermark may never have been established."""
     return ErrorCode.KAFKA_STORAGE_ERROR if partition.log.is_offline else None
 
@@ -564,7 +566,7 @@ def _epoch_end(
 ) -> EpochEndOffset:
     if partition is None or refusal is not None:
         return EpochEndOffset(partition=requested.partition, error_code=refusal or MISSING)
-    refusal = _no_end(partition) or partition.epoch_refusal(requested.current_leader_epoch)
+    refusal = _offline_refusal(partition) or partition.epoch_refusal(requested.current_leader_epoch)
     if refusal is not None:
         return EpochEndOffset(partition=requested.partition, error_code=refusal)
     if requested.leader_epoch == partition.leader_epoch:

@@ -118,7 +118,9 @@ class DeadLetterWriter(TopicWriter):
     def _produce(self, offsets: range, originals: _Originals, now: Now) -> None:
         image = self.context.image
         name = prefix_of(self.group_id) + group_config(image, self.group_id).errors_deadletterqueue_topic_name
-        topic = self.find_topic(_wanted(name, image.own_config(self.source.topic).get(ENCRYPTION_KEY)))
+        topic = self.find_topic(
+            _topic_to_create(name, image.own_config(self.source.topic).get(ENCRYPTION_KEY))
+        )
         if topic is None:
             return
         config = image.log_config(name)
@@ -190,7 +192,7 @@ def _misconfiguration(image: Image, group_id: str) -> str | None:
     )
 
 
-def _wanted(name: str, encryption_key: str | None) -> CreatableTopic:
+def _topic_to_create(name: str, encryption_key: str | None) -> CreatableTopic:
     configs = [
         CreatableTopicConfig(name=TOPIC_ENABLED, value="true"),
         CreatableTopicConfig(name="message.timestamp.type", value="CreateTime"),
