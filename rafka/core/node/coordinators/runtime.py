@@ -333,8 +333,7 @@ class CoordinatorRuntime(Generic[S]):
         partition = self._partition(index)
         if decision.records or decision.marker is not None:
             write = _Write(self, index, shard, decision)
-            # A log pauses appends after a failed write. Records that end transactions are tried at once all the
-            # same.
+            # A log pauses appends on a full disk, but records that end transactions may use the reserved space.
             if partition and partition.log.failed and are_outcomes(partition.topic, decision.records):
                 partition.log.end_pause()
             if partition is None:

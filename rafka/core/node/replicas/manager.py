@@ -158,8 +158,8 @@ class ReplicaManager:
             topic_image = self.image.topic_by_id(topic_id)
             if topic_image is not None:
                 changed += self._follow(topic_image, index, now)
-        for one, index in created:
-            changed += self._follow(one, index, now)
+        for created_topic, index in created:
+            changed += self._follow(created_topic, index, now)
         return changed
 
     def _follow_all(self, now: Now) -> list[LeadershipChange]:

@@ -145,7 +145,7 @@ class MarkerHandler:
             TRANSACTION_STATE, self.coordinators.image
         ):
             return ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT  # an older follower would stop at the marker
-        # A log pauses appends after a failed write. A marker is tried at once all the same.
+        # A log pauses appends on a full disk, but a marker may use the reserved space.
         partition.log.end_pause()
         refusal = partition.append_refusal(acks=-1, now=now) or self.coordinators.marker_refusal(partition)
         return refusal or _fencing_error(partition.log, marker)
