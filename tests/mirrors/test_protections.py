@@ -87,6 +87,7 @@ def test_a_hold_that_is_placed_just_before_a_promotion_protects_the_promoted_top
 def test_the_source_lifts_its_own_hold_but_not_the_targets():
     east, west = source_and_target(HELD, {})
     west.has("t", 1)
+    assert overrides(west)["legal.hold"] == "true"
     east.admin("alter_configs", "t", {"legal.hold": "false"})
     east.script(erase_keys, "t", [b"ada"])
     west.until(lambda: "legal.hold" not in overrides(west) and west.values("t") == [])
