@@ -160,6 +160,7 @@ def load_object(setting: str, target: str, folder: Path, extra: str = "") -> obj
 def _run_file(path: Path) -> object:
     """Import a file once, under a name that no package has. It may import its neighbours."""
     path = path.resolve()
+    # The hex of the path makes the module name unique for each file, and a valid identifier.
     name = "rafka_pipeline_" + str(path).encode(errors="surrogateescape").hex()
     if name not in sys.modules:
         spec = spec_from_file_location(name, path)

@@ -34,14 +34,14 @@ class ConnectorContext:
     is_dry_run: bool = False
     """Whether `rafka connect test` only looks at some records. A source then leaves nothing behind."""
     ledger: OffsetLedger = attrs.field(factory=OffsetLedger, kw_only=True)
-    """Tells a sink that keeps offsets what to store."""
+    """Computes the offsets that an exactly-once sink stores with a batch. See `SinkConnector.stored_offsets`."""
     on_gap: Callable[[], None] = attrs.field(default=lambda: None, kw_only=True)
     """Called by `report_gap`, so that the worker counts the gap."""
     on_wait: Callable[[str], None] = attrs.field(default=lambda _: None, kw_only=True)
     """Called by `wait`, so that the worker shows the reason in the status and stays in its consumer group."""
 
     def report_gap(self, what: str) -> None:
-        """Log and count that records were gone before they were read, or that their source was replaced."""
+        """Log and count a gap: records were gone before they were read, or their source was replaced."""
         self.log(what)
         self.on_gap()
 
@@ -132,7 +132,9 @@ class SinkConnector(ConnectorBase, ABC):
     format: ClassVar[str] = "json"
     """How values are read unless the pipeline says otherwise. With "bytes", keys stay bytes too."""
     takes_types: ClassVar[bool] = False
-    """Whether it wants fields as their source has them, with JsonText and UnionValue, and their `value_schema`."""
+    """Whether the sink gets fields with their source's types (including JsonText and UnionValue) and a
+    `value_schema`.
+    """
     takes_protobuf_types: ClassVar[bool] = False
     """Whether Protobuf's messages have a `value_schema` too. Otherwise their fields are typed by their values."""
     batch_records: int = 2000

@@ -23,6 +23,7 @@ from rafka.formats.address import split_address
 from rafka.hosting.listener import ThreadedListener
 
 COMMIT_S = 30.0
+"""How long a sender's thread waits for the commit of its delivery."""
 BATCH_BYTES = 16 << 20
 BATCH_RECORDS = 10_000
 GATHER_S_MAX = 0.02
@@ -73,11 +74,14 @@ class ListeningSource(SourceConnector):
         self._arrived, self._stored = threading.Condition(lock), threading.Condition(lock)
         self._waiting: list[InboundDelivery] = []
         self._senders = 0
-        """How many deliveries were answered by the last commit, or were already waiting then."""
+        """How many deliveries the next batch waits for: those that the last commit answered, plus those queued
+        then.
+        """
         self._polled_at = self._gather_until = 0.0
         self._recent = OrderedDict[str, str | None]()
         """The content digests of the remembered deliveries, by name, the oldest first."""
         self._count = 0
+        """The running number of the latest remembered delivery. It restores the order of `_recent` after a restart."""
         self._is_closed = False
         self._listener: ThreadedListener | None = None
 
@@ -114,6 +118,7 @@ class ListeningSource(SourceConnector):
         """
         with self._stored:
             self._waiting.append(delivery)
+            # Wake the worker for the first delivery, and again when all the senders that it waits for have arrived.
             if len(self._waiting) in (1, self._senders):
                 self._arrived.notify()
             self._stored.wait_for(lambda: delivery.is_stored or self._is_closed, COMMIT_S)
@@ -130,6 +135,7 @@ class ListeningSource(SourceConnector):
             while self._waiting and size_bytes < BATCH_BYTES and len(batch.records) < BATCH_RECORDS:
                 batch.receipts.append(delivery := self._waiting.pop(0))
                 if delivery.name is not None and delivery.name in self._recent:
+                    # A repeat adds no records. It is in `receipts`, so its sender is answered after this batch.
                     earlier_content = self._recent[delivery.name]
                     delivery.is_misnamed = (
                         None not in (earlier_content, delivery.content)

@@ -232,6 +232,7 @@ class FileFolder:
     def _changed(self, listing: Listing) -> list[str]:
         """Return the marked or matching names whose files differ from the last scan."""
         names = self.marks.keys() | filter(self._is_wanted, listing)
+        # The default () differs from None too, so a name that the last scan did not see always counts as changed.
         return sorted(name for name in names if self._seen.get(name, ()) != listing.get(name))
 
     def _note_missing(self, listing: Listing) -> None:
@@ -286,7 +287,7 @@ class FileFolder:
     # ---- rotation ------------------------------------------------------------------------------------
 
     def _is_in_place(self, name: str, listing: Listing) -> bool:
-        """Return whether a name still refers to the file that its mark describes."""
+        """Return whether a name still refers to the file that its mark describes. If not, the mark is "lost"."""
         mark, listed = self.marks.get(name), listing.get(name)
         if name in self._removed:
             return True
@@ -363,6 +364,7 @@ class FileFolder:
         self._find_renamed(
             {name: self.marks[name] for name in self._removed} | lost, listing, unclaimed, rotation
         )
+        # For each original name, its rotated files from the oldest to the newest.
         rotated = rotations(sorted(listing, key=lambda name: listing[name].modified_ns) if lost else ())
         packed = {name: [*filter(is_packed, names)] for name, names in rotated.items()}
         for name, mark in lost.items():
@@ -403,12 +405,16 @@ class FileFolder:
             if new_name is None or new_name not in unclaimed or mark.is_blank:
                 continue
             listed = listing[new_name]
+            # A new file may have got the inode of a deleted one, unless the old file is still open here. A file
+            # that was modified without growing is taken for such a new file.
             # Inodes are reused, though not those of open files.
-            is_other = listed.size <= mark.size and listed.modified_ns != mark.modified_ns
+            is_other_file = listed.size <= mark.size and listed.modified_ns != mark.modified_ns
             if name not in self._open and name not in self._removed and self._is_wanted(new_name):
-                is_new = mark.missing_since_s if new_name == name else not are_related(name, new_name)
-                is_other |= bool(is_new) and not _is_plainly(mark, listed)
-            if not is_other and (moved := self._continued(mark, new_name, listed)):
+                has_unexpected_name = (
+                    mark.missing_since_s if new_name == name else not are_related(name, new_name)
+                )
+                is_other_file |= bool(has_unexpected_name) and not _is_plainly(mark, listed)
+            if not is_other_file and (moved := self._continued(mark, new_name, listed)):
                 rotation.moves[name] = (new_name, moved)
                 unclaimed.remove(new_name)
 
@@ -430,10 +436,11 @@ class FileFolder:
 
         # A new log may begin like the old one, so a rotation comes before the file that now has the name.
         rotated_since = since(mark.modified_ns) if mark.inode and name in listing else ()
-        whole = chain(rotated_since, same_named, since(mark.modified_ns - COPY_SLACK_NS))
-        shorter = since(mark.modified_ns - COPY_SLACK_NS)
+        full_copy_candidates = chain(rotated_since, same_named, since(mark.modified_ns - COPY_SLACK_NS))
+        short_copy_candidates = since(mark.modified_ns - COPY_SLACK_NS)
         for new_name, may_be_shorter in chain(
-            ((candidate, False) for candidate in whole), ((candidate, True) for candidate in shorter)
+            ((candidate, False) for candidate in full_copy_candidates),
+            ((candidate, True) for candidate in short_copy_candidates),
         ):
             if new_name in unclaimed and (
                 moved := self._continued(mark, new_name, listing[new_name], may_be_shorter=may_be_shorter)
@@ -481,6 +488,7 @@ class FileFolder:
         origins = set(rotation.skipped.values())
         for name in rotation.gone:
             mark = self.marks[name]
+            # A blank mark loses nothing if its file will be read under another name.
             is_found = mark.is_blank and (mark.inode in inodes or name in origins or bool(mark.origin))
             self._note_gone(name, is_replaced=name in listing and name not in claimed, is_found=is_found)
         for name in rotation.moves:
@@ -506,6 +514,7 @@ class FileFolder:
         mark, file = self.marks[name], self._open.pop(name, None)
         is_unread = not (is_found or _is_read(name, mark))
         if file is not None and not mark.is_blank and not is_packed(name) and mark.is_in(file):
+            # The slash makes this a name that no real file can have, since `name` was a file and not a folder.
             removed = f"{name}/{mark.inode}"
             self._removed[removed] = file
             self._put(removed, attrs.evolve(mark, origin=mark.origin or name))
@@ -517,6 +526,7 @@ class FileFolder:
             self._forget(name)
 
     def _report(self, name: str, *, is_unread: bool, is_replaced: bool) -> None:
+        """Report a gap if a file vanished with unread bytes, or was replaced and may have had some."""
         mark = self.marks[name]
         if is_unread:
             self._context.report_gap(

@@ -7,6 +7,7 @@ from typing import Any, BinaryIO, Self
 import attrs
 
 EDGE_BYTES = 1024
+"""How many bytes at each end of the content that was read go into a fingerprint."""
 _NO_BYTES = hashlib.sha256().hexdigest()[:16]
 
 

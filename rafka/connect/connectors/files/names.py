@@ -8,7 +8,7 @@ from posixpath import splitext
 from rafka.connect.connectors.files.packed import unpacked_name
 
 NUMBER = re.compile(r"(?<=[^/])(?=[._-]\d[\d._T-]*\Z)")
-"""The places at which a name's last number or date may begin."""
+"""Matches, without consuming anything, just before a trailing number or date, such as ".1" or "-2026-05-01"."""
 
 
 def unnumbered(name: str) -> str:

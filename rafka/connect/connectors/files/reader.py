@@ -39,6 +39,7 @@ HOLE = bytes(4)
 MISFIT = "misfit"
 """The header of a Record that stands for unreadable input. It holds the reason."""
 OPTION = re.compile(r"--(?:csv-)?([a-z]+(?:-line)?)")
+"""Matches an option of `rafka produce`, such as --csv-header-line. Group 1 corresponds to a setting of this source."""
 QUIET_S = 5.0
 """A last line that has waited this long for its line end is mentioned in the log."""
 WHOLE_BYTES_MAX = 64 << 20
@@ -103,6 +104,7 @@ def in_settings_words(message: object) -> str:
 
 
 def _misfit(line: int, problem: object, data: bytes) -> InputRecord:
+    """Wrap unreadable input as a record whose MISFIT header holds the reason, so that parsing can go on after it."""
     return InputRecord(line, Record(None, data, headers=((MISFIT, str(problem).encode(errors="replace")),)))
 
 
@@ -125,9 +127,9 @@ class FileRound:
 
         Raises FatalError, FileMoved and OSError.
         """
-        status, patience = os.fstat(file.fileno()), self._settings.complete_after
+        status, complete_after = os.fstat(file.fileno()), self._settings.complete_after
         quiet_s = abs(time.time() - status.st_mtime)
-        is_complete |= patience is not None and quiet_s >= patience.total_seconds()
+        is_complete |= complete_after is not None and quiet_s >= complete_after.total_seconds()
         self._is_growing = self._settings.follow and not is_complete
         if self.mark.is_blank:
             self.mark.seen = 0
@@ -141,7 +143,7 @@ class FileRound:
         end = self._end(file, codec, status.st_size, quiet_s) if self._is_growing else status.st_size
         if end > max(self.mark.start, self._first):
             yield from self._round(file, codec, end)
-        if self.mark.is_blank and self._is_growing and patience is not None:
+        if self.mark.is_blank and self._is_growing and complete_after is not None:
             self.is_settled = False
 
     def _whole(self, file: BinaryIO, size: int) -> FileEntry:
@@ -154,6 +156,7 @@ class FileRound:
         return FileEntry(None, content, problem if size > wanted else "")
 
     def _round(self, file: BinaryIO, codec: str, end: int) -> Iterator[FileEntry]:
+        """Yield the entries between the mark and the byte offset `end`. After the last one, begin the next round."""
         mark = self.mark.after(file, end)
         header = _first_lines(file, codec, self._first, mark.header_lines) if mark.start else b""
         try:
@@ -166,6 +169,7 @@ class FileRound:
                     reason = (record.headers[0][1] or b"").decode() if record.headers else ""
                     yield FileEntry(record.key, record.value, reason and self._located(line, reason))
         except InputError as error:
+            # If the parser has failed at the very end of a followed file, the rest may still be written.
             if not (self._settings.follow and self._is_exhausted):
                 raise FatalError(self._located(error.line, error)) from error
             if self.is_settled:
@@ -176,6 +180,7 @@ class FileRound:
             mark.lines += self._line_ends - mark.header_lines
 
     def _located(self, line: int, problem: object) -> str:
+        """Prefix a problem with the file's name and line. `line` counts within this round."""
         return f"{self._name}:{line + self.mark.lines}: {in_settings_words(problem)}"
 
     def _codec(self, file: BinaryIO) -> str:
@@ -210,6 +215,7 @@ class FileRound:
         return False
 
     def _chunks(self, file: BinaryIO, header: bytes, end: int) -> Iterator[bytes]:
+        """Yield the bytes of this round, with the CSV header in front. Raises FileMoved if the content changes."""
         file.seek(self.mark.start or self._first)
         while (left := end - file.tell()) > 0:
             chunk = file.read(min(CHUNK_BYTES, left))
@@ -317,6 +323,7 @@ def _after_last_line(file: BinaryIO, codec: str, start: int, size: int) -> int:
 
 
 def _first_lines(file: BinaryIO, codec: str, start: int, count: int) -> bytes:
+    """Return the first `count` lines from the offset `start`, with their line ends: the header of a CSV file."""
     if not count:
         return b""
     file.seek(start)

@@ -2,6 +2,9 @@
 
 A hidden JSON file next to it, the "ledger", holds the offsets. Before each append, the file's size is stored in the
 ledger; afterwards the new offsets replace it. So an append that a crash interrupted is undone by truncating.
+
+For each partition the ledger has the three parts of a SinkOffset: "offsets", and "topic_tags" and "histories",
+which identify the topic that the offset belongs to. `context.ledger` is something else: it computes those values.
 """
 
 import csv
@@ -25,8 +28,10 @@ from rafka.connect.records import ConnectRecord, SinkBatch, fields_of, from_json
 from rafka.formats.encoding import MARK, UTF8, detect
 
 FORMULA = ("=", "+", "-", "@", "\t", "\r")
+"""The first characters at which a spreadsheet takes a cell for a formula."""
 HEADER_BYTES_MAX = 1 << 20
 NAME_MAX = 1000
+"""The most characters in a field name that may become a column of the CSV header."""
 
 
 @attrs.frozen(kw_only=True)
@@ -138,13 +143,14 @@ class FileSink(SinkConnector):
             size = file.seek(0, os.SEEK_END)
             if data := b"".join(self._lines(batch, os.pread(file.fileno(), HEADER_BYTES_MAX, 0))):
                 self._store(ledger | {"undo": {"inode": os.fstat(file.fileno()).st_ino, "size": size}})
-                is_open_line = size and os.pread(file.fileno(), 1, size - 1) != b"\n"
-                file.write(b"\n" + data if is_open_line else data)
+                lacks_line_end = size and os.pread(file.fileno(), 1, size - 1) != b"\n"
+                file.write(b"\n" + data if lacks_line_end else data)
                 file.flush()
                 os.fsync(file.fileno())
             self._store({"offsets": offsets, "topic_tags": tags, "histories": histories})
 
     def _lines(self, batch: SinkBatch, head: bytes) -> Iterator[bytes]:
+        """Yield the bytes to append. `head` is the beginning of the existing file, which has the CSV header."""
         records = [record for record in batch.records if record.value is not None]
         if self.settings.kind == "csv":
             yield from self._table(records, batch, head)

@@ -21,7 +21,7 @@ BATCH_RECORDS = 5000
 BATCH_BYTES = 8 << 20
 BATCH_FILES = 500
 FILES_PER_POLL = 1000
-"""A folder with more files than this is looked at less often."""
+"""For each this many files in the folder, one more idle poll passes between two scans."""
 NOT_TEXT = (".xlsx", ".xls", ".ods", ".zip", ".parquet", ".tar", ".tgz", ".zst")
 
 
@@ -79,17 +79,18 @@ class FileSource(SourceConnector):
         """Read a part of a large file, or several small ones."""
         size = 0
         for _ in range(BATCH_FILES):
-            name, part = self._due[0], SourceBatch()
-            before = attrs.evolve(folder.marks[name])
+            name, file_batch = self._due[0], SourceBatch()
+            # A copy of the file's mark (its read position), to restore if the file turns out to be unreadable.
+            mark_before = attrs.evolve(folder.marks[name])
             try:
-                size += self._read(folder, name, part)
+                size += self._read(folder, name, file_batch)
             except FatalError as error:
-                self._failure, folder.marks[name] = error, before
+                self._failure, folder.marks[name] = error, mark_before
                 return
-            if folder.marks.get(name) != before:
+            if folder.marks.get(name) != mark_before:
                 folder.unsaved.add(name)
-            batch.records += part.records
-            batch.rejected += part.rejected
+            batch.records += file_batch.records
+            batch.rejected += file_batch.rejected
             if (
                 not self._due
                 or len(batch.records) + len(batch.rejected) >= BATCH_RECORDS
@@ -98,7 +99,7 @@ class FileSource(SourceConnector):
                 return
 
     def _read(self, folder: FileFolder, name: str, batch: SourceBatch) -> int:
-        """Fill a batch from one file, and return its bytes."""
+        """Add one file's next records to a batch, and return the size of their values in bytes."""
         first_name = folder.marks[name].origin or name
         self._entries = self._entries or self._entries_of(folder, name, first_name)
         headers, size = (("file", first_name.encode(errors="replace")),), 0

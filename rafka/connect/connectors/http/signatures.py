@@ -52,6 +52,7 @@ def is_signed(
             headers.get(b"webhook-timestamp", b""),
         )
         expected = standard_signature(key, headers.get(b"webhook-id", b""), seconds, body)
+    # The length check keeps a huge number from overflowing the subtraction of a float.
     is_recent = seconds.isdigit() and len(seconds) < 13 and abs(int(seconds) - now_s) <= TOLERANCE_S
     return is_recent and _is_among(expected, signatures)
 

@@ -44,6 +44,7 @@ ATTEMPTS = 5
 BACKOFF_S = Backoff(0.1, 30.0)
 RETRY_AFTER_S_MAX = 3600.0
 BATCH_S, BATCH_RECORDS_MAX = 5.0, 1000
+"""A batch is sized to take about BATCH_S seconds at the server's last rate, up to this many records."""
 ANSWER_BYTES_MAX = 64 << 10
 KEY_BYTES_MAX, HEADER_BYTES_MAX = 1024, 8 << 10
 ENCODING_HEADERS = ("content-encoding", "amqp.content_encoding")
@@ -53,11 +54,14 @@ RESERVED = re.compile(
 )
 """The headers that no record may set."""
 BREAKS = (httpx2.ReadError, httpx2.WriteError, httpx2.RemoteProtocolError)
+"""The errors that mean that an established connection broke, rather than that none could be made in time."""
 PASSING = (404, 408, 421, 425, 429)
 """The statuses below 500 that waiting may cure. A proxy answers 404 while its service is replaced."""
 MISCONFIGURED = (401, 403, 405, 407, 410, 501, 505)
+"""The statuses that point to a wrong URL, method or login. They stop the pipeline, unless Retry-After is set."""
 HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 SECRET_PART = re.compile(r"[^\s/?&=#]{8,}")
+"""Matches a piece of a secret, such as a segment of a URL's path, that is long enough to be worth hiding."""
 
 
 def _revealed(setting: str | Secret) -> str:
@@ -220,7 +224,7 @@ class HttpSink(SinkConnector):
 
     def _lanes(self, batch: SinkBatch) -> list[deque[_Outgoing]]:
         lanes: list[deque[_Outgoing]] = [deque() for _ in range(self.settings.concurrency)]
-        for name, record in identified(self.context.pipeline, batch):
+        for record_id, record in identified(self.context.pipeline, batch):
             assert record.origin is not None
             try:
                 key, body = to_bytes(record.key), to_bytes(record.value)
@@ -229,7 +233,7 @@ class HttpSink(SinkConnector):
                 batch.reject(record, str(error))
                 continue
             headers |= {
-                "idempotency-key": name,
+                "idempotency-key": record_id,
                 "rafka-topic": header_text(record.topic),
                 "rafka-partition": str(record.origin.partition),
                 "rafka-offset": str(record.origin.offset),
@@ -248,10 +252,11 @@ class HttpSink(SinkConnector):
             name = "content-encoding" if record_header.lower() in ENCODING_HEADERS else record_header.lower()
             is_wanted = any(fnmatchcase(name, pattern.lower()) for pattern in self.settings.record_headers)
             # Publishers of AMQP also put character sets there.
-            is_coding = name == "content-encoding" and content in (b"gzip", b"deflate", b"br", b"zstd")
-            is_free = HEADER_NAME.fullmatch(name) and not RESERVED.fullmatch(name) and name not in fixed
-            if (is_wanted or is_coding) and is_free:
+            is_compression = name == "content-encoding" and content in (b"gzip", b"deflate", b"br", b"zstd")
+            is_allowed = HEADER_NAME.fullmatch(name) and not RESERVED.fullmatch(name) and name not in fixed
+            if (is_wanted or is_compression) and is_allowed:
                 headers[name] = header_text(content)
+        # Each header also takes 4 bytes for ": " and the line end.
         if sum(len(name) + len(text) + 4 for name, text in headers.items()) > HEADER_BYTES_MAX:
             raise RejectedRecord(f"its record_headers have more than {HEADER_BYTES_MAX:,} bytes")
         return headers
@@ -317,10 +322,10 @@ class HttpSink(SinkConnector):
         assert self._client is not None
         settings, headers = self.settings, dict(outgoing.headers)
         if settings.secret is not None:
-            name, seconds = headers["idempotency-key"], str(int(time.time()))
+            record_id, seconds = headers["idempotency-key"], str(int(time.time()))
             key = signing_key("standard", settings.secret)
-            signature = standard_signature(key, name.encode(), seconds.encode(), outgoing.body).decode()
-            headers |= {"webhook-id": name, "webhook-timestamp": seconds, "webhook-signature": signature}
+            signature = standard_signature(key, record_id.encode(), seconds.encode(), outgoing.body).decode()
+            headers |= {"webhook-id": record_id, "webhook-timestamp": seconds, "webhook-signature": signature}
         content, deadline = b"", time.monotonic() + settings.timeout.total_seconds()
         url = _revealed(settings.url)
         with (

@@ -94,6 +94,7 @@ def open_catalog(settings: IcebergSinkSettings, *, may_create: bool = True) -> C
 
 
 def _line(error: BaseException | None) -> str:
+    """Return an error's message as one line of limited length."""
     return " ".join(str(error).split())[:500]
 
 

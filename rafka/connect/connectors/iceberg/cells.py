@@ -63,6 +63,7 @@ def _binary(content: Any) -> bytes:
 
 
 def _double(content: Any) -> float:
+    """Convert a number to a float. Raises ValueError unless the float, when printed, gives back the same digits."""
     if isinstance(content, bool):
         raise TypeError("it is no number")
     number = float(content)
@@ -148,6 +149,7 @@ def _struct_writing(column: ice.StructType) -> ArrowWriting:
 
 
 def _writing(column: ice.IcebergType) -> ArrowWriting:
+    """Return the Arrow type of a column, together with the function that converts a cell for it."""
     if isinstance(column, ice.StructType):
         return _struct_writing(column)
     if isinstance(column, ice.ListType):

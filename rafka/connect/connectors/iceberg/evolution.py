@@ -1,6 +1,8 @@
-"""Schema evolution: computes the columns that a table needs for a batch of records.
+"""Schema evolution: computes the columns that an Iceberg table needs for a batch of records.
 
-Only the changes that Iceberg allows are made: adding optional fields, and widening numbers.
+Only the changes that Iceberg allows are made: adding optional fields, and widening numbers. Throughout, `column` is
+the type that the table has now, `declared` is the type in the records' schema, and `cells` are the field's values.
+The first two are None if they do not exist; without a declared type, the values decide.
 """
 
 from collections import Counter
@@ -114,6 +116,7 @@ class SchemaWidener:
         declared_fields = declared.by_name if declared else {}
         fields = {field.name: field for field in column.fields}
         is_changed = False
+        # Visit the declared fields, then all others that the rows have. Rows with the same names count once.
         for name in dict.fromkeys(chain(declared_fields, *dict.fromkeys(map(tuple, rows)))):
             field, field_type = fields.get(name), declared_fields.get(name)
             old = field.field_type if field else None
@@ -144,6 +147,8 @@ class SchemaWidener:
         if declared is None and column is None:
             values = [cell for cell in cells if cell is not None]
             inferred = type_of_values(values)
+            # A double holds integers exactly only up to 53 bits, so longer ones among decimals make the column
+            # text.
             is_long_number = inferred.kind == "decimal" and any(
                 type(value) is int and abs(value) >> 53 for value in values
             )
@@ -172,6 +177,7 @@ class SchemaWidener:
         Returns None unless the column and the declared type, as far as they exist, are the same kind of container.
         """
 
+        # Whether the column is of the Iceberg class `kind`, and the declared type is one of `kinds`.
         def fits(kind: type, *kinds: str) -> bool:
             return (column is None or isinstance(column, kind)) and (
                 declared is None or declared.kind in kinds

@@ -75,6 +75,7 @@ class RowMaker:
         self._drop(misfits)
 
     def _drop(self, misfits: Mapping[int, str]) -> None:
+        """Reject and remove records. `misfits` has the reason for each, by its index in the batch."""
         for index in sorted(misfits):
             self._reject(self._records[index], misfits[index])
         if misfits:
@@ -132,6 +133,9 @@ class RowMaker:
     def _columns(
         self, table: ice.StructType, widener: SchemaWidener, misfits: dict[int, str]
     ) -> ice.StructType:
+        """Return the columns that the batch needs. Records that no change of the table can fit are added to
+        `misfits`.
+        """
         try:
             table = widener.widened(table, RECORD_COLUMNS, ())
             if self._is_key_value:

@@ -22,12 +22,14 @@ from rafka.objects.bucket import check_bucket
 OFFSETS = re.compile(r"\d+:\d+(?: \d+:\d+)*", re.ASCII)
 """The format of a partition's offset property: TAG:NEXT pairs, the most recent first.
 
-There is one pair for each topic that has had this name. See SinkOffset for the two numbers.
+There is one pair for each topic that has had this name. TAG is a number derived from that topic's id, and NEXT is
+the next offset to read (see SinkOffset).
 """
 HISTORY = re.compile(r"\d+:\d+", re.ASCII)
 """The format of one `SinkOffset.history`. A second property has one for each pair of the offset property."""
 TOPIC_IDS_KEPT = 8
 MANY_FILES = 100
+"""A commit with more data files than this logs a warning."""
 
 
 class IcebergSink(SinkConnector):

@@ -140,6 +140,7 @@ class IcebergTable:
         table._do_commit(
             (
                 updates.AddSchemaUpdate(schema=schema),
+                # In Iceberg's protocol, the schema id -1 means the schema that this commit has just added.
                 updates.SetCurrentSchemaUpdate.model_validate({"schema-id": -1}),
             ),
             (

@@ -2,6 +2,8 @@
 
 RabbitMQ passes on strings that are not UTF-8 and timestamps that are not seconds, and pamqp would end the
 connection at them. Such a message would block its queue, or be redelivered until the queue drops it.
+
+Like pamqp's own, each decoder returns the number of bytes that it has consumed, and the value.
 """
 
 from datetime import UTC, datetime

@@ -73,9 +73,12 @@ RESERVED = re.compile(r"nats-.*|status|description|", re.IGNORECASE)
 NAME_MARKS = "!#$%&'*+^`|"
 """What a header's name may have, beside the characters that are never percent-encoded."""
 FIRST_FETCH = 16
+"""How many messages the first fetch asks for. Later fetches are sized by the messages seen so far."""
 LOOK_S = 5.0
+"""How long to wait for a stream's settings. The server does not answer a user who may not see them."""
 BUFFER_BYTES = 256 << 20
 PASSING = (NoRespondersError, NotFoundError, ServiceUnavailableError, TimeoutError)
+"""The errors that waiting may cure."""
 LOST = (OSError, ConnectionClosedError, NoServersError, StaleConnectionError)
 FULL = (10002, 10023, 10077)
 """JetStream's codes for an account, a server and a stream that have no room."""
@@ -238,14 +241,16 @@ def _overlap(first: str, second: str) -> bool:
 
 
 class NatsSource(SourceConnector):
-    """Reads a stream through a pull consumer.
+    """Reads a JetStream stream through a pull consumer.
 
-    The position has the last sequence that was read, and the sequence up to which all messages were either read or
-    not wanted ("seen"). Its identity is the server's time by which that message had been stored.
+    The stored position has two stream sequence numbers. "sequence" is that of the last message read. "seen" is the
+    one up to which all messages were either read or filtered out; messages that the stream removes after it are
+    reported as a gap. The position also has the server's time of the last message read, which shows whether the
+    stream has been recreated since.
 
-    For a stream with limits retention, the consumer is recreated just after the position at each start. With work
-    queue or interest retention, that would make the stream drop messages. There the consumer is kept, and it
-    redelivers whatever a crash has left unacknowledged.
+    For a stream with limits retention (`_can_replay`), the consumer is recreated just after the position at each
+    start. With work queue or interest retention, that would make the stream drop messages. There the consumer is
+    kept, and it redelivers whatever a crash has left unacknowledged.
     """
 
     settings: NatsSourceSettings
@@ -360,7 +365,9 @@ class NatsSource(SourceConnector):
         return first.time is not None and bool(first.time.timestamp() > stored_by)
 
     async def _fetch(self, link: _Link, timeout_s: float) -> list[Msg]:
-        """Pull without the library's `fetch`, which takes any message with a header Status for the server's."""
+        """Pull messages. The library's `fetch` is not used: it mistakes a message with a Status header for a server
+        notice.
+        """
         api = "$JS.API" if self.settings.domain is None else f"$JS.{self.settings.domain}.API"
         await link.client.publish(
             f"{api}.CONSUMER.MSG.NEXT.{self.settings.stream}.{self._consumer}",
@@ -371,6 +378,8 @@ class NatsSource(SourceConnector):
         with suppress(TimeoutError):
             while len(messages) < self._count:
                 message = await self._inbox.next_msg(timeout_s + 1)
+                # A real message has a reply subject for its acknowledgement. A status notice of the server has
+                # none.
                 if message.reply:
                     messages.append(message)
                 elif (status := (message.headers or {}).get("Status")) in FETCH_ENDS:
@@ -406,6 +415,7 @@ class NatsSource(SourceConnector):
             headers = (*sent_headers, ("nats.sequence", b"%d" % sequence.stream))
             batch.records.append(ConnectRecord(message.data, text_or_bytes(message.subject), headers=headers))
         if self._can_replay and sequences:
+            # Some sequence numbers were skipped. Check whether the stream has removed those messages unread.
             if sequences[-1] - self._seen > len(sequences):
                 info = self._link.run(self._link.streams.stream_info(self.settings.stream))
                 self._report_removed(info.state.first_seq, sequences)

@@ -28,8 +28,10 @@ BATCH_MESSAGES = 1000
 BATCH_BYTES = 8 << 20
 PLACEHOLDER = re.compile(r"\{(\w*)\}")
 ESCAPED = re.compile("[\udc80-\udcff]")
+"""Matches the characters with which surrogateescape stands in for bytes that are not UTF-8."""
 HEADER_BYTES_MAX = 32 << 10
 OMISSIONS_MAX = 20
+"""The most names of left-out headers that are logged."""
 BACKOFF_S = Backoff(0.01, 2.0)
 CAREFUL_S = 60.0
 """For this long after a refusal, only one message per partition is in flight at a time."""
@@ -38,7 +40,10 @@ MessageRefusal: TypeAlias = RetriableError | RejectedRecord | None
 
 
 def fitting(size_bytes: int, count: int) -> int:
-    """Return how many messages to fetch next, given that the last `count` had `size_bytes` in total."""
+    """Return how many messages to fetch next, given that the last `count` had `size_bytes` in total.
+
+    The result aims at BATCH_BYTES, and grows at most eightfold from one fetch to the next.
+    """
     return max(1, min(BATCH_MESSAGES, 8 * count, BATCH_BYTES * count // max(1, size_bytes)))
 
 

@@ -348,6 +348,7 @@ class MqttSource(SourceConnector):
             if not self._answers_due:
                 filters = batch.positions["filters"] = _widest(self.settings.topics)
                 self.context.log(f"subscribed to {', '.join(filters)}")
+                # The reason code of a subscription is the granted quality of service, so 0 means at most once.
                 if not all(reason.value for reason in reasons):
                     self.context.log(
                         "the MQTT server grants no quality of service 1, so a crash or a stop loses messages"
@@ -407,10 +408,12 @@ class MqttSink(SinkConnector):
         assert self._link is not None
         link, retain = self._link, self.settings.retain
         link.check_alive()
+        # For each unacknowledged packet id, the index of its message.
         in_flight: dict[int, int] = {}
         refusals: list[MessageRefusal] = [None] * len(messages)
 
         def settle() -> None:
+            """Wait for one acknowledgement, and record the server's refusal if it is one."""
             packet_id, reason, _ = link.answer()
             index = in_flight.pop(packet_id)
             if reason.value in UNFIT:

@@ -70,6 +70,7 @@ from rafka.connect.settings import check_range
 
 T = TypeVar("T")
 ROUTING_RULE = AddressRule(r"(?!)", ".", 255)
+"""A routing key may contain anything: the pattern of forbidden text never matches."""
 ROUTING_HEADERS = ("CC", "BCC")
 """RabbitMQ would route a message by them."""
 NAME_BYTES_MAX = 128
@@ -77,7 +78,7 @@ REFUSALS = (AuthenticationError, ProbableAuthenticationError, ChannelAccessRefus
 PASSING = (ChannelNotFoundEntity, ChannelLockedResource)
 TOO_LARGE = re.compile(r"message size \d+ is larger than (?:configured )?max size (\d+)")
 TEXT_PROPERTIES = ("correlation_id", "content_type", "content_encoding", "type", "reply_to", "app_id")
-"""They pass in both directions, as headers that begin with "amqp."."""
+"""The message properties that pass in both directions, as record headers that begin with "amqp."."""
 OFFSET = "x-stream-offset"
 ANCHOR_S = TIMEOUT_S
 """If a stream has not resent the last message that was read within this time, it no longer has that message."""
@@ -85,6 +86,7 @@ SKIPPED_MAX = 100
 """The most missing offsets that are not reported as a gap. Other readers' stored positions take up offsets too."""
 PREFETCH_BYTES = 64 << 20
 CONFIRM_S, LOOK_S = 2 * TIMEOUT_S, 1.0
+"""How long the sink waits for confirmations, and how often it checks meanwhile whether the server is blocked."""
 
 for _library in ("aio_pika", "aiormq"):  # their errors reach the worker, which logs them without secrets
     logging.getLogger(_library).addHandler(logging.NullHandler())
@@ -360,6 +362,7 @@ class RabbitSource(SourceConnector):
 
         def is_same(digest: str) -> bool:
             return bool(messages) and (
+                # A later offset means that retention has removed the anchor, so there is nothing to compare.
                 _offset(messages[0]) > (self._last or 0) or _digest(messages[0]) == digest
             )
 
@@ -509,6 +512,7 @@ class RabbitSink(SinkConnector):
         properties: dict[str, Any] = {name: text for name, text in candidates if 0 < len(text) < 256}
         if self.settings.content_type is not None:
             properties["content_type"] = self.settings.content_type
+        # Only a time in seconds below 4 billion is passed on.
         if re.fullmatch(r"\d{1,9}|[0-3]\d{9}", seconds := last_values.get("amqp.timestamp", "")):
             properties["timestamp"] = datetime.fromtimestamp(int(seconds), UTC)
         outgoing = aio_pika.Message(

@@ -56,15 +56,18 @@ from rafka.connect.settings import check_range
 
 STREAM_RULE = AddressRule(r"^$|^rafka:offsets:", "", 1024)
 HISTORY_ENDING = ":history"
+"""Added to an offset's key, this and TAG_ENDING name the keys that identify the offset's topic (see SinkOffset)."""
 TAG_ENDING = ":topic"
 LASTING = re.compile(
     r"WRONGTYPE|unknown command|DB index|CROSSSLOT|not allowed in cluster mode|^\d+ \S+:\d+$"
 )
 """The errors that waiting does not cure; the last is a cluster's redirection."""
 PASSING = re.compile(r"BUSY |MISCONF|MASTERDOWN|Link with MASTER|NOREPLICAS|NOGROUP|no such key")
+"""The errors that waiting may cure."""
 EntryFields: TypeAlias = dict[bytes, bytes | list[bytes]]
 """A field that an entry has several times has a list."""
 FIRST_READ = 16
+"""How many entries the first read asks for. Later reads are sized by the entries seen so far."""
 INSPECT_S = 2.0
 """How often a stream without new entries is looked at."""
 
@@ -188,6 +191,7 @@ def _order(entry_id: bytes | str) -> tuple[int, ...]:
 
 def _preceding(entry_id: str) -> str:
     """Return the highest possible entry id below this one."""
+    # An id is two 64-bit numbers. Subtract 1 from them as from one 128-bit number.
     milliseconds, sequence = _order(entry_id)
     return "{}-{}".format(*divmod(max(0, (milliseconds << 64) + sequence - 1), 1 << 64))
 
@@ -244,6 +248,8 @@ class _StreamPlace:
             self.last, self.digest = entries[-1][0].decode(), _digest(entries[-1][1])
         if (added := info.get("entries-added")) is None:  # before Redis 7
             return 0
+        # Redis gives the exact count in two cases: the end of the stream was reached, or all entries up to the
+        # previous position have been trimmed. If that count exceeds the expected one, entries were lost.
         if not info["length"] or _order(info["last-generated-id"]) == _order(self.last):
             passed = added
         elif (first := _order(info["first-entry"][0])) > before:
@@ -301,6 +307,7 @@ class RedisSource(SourceConnector):
         )
 
     def _resume(self, stream: str, stored: Any) -> _StreamPlace:
+        """Return where to read a stream, given its stored position. Reports a gap if the stream was recreated."""
         info = self._ask("STREAM", stream) or {"last-generated-id": b"0-0", "entries-added": 0, "length": 0}
         identity, progress = split_position(stored)
         end, fresh = info["last-generated-id"].decode(), _StreamPlace(f"mark-{uuid4().hex}")
@@ -376,7 +383,7 @@ class RedisSource(SourceConnector):
         field, key_field = self.settings.field, self.settings.key_field
         key = None if key_field is None else fields.get(key_field.encode())
         time_ms = min(int(entry_id.partition(b"-")[0]), time.time_ns() // 1_000_000)
-        rest = key, _topic_of(stream), (("redis.id", entry_id),), time_ms
+        record_arguments = key, _topic_of(stream), (("redis.id", entry_id),), time_ms
         try:
             value = (
                 {name.decode(): _texts(value) for name, value in fields.items()}
@@ -385,16 +392,18 @@ class RedisSource(SourceConnector):
             )
         except UnicodeDecodeError:
             batch.reject(
-                ConnectRecord(fields, *rest),
+                ConnectRecord(fields, *record_arguments),
                 "its fields are not text in UTF-8: name the one with the value in field",
             )
         except KeyError:
-            batch.reject(ConnectRecord(fields, *rest), f"it has no field {field}")
+            batch.reject(ConnectRecord(fields, *record_arguments), f"it has no field {field}")
         else:
             if isinstance(value, list) or isinstance(key, list):
-                batch.reject(ConnectRecord(fields, *rest), "it has its field or key_field several times")
+                batch.reject(
+                    ConnectRecord(fields, *record_arguments), "it has its field or key_field several times"
+                )
             else:
-                batch.records.append(ConnectRecord(value, *rest))
+                batch.records.append(ConnectRecord(value, *record_arguments))
 
     def acknowledge(self, batch: SourceBatch) -> None:
         with _redis_errors():

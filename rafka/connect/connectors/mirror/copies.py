@@ -42,6 +42,7 @@ RECORD_OVERHEAD_BYTES = 32
 FILLER_MS = 1
 """The time of the empty records that take the offsets before a log's first, and are deleted at once."""
 FILLER_BYTES = 12
+"""The size of one such record in a batch, by which the number of records in a batch of padding is limited."""
 PRODUCE_TIMEOUT_MS = 15_000
 TOO_LARGE = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
 REFUSALS = (*TOO_LARGE, ErrorCode.INVALID_RECORD)
@@ -102,9 +103,11 @@ class CopyWriter:
         `first` is the original's first offset. A new copy is padded up to it, unless it exceeds `pad_max`.
         """
         start, end = self._offset(copy.place, EARLIEST), self._offset(copy.place, LATEST)
+        # The last record is needed only if the copy is not empty and has grown since the checkpoint.
         last = self._last_record(copy.place, end) if end not in (start, copy.end) else None
         is_padding = last is not None and (last.key, last.value, last.timestamp) == (None, b"", FILLER_MS)
         if copy.end == 0 and (start == end or is_padding):
+            # The copy is new: it is empty, or has only the padding of an interrupted start.
             if end > first:
                 raise _foreign(copy.place)
             copy.next = copy.end = end
@@ -124,8 +127,8 @@ class CopyWriter:
             if ends[copy.place].offset != copy.end:
                 raise RetriableError(f"{copy.place} has changed unexpectedly")
         queues = [(copy, _chunks(copy, records)) for copy, records in reads]
-        while turn := [(copy, chunk) for copy, chunks in queues if (chunk := next(chunks, None))]:
-            self._write(turn)
+        while next_chunks := [(copy, chunk) for copy, chunks in queues if (chunk := next(chunks, None))]:
+            self._write(next_chunks)
         for copy, records in reads:
             copy.next = records[-1].offset + 1
             self._confirm(copy)
@@ -134,6 +137,7 @@ class CopyWriter:
         """Translate an offset of the original into the offset from which a consumer should read the copy."""
         if offset >= copy.next:
             return copy.end
+        # The copy's offsets lag behind the original's by at most `copy.next - copy.end`, which bounds the search.
         low, high = max(0, offset - (copy.next - copy.end)), min(offset, copy.end)
         if low < high:
             low = min(max(low, self._offset(copy.place, EARLIEST)), high)
@@ -201,6 +205,7 @@ class CopyWriter:
         )
 
     def _loosen(self, topic: str, refusal: object, size_bytes: int) -> None:
+        """Relax the topic settings that made the broker refuse a batch: its size limits, or its rules for records."""
         assert isinstance(refusal, BrokerError)
         is_large = refusal.code in TOO_LARGE
         if (

@@ -23,6 +23,7 @@ _Versions: TypeAlias = dict[tuple[str, int], dict[str, Any]]
 
 
 def _segment(subject: str) -> str:
+    """Escape a subject as one segment of a URL's path. Dots are escaped too, since "." and ".." are special there."""
     return quote(subject, safe="").replace(".", "%2E")
 
 

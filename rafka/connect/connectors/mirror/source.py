@@ -4,6 +4,9 @@ An "original" is a topic of the source cluster, and its "copy" is the topic in t
 The mirror writes the records itself (see `copies.py`). The positions that the worker commits hold the mirror's
 producer id, and a checkpoint for each partition. Both are committed before the first record that depends on them is
 written.
+
+A checkpoint has the topic ids of the original ("source") and of the copy ("copy"), the original's first offset that
+is not copied yet ("next"), and the copy's end offset ("end").
 """
 
 import time
@@ -79,6 +82,7 @@ def _on_the_source() -> Iterator[None]:
 
 
 def _stream(topic_partition: TopicPartition) -> str:
+    """Return the name under which a partition's checkpoint is stored among the positions."""
     return f"{topic_partition.topic}/{topic_partition.partition}"
 
 
@@ -336,6 +340,7 @@ class MirrorSource(SourceConnector):
         return max(copy.next, first)
 
     def _copy_groups(self) -> None:
+        """Translate the committed offsets that have changed in the source cluster, and commit them in the target."""
         if not self.settings.groups:
             return
         with _on_the_source():
@@ -353,6 +358,7 @@ class MirrorSource(SourceConnector):
                 if partition in self._copies and done.get(partition) != offset
             }
             if moved and self._advance_group(group, moved):
+                # An offset beyond what is copied so far is translated again at the next refresh.
                 done |= {
                     partition: offset
                     for partition, offset in moved.items()

@@ -12,6 +12,7 @@ _END: Final = re.compile(rb"\x1c[\r\n]")
 _BLANK: Final = b" \t\r\n\0"
 _HEADER: Final = re.compile(rb"MSH[^\r\n]*")
 USUAL_MARKS: Final = "|^~\\&"
+"""HL7's default delimiters: those of fields, components and repetitions, the escape, and that of subcomponents."""
 
 
 class MllpFrame(NamedTuple):
@@ -86,6 +87,8 @@ def _enhanced(code: str, accept: str, application: str) -> str:
 
     If neither field asks for anything, HL7's original mode applies, and `code` is returned unchanged.
     """
+    # A field asks for an answer always (AL), never (NE), on success (SU) or on error (ER). MSH-15 asks for a commit
+    # acknowledgement, whose codes are CA, CE and CR.
     wanted = ("AL", "SU" if code == "AA" else "ER")
     if accept in wanted:
         return f"C{code[1]}"
@@ -111,6 +114,8 @@ def acknowledgement(
     fields = ["", *header.split(separator), *[""] * 18]
     if is_enhanced and not (code := _enhanced(code, fields[15].strip(), fields[16].strip())):
         return b""
+    # The header fields that are echoed: 3 to 6 are the sending and receiving application and facility, 9 is the
+    # message type, 10 the control id, 11 the processing id, 12 the version and 18 the character set.
     event = [*fields[9].split(marks[0]), ""][1]
     version = fields[12] or "2.5.1"
     structure = ["ACK"] if version[:5] >= "2.3.1" else []

@@ -163,6 +163,7 @@ class MllpSource(ListeningSource):
         patients = self._pseudonyms(message)
         record = ConnectRecord(content, patients.pop() if len(patients) == 1 else None, headers=headers)
         problem = frame.problem or ("" if message_type and header.get(10) else "it lacks MSH-9 or MSH-10")
+        # The name by which a repeat is recognised. It leaves out MSH-7, the time of the message.
         name = self._digest(
             [header.fields[:7], header.fields[8:], *(segment.fields for segment in message.segments[1:])]
         )

@@ -21,6 +21,7 @@ from rafka.connect.connectors.mysql.connection import MysqlAccess
 from rafka.connect.connectors.mysql.gtids import Gtid, GtidSet, MysqlGtids
 from rafka.connect.errors import ConnectionBroken, UnexplainedError
 
+# The type codes of events. A GTID is a global transaction id, and its event begins a transaction.
 QUERY, ROTATE, FORMAT, XID, LOAD_QUERY, TABLE_MAP, INCIDENT = 2, 4, 15, 16, 18, 19, 26
 GTID, ANONYMOUS_GTID, XA_PREPARE, PARTIAL_UPDATE, PAYLOAD, TAGGED_GTID = 33, 34, 38, 39, 40, 42
 MARIADB_GTID, COMPRESSED_QUERY = 162, 165
@@ -29,10 +30,13 @@ HEARTBEATS = (27, 41)
 WITHOUT_CHANGES = frozenset((3, ROTATE, 5, 9, 11, 13, 14, FORMAT, 17, 28, 29, 35, 36, 37, 160, 161, 163, 164))
 """The event types that can be ignored: file boundaries, the context of statements, and the servers' own notes."""
 IGNORABLE, ARTIFICIAL = 0x80, 0x20
+"""Flags of an event: a replica may skip it if its type is unknown; the server made it up, so it is in no file."""
 NON_BLOCKING, THROUGH_GTID = 1, 4
+"""Flags of the dump commands: end at the log's end instead of waiting; start from a set of GTIDs."""
 UNAVAILABLE = 1236
 """The server's error for a log that it cannot send."""
 HEADER = struct.Struct("<IBIIIH")
+"""An event's header: time, type, server id, size, the offset at which the event ends, and flags."""
 PACKET_BYTES_MAX, READ_BYTES, FIRST_OFFSET = 0xFFFFFF, 1 << 18, 4
 HEARTBEAT_S, SILENCE_S = 5, 120
 PREPARE = f"""
@@ -40,7 +44,11 @@ SET @master_binlog_checksum = 'NONE', @source_binlog_checksum = 'NONE', net_writ
     @master_heartbeat_period = {HEARTBEAT_S * 10**9}, @source_heartbeat_period = {HEARTBEAT_S * 10**9},
     @mariadb_slave_capability = 4
 """
-"""A replica that names any checksum gets events as they are stored; 'NONE' is for the one before the first FORMAT."""
+"""The session settings of a replica.
+
+A replica that names any checksum gets events as they are stored. 'NONE' applies only to the event before the first
+FORMAT event, which says whether the following ones have checksums.
+"""
 
 
 class BinlogEvent(NamedTuple):
@@ -73,6 +81,7 @@ def packed_integer(data: bytes, at: int) -> tuple[int, int]:
 
 def inflated(data: bytes) -> bytes:
     """Return the part of an event that MariaDB has compressed."""
+    # The low three bits of the first byte give the size of the length field that precedes the zlib data.
     return zlib.decompress(data[1 + (data[0] & 7) :])
 
 
@@ -96,6 +105,9 @@ def gtid_of(event: BinlogEvent) -> Gtid:
         return Gtid(f"{domain}-{event.server_id}", number)
     if event.kind == GTID:
         return Gtid(str(UUID(bytes=body[1:17])), int.from_bytes(body[17:25], "little"))
+    # A tagged GTID is a series of integers: three of a header, and then each field after its field number. So 6 to
+    # 21 are the bytes of the UUID, 23 is the transaction number shifted by a sign bit, and 25 is the length of the
+    # tag, whose text follows.
     # Three integers of a header; then, each after its field's number: flags, 16 of a UUID, the number, the tag.
     numbers, ends = zip(
         *(integer for _, integer in zip(range(26), _serialized_integers(body), strict=False)), strict=True
@@ -119,6 +131,7 @@ def statement_of(event: BinlogEvent) -> tuple[str, str]:
 def _unpacked(payload: BinlogEvent) -> Iterator[BinlogEvent]:
     """Yield the events of a transaction that MySQL has compressed, without holding them all."""
     body, position = payload.body, 0
+    # Skip the header's fields. Each is a type, a size and a value, and the type 0 ends them.
     while body[position]:
         size, position = packed_integer(body, position + 1)
         position += size
@@ -178,6 +191,7 @@ class BinlogStream:
             return event
         if (packet := self._packet(timeout_s)) is None:
             return None
+        # A packet's first byte is 0xFF for an error, 0xFE for the end of the log, and otherwise precedes an event.
         if packet[0] == 0xFF:
             raise_mysql_exception(packet)
         if packet[0] == 0xFE:
@@ -187,6 +201,7 @@ class BinlogStream:
             return None
         body = packet[1 + HEADER.size :]
         if kind == FORMAT:
+            # The byte before the 4-byte checksum names the algorithm, and 1 is CRC32.
             self._has_checksums = packet[-5] == 1
         elif self._has_checksums:
             body = body[:-4]
@@ -204,6 +219,11 @@ class BinlogStream:
         return event
 
     def _packet(self, timeout_s: float) -> bytes | None:
+        """Return the next packet's payload; None if it has not arrived in time.
+
+        Each piece of a packet has a 4-byte header, of which 3 bytes are the length. A piece of the maximum length
+        is followed by another.
+        """
         buffer = self._buffer
         while True:
             end = 4 + int.from_bytes(buffer[:3], "little")

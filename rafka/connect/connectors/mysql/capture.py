@@ -20,6 +20,7 @@ from rafka.connect.connectors.sql.selection import TableSelection, check_topics
 from rafka.connect.errors import FatalError
 
 GAPS = 'to go on, set gaps = "snapshot" or "skip"'
+"""The advice that is added to the error for a gap."""
 
 
 @attrs.frozen

@@ -17,9 +17,14 @@ CellReader: TypeAlias = Callable[[bytes, int], tuple[Any, int]]
 DIGIT_BYTES = (0, 1, 1, 2, 2, 3, 3, 4, 4, 4)
 """The number of bytes that hold a group of 0 to 9 digits of a DECIMAL."""
 JSON_NUMBERS = {kind: struct.Struct(f"<{code}") for kind, code in enumerate("hHiIqQd", 5)}
+"""The formats of the numbers in binary JSON, by type code: 5 to 10 are integers of 16 to 64 bits, and 11 is a
+double.
+"""
 JSON_LITERALS = ("null", "true", "false")
 JSON_LITERAL, JSON_STRING = 4, 12
+"""Type codes of binary JSON. Below these, 0 and 1 are small and large objects, and 2 and 3 small and large arrays."""
 DECIMAL, DATE, TIME, MOMENTS = 246, 10, 11, (7, 12)
+"""MySQL's codes of column types, as binary JSON uses them for SQL values. MOMENTS are TIMESTAMP and DATETIME."""
 
 
 def integer(size: int, is_signed: bool, data: bytes, at: int) -> tuple[int, int]:
@@ -126,6 +131,7 @@ def time_reader(kind: str, digits: int) -> CellReader:
     ]
     fraction_bytes = (digits + 1) // 2
     size += fraction_bytes
+    # TIME and DATETIME are stored with an offset of half their range, which acts as a sign bit.
     zero = 0 if kind == "timestamp" else 1 << 8 * size - 1
 
     def read(data: bytes, at: int) -> tuple[str, int]:
@@ -172,6 +178,7 @@ def _json_string(data: bytes) -> str:
 
 
 def _json_bytes(data: bytes, at: int) -> bytes:
+    """Read bytes that are prefixed with their length as a varint of 7 bits a byte."""
     size = shift = 0
     while True:
         size |= (data[at] & 127) << shift
@@ -192,6 +199,8 @@ def _json_container(is_object: bool, width: int, data: bytes, start: int) -> str
     parts = []
     for number in range(count):
         value_type = data[entry := entries + number * (width + 1)]
+        # Literals and 16-bit integers (codes 4 to 6) fit into any entry, and 32-bit integers (7, 8) into a large
+        # one.
         is_inline = JSON_LITERAL <= value_type <= (8 if width == 4 else 6)
         text = _json(value_type, data, entry + 1 if is_inline else start + offset(entry + 1)[0])
         if is_object:

@@ -46,6 +46,7 @@ KINDS: dict[str, TypeKind] = {
     "json": "json",
 }
 SYMBOL = re.compile(r"'((?:[^']|'')*+)'")
+"""Matches one quoted value in the definition of an ENUM or a SET."""
 NATIVE = re.compile(
     r"(?:(?:tiny|small|medium|big)?int|decimal|float|double|bit|year|date|time|datetime|timestamp)"
     r"(?:\(\d{1,2}(?:,\d{1,2})?\))?(?: unsigned)?|(?:enum|set)\('(?:[^'\\]|'')*+'(?:,'(?:[^'\\]|'')*+')*\)",
@@ -53,7 +54,11 @@ NATIVE = re.compile(
 )
 """The source's type names that a new column may adopt. They come from records, so nothing else may reach SQL."""
 DIGITS_MAX, PLACES_MAX = 65, 30
+"""The most digits of a DECIMAL, in total and after the point."""
 INDEX_BYTES_MAX, FIXED_BYTES_MAX, KEY_CHARACTERS = 3072, 36, 255
+"""InnoDB's limit for an index key; the bytes reserved in it for each key column of a fixed size; and the length of
+a text key column whose source declares none.
+"""
 
 
 def described_type(
@@ -116,6 +121,8 @@ def declared_types(columns: Sequence[NewColumn], key: Sequence[str], collation: 
         if column.name in key and types[column.name] in (TEXT, "JSON", "LONGBLOB")
     ]
     wanted = {column.name: column.type.precision or KEY_CHARACTERS for column in unbounded}
+    # The characters that the unbounded columns share, at 4 bytes each. The shortest column is served first, so that
+    # the longer ones get what it does not need.
     room = (INDEX_BYTES_MAX - FIXED_BYTES_MAX * (len(key) - len(unbounded))) // 4
     for done, name in enumerate(sorted(wanted, key=wanted.__getitem__)):
         length = max(1, min(wanted[name], room // (len(wanted) - done)))

@@ -1,4 +1,9 @@
-"""Turns the events of the binary log into records, and tracks the position after each event."""
+"""Turns the events of MySQL's binary log into records, and tracks the position after each event.
+
+A GTID (global transaction id) event begins each transaction. A TABLE_MAP event describes a table's columns, and the
+row events after it refer to it by a table id. An XA transaction is logged in two parts: its changes when it is
+prepared, and its outcome later, under the same XID.
+"""
 
 import time
 from base64 import b64decode, b64encode
@@ -42,10 +47,12 @@ SOURCE_TYPE = struct_type(
     | {"server_id": NUMBER, "gtid": TEXT, "file": TEXT, "pos": NUMBER, "row": NUMBER}
 )
 OPERATIONS = {"insert": "c", "update": "u", "delete": "d"}
+"""Debezium's code for each operation."""
 STANDALONE, PREPARED_XA = 1, 64
 """Flags of MariaDB's GTID event."""
 PREPARED_BYTES_MAX = 256 << 10
 LAYOUTS_MAX = 1000
+"""The most table layouts that are cached. The cache is cleared when it is full."""
 SEQUENCE_COLUMN = "next_not_cached_value"
 """MariaDB logs a sequence as a table that begins with it."""
 
@@ -202,6 +209,7 @@ class BinlogDecoder:
         group = self._group
         assert group is not None
         assert group.held is not None
+        # Each event is stored as JSON: the five fields of its header, and its body in base64.
         events = [[*held_event[:5], b64encode(held_event.body).decode()] for held_event in group.held]
         held = None if group.held_bytes > PREPARED_BYTES_MAX else events
         if event.body[0]:  # XA COMMIT … ONE PHASE
@@ -227,6 +235,7 @@ class BinlogDecoder:
         self._waiting.extend(
             BinlogEvent._make([*held_event[:5], b64decode(held_event[5])]) for held_event in held or ()
         )
+        # A made-up XID (commit) event ends the transaction after the replayed events.
         self._waiting.append(event._replace(kind=binlog.XID))
 
     def _hold(self, event: BinlogEvent) -> bool:
