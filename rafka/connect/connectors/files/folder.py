@@ -277,10 +277,10 @@ class FileFolder:
         return file
 
     def _close(self, name: str) -> None:
-        if file := self._taken(name):
+        if file := self._pop_open_file(name):
             file.close()
 
-    def _taken(self, name: str) -> BinaryIO | None:
+    def _pop_open_file(self, name: str) -> BinaryIO | None:
         """Stop tracking a name's open file, and return that file without closing it."""
         return self._open.pop(name, None) or self._removed.pop(name, None)
 
@@ -296,7 +296,7 @@ class FileFolder:
         if mark.is_blank:
             return bool(mark.origin) or (mark.is_empty_record and _is_unchanged(mark, listed))
         with suppress(FileMoved):
-            return _is_unchanged(mark, listed) or self._continued(mark, name, listed) is not None
+            return _is_unchanged(mark, listed) or self._mark_for_file(mark, name, listed) is not None
         return False
 
     def _was_rotated(self) -> bool:
@@ -307,7 +307,7 @@ class FileFolder:
         listing = self._listing(is_complete=True)
         return any(listing[name] != self._seen.get(name) for name in self._rotation(listing).skipped)
 
-    def _continued(
+    def _mark_for_file(
         self, mark: FileMark, name: str, listed: FileVersion, *, may_be_shorter: bool = False
     ) -> FileMark | None:
         """Return the mark adapted to the file `name`, or None if that file lacks the content that was read.
@@ -371,9 +371,10 @@ class FileFolder:
             original_name = mark.origin or unnumbered(name)
             if name not in rotation.moves and not mark.is_blank:
                 copies = rotated[original_name or name]
-                if original_name and not (
-                    mark.origin or original_name in self.marks
-                ):  # such as part-0001, of which there may be many
+                is_numbered_series = bool(original_name) and not (mark.origin or original_name in self.marks)
+                if is_numbered_series:
+                    # A name such as part-0001 is no rotation, and may have many siblings. Search only the
+                    # compressed ones.
                     copies = [] if is_packed(name) else packed.get(original_name, [])
                 self._find_copy(name, copies, listing, unclaimed, rotation)
             if (
@@ -384,9 +385,8 @@ class FileFolder:
                 rotation.gone.append(name)
             if not original_name:
                 new_name = rotation.moves[name][0] if name in rotation.moves else ""
-                extended = (
-                    rotated[name + splitext(new_name)[1]] if new_name.startswith(name) else []
-                )  # app.log.1.old
+                # If the rotation has added an extension (app.log.1.old), other rotations may have it too.
+                extended = rotated[name + splitext(new_name)[1]] if new_name.startswith(name) else []
                 self._find_skipped(name, rotated[name] + extended, listing, rotation)
         new = (name for name in unclaimed if self._is_wanted(name) or name in rotation.skipped)
         rotation.copies = {name for name in new if self._is_copy(name, listing)}
@@ -407,14 +407,13 @@ class FileFolder:
             listed = listing[new_name]
             # A new file may have got the inode of a deleted one, unless the old file is still open here. A file
             # that was modified without growing is taken for such a new file.
-            # Inodes are reused, though not those of open files.
             is_other_file = listed.size <= mark.size and listed.modified_ns != mark.modified_ns
             if name not in self._open and name not in self._removed and self._is_wanted(new_name):
                 has_unexpected_name = (
                     mark.missing_since_s if new_name == name else not are_related(name, new_name)
                 )
-                is_other_file |= bool(has_unexpected_name) and not _is_plainly(mark, listed)
-            if not is_other_file and (moved := self._continued(mark, new_name, listed)):
+                is_other_file |= bool(has_unexpected_name) and not _is_clearly_same_file(mark, listed)
+            if not is_other_file and (moved := self._mark_for_file(mark, new_name, listed)):
                 rotation.moves[name] = (new_name, moved)
                 unclaimed.remove(new_name)
 
@@ -428,7 +427,7 @@ class FileFolder:
             same_named = [
                 candidate
                 for candidate in same_named
-                if candidate in listing and _is_plainly(mark, listing[candidate])
+                if candidate in listing and _is_clearly_same_file(mark, listing[candidate])
             ]
 
         def since(time_ns: int) -> Iterable[str]:
@@ -443,7 +442,7 @@ class FileFolder:
             ((candidate, True) for candidate in short_copy_candidates),
         ):
             if new_name in unclaimed and (
-                moved := self._continued(mark, new_name, listing[new_name], may_be_shorter=may_be_shorter)
+                moved := self._mark_for_file(mark, new_name, listing[new_name], may_be_shorter=may_be_shorter)
             ):
                 rotation.moves[name] = (new_name, moved)
                 unclaimed.remove(new_name)
@@ -482,7 +481,7 @@ class FileFolder:
 
     def _apply(self, rotation: _Rotation, listing: Listing) -> None:
         """Update the marks and the open files to match a rotation."""
-        open_files = {name: file for name in rotation.moves if (file := self._taken(name))}
+        open_files = {name: file for name in rotation.moves if (file := self._pop_open_file(name))}
         claimed = {new_name for new_name, _ in rotation.moves.values()}
         inodes = {version.inode for name, version in listing.items() if self._is_wanted(name)}
         origins = set(rotation.skipped.values())
@@ -560,7 +559,7 @@ def _is_unchanged(mark: FileMark, listed: FileVersion) -> bool:
     return (mark.inode, mark.size, mark.modified_ns) == listed
 
 
-def _is_plainly(mark: FileMark, listed: FileVersion) -> bool:
+def _is_clearly_same_file(mark: FileMark, listed: FileVersion) -> bool:
     """Return whether a file that has the marked content is clearly the marked file.
 
     It could also be another file that begins with the same lines.

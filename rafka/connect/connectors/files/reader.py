@@ -119,8 +119,13 @@ class FileRound:
         self.is_settled = True
         """False if the file must be read again even if it does not change."""
         self._format = settings.format or FORMATS.get(suffix_of(name), "lines")
-        self._line_ends = self._first = 0
-        self._is_exhausted = self._is_growing = False
+        self._line_ends = 0
+        """How many line ends this round has parsed, including those of the CSV header."""
+        self._first = 0
+        """The offset of the file's first byte of text. It is 0 unless the file begins with zero bytes."""
+        self._is_exhausted = False
+        """Whether the parser has been given all the bytes of this round."""
+        self._is_growing = False
 
     def entries(self, file: BinaryIO, *, is_complete: bool = False) -> Iterator[FileEntry]:
         """Yield the unread entries. `is_complete` says that the file cannot grow.
@@ -245,7 +250,7 @@ class FileRound:
                 lambda error, cells: _misfit(
                     error.line, error, json.dumps(cells, ensure_ascii=False).encode()
                 ),
-                self._settled,
+                self._stable_layout,
                 quotes=settings.quotes,
                 is_growing=self._is_growing and self.mark.is_blank,
             )
@@ -262,7 +267,7 @@ class FileRound:
                     self._line(number, line) for number, line in enumerate(lines, first) if line.strip()
                 )
 
-    def _settled(self, detected: CsvLayout) -> CsvLayout:
+    def _stable_layout(self, detected: CsvLayout) -> CsvLayout:
         """Return the CSV layout that the first round detected, so that later rounds parse their rows the same way."""
         mark, settings = self.mark, self._settings
         if mark.layout is None or mark.is_blank:
@@ -310,12 +315,15 @@ def _after_last_line(file: BinaryIO, codec: str, start: int, size: int) -> int:
     """Return the offset just after the last line end between `start` and `size`, or `start` if there is none."""
     cr, lf = "\r".encode(codec), "\n".encode(codec)
     head = os.pread(file.fileno(), SAMPLE_BYTES, 0)
-    line_end, width = (cr if cr in head[: -len(lf)] and lf not in head else lf), len(lf)
+    width = len(lf)
+    has_only_cr_ends = cr in head[:-width] and lf not in head
+    line_end = cr if has_only_cr_ends else lf
     for stop in range(size - size % width, start, -CHUNK_BYTES):
         first = max(start, stop - CHUNK_BYTES)
         chunk = os.pread(file.fileno(), stop - first, first)
         index = chunk.rfind(line_end)
-        while index > 0 and (first + index) % width:  # the bytes of two other characters
+        # In UTF-16 and UTF-32, a match that is not aligned consists of the bytes of two other characters.
+        while index > 0 and (first + index) % width:
             index = chunk.rfind(line_end, 0, index + width - 1)
         if index >= 0:
             return first + index + width

@@ -53,9 +53,9 @@ RESERVED = re.compile(
     r"|proxy-.*|idempotency-key|rafka-.*|webhook-.*"
 )
 """The headers that no record may set."""
-BREAKS = (httpx2.ReadError, httpx2.WriteError, httpx2.RemoteProtocolError)
+BROKEN_CONNECTION_ERRORS = (httpx2.ReadError, httpx2.WriteError, httpx2.RemoteProtocolError)
 """The errors that mean that an established connection broke, rather than that none could be made in time."""
-PASSING = (404, 408, 421, 425, 429)
+TEMPORARY_STATUSES = (404, 408, 421, 425, 429)
 """The statuses below 500 that waiting may cure. A proxy answers 404 while its service is replaced."""
 MISCONFIGURED = (401, 403, 405, 407, 410, 501, 505)
 """The statuses that point to a wrong URL, method or login. They stop the pipeline, unless Retry-After is set."""
@@ -173,10 +173,10 @@ class HttpSink(SinkConnector):
     def check(self) -> None:
         self.settings.tls_context()
         self.open()
-        if problem := self._absence():
+        if problem := self._probe_server():
             raise FatalError(problem)
 
-    def _absence(self) -> str:
+    def _probe_server(self) -> str:
         """Probe the server with a request that has no path and no credentials.
 
         Returns why the server is unreachable, or "" if it gives any answer.
@@ -211,7 +211,7 @@ class HttpSink(SinkConnector):
             errors = [failure for future in results if (failure := future.exception())]
             for error in errors:
                 # If the whole server is unreachable, the record did not break the connection, so only wait.
-                if isinstance(error, ConnectionBroken) and self._absence():
+                if isinstance(error, ConnectionBroken) and self._probe_server():
                     continue
                 if isinstance(error, UnexplainedError) or not isinstance(error, RetriableError):
                     raise error
@@ -228,7 +228,7 @@ class HttpSink(SinkConnector):
             assert record.origin is not None
             try:
                 key, body = to_bytes(record.key), to_bytes(record.value)
-                headers = self._own_headers(record) if record.headers and body is not None else {}
+                headers = self._forwarded_headers(record) if record.headers and body is not None else {}
             except RejectedRecord as error:
                 batch.reject(record, str(error))
                 continue
@@ -245,7 +245,7 @@ class HttpSink(SinkConnector):
                 lanes[lane % len(lanes)].append(_Outgoing(record, headers, body))
         return lanes
 
-    def _own_headers(self, record: ConnectRecord) -> dict[str, str]:
+    def _forwarded_headers(self, record: ConnectRecord) -> dict[str, str]:
         """Return the record's headers that are passed on. The body cannot be read without its encoding."""
         headers, fixed = {}, self.settings.fixed_headers()
         for record_header, content in record.headers:
@@ -296,7 +296,9 @@ class HttpSink(SinkConnector):
                 response, text = self._send(outgoing)
             except httpx2.TransportError as error:
                 self._unanswered_at = time.monotonic()
-                failure = network_failure(_unreachable(error), is_timeout=not isinstance(error, BREAKS))
+                failure = network_failure(
+                    _unreachable(error), is_timeout=not isinstance(error, BROKEN_CONNECTION_ERRORS)
+                )
                 continue
             if response.is_success:
                 return None
@@ -312,7 +314,7 @@ class HttpSink(SinkConnector):
             )
             if pause_s is not None:
                 self._quiet_until = max(self._quiet_until, time.monotonic() + pause_s)
-            elif status < 500 and status not in PASSING and not (status == 409 and may_still_run):
+            elif status < 500 and status not in TEMPORARY_STATUSES and not (status == 409 and may_still_run):
                 return problem
             failure = RetriableError(problem)
         raise failure

@@ -93,7 +93,7 @@ def open_catalog(settings: IcebergSinkSettings, *, may_create: bool = True) -> C
     )
 
 
-def _line(error: BaseException | None) -> str:
+def _one_line(error: BaseException | None) -> str:
     """Return an error's message as one line of limited length."""
     return " ".join(str(error).split())[:500]
 
@@ -104,13 +104,15 @@ def catalog_errors() -> Iterator[None]:
     try:
         yield
     except REFUSALS as error:
-        raise FatalError(f"the catalog refuses; check its address and the login: {_line(error)}") from error
+        raise FatalError(
+            f"the catalog refuses; check its address and the login: {_one_line(error)}"
+        ) from error
     except OUTAGES as error:
-        raise RetriableError(f"the catalog: {_line(error)}") from error
+        raise RetriableError(f"the catalog: {_one_line(error)}") from error
     except exceptions.RESTError as error:
-        raise UnexplainedError(f"the catalog: {_line(error)}") from error
+        raise UnexplainedError(f"the catalog: {_one_line(error)}") from error
     except DBAPIError as error:
-        text = _line(error.orig)
+        text = _one_line(error.orig)
         if "authentication failed" in text:
             raise FatalError(f"the catalog refuses the login: {text}") from error
         is_temporary = error.connection_invalidated or "connection" in text or "is locked" in text
@@ -120,4 +122,4 @@ def catalog_errors() -> Iterator[None]:
 
         raise FatalError(missing_extra(error, "iceberg", "postgres")) from error
     except OSError as error:
-        raise UnexplainedError(f"the warehouse: {_line(error)}") from error
+        raise UnexplainedError(f"the warehouse: {_one_line(error)}") from error

@@ -152,7 +152,9 @@ class SchemaWidener:
             is_long_number = inferred.kind == "decimal" and any(
                 type(value) is int and abs(value) >> 53 for value in values
             )
-            return None if not values else TEXT if is_long_number else _primitive(inferred)
+            if not values:
+                return None
+            return TEXT if is_long_number else _primitive(inferred)
         nested = self._nested(column, declared, cells, path)
         if nested is not None or declared is None:
             return column if nested is None else nested

@@ -149,7 +149,8 @@ class RowMaker:
         for index, record in enumerate(self._records):
             by_type[record.value_schema].append(index)
         pending = list(reversed(by_type.items()))
-        while pending:  # halves the records until those are found that the columns cannot follow
+        # A group of records that is rejected is split in halves, until the single records at fault are found.
+        while pending:
             declared, indices = pending.pop()
             try:
                 table = widener.widened(table, declared, [self._rows[index] for index in indices])

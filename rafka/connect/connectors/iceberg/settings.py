@@ -122,6 +122,7 @@ class IcebergSinkSettings:
         """Return `columns` as types."""
         for name, text in self.columns.items():
             match = COLUMN_TYPE.fullmatch(text)
+            # For decimal(P, S), the two groups are the precision and the scale.
             if not match or (match[1] and not max(1, int(match[2])) <= int(match[1]) <= DECIMAL_DIGITS_MAX):
                 raise SettingError(
                     ("columns", name),
@@ -135,7 +136,9 @@ class IcebergSinkSettings:
         fields = []
         for text in ("day(_kafka_timestamp)",) if self.partition_by is None else self.partition_by:
             if match := TRANSFORM.fullmatch(text):
-                fields.append((match[2] or match[5], parse_transform(match[1] or f"{match[3]}[{match[4]}]")))
+                time_unit, time_column, function, argument, other_column = match.groups()
+                transform = parse_transform(time_unit or f"{function}[{argument}]")
+                fields.append((time_column or other_column, transform))
             elif text and "(" not in text:
                 fields.append((text, parse_transform("identity")))
             else:

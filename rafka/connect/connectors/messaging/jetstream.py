@@ -74,10 +74,10 @@ NAME_MARKS = "!#$%&'*+^`|"
 """What a header's name may have, beside the characters that are never percent-encoded."""
 FIRST_FETCH = 16
 """How many messages the first fetch asks for. Later fetches are sized by the messages seen so far."""
-LOOK_S = 5.0
+STREAM_INFO_TIMEOUT_S = 5.0
 """How long to wait for a stream's settings. The server does not answer a user who may not see them."""
 BUFFER_BYTES = 256 << 20
-PASSING = (NoRespondersError, NotFoundError, ServiceUnavailableError, TimeoutError)
+TEMPORARY_ERRORS = (NoRespondersError, NotFoundError, ServiceUnavailableError, TimeoutError)
 """The errors that waiting may cure."""
 LOST = (OSError, ConnectionClosedError, NoServersError, StaleConnectionError)
 FULL = (10002, 10023, 10077)
@@ -211,14 +211,14 @@ class _Link:
             is_refusal = re.search("authorization violation|permissions violation", text, re.IGNORECASE)
             if is_refusal or isinstance(error, BadRequestError):
                 raise FatalError(text) from error
-            if isinstance(error, PASSING + LOST):
-                raise network_failure(text, is_timeout=isinstance(error, PASSING)) from error
+            if isinstance(error, TEMPORARY_ERRORS + LOST):
+                raise network_failure(text, is_timeout=isinstance(error, TEMPORARY_ERRORS)) from error
             raise UnexplainedError(text) from error
 
     async def stream_config(self, name: str) -> StreamConfig | None:
         """Return a stream's settings; None if this user may not see them, to which the server gives no answer."""
         try:
-            return (await asyncio.wait_for(self.streams.stream_info(name), LOOK_S)).config
+            return (await asyncio.wait_for(self.streams.stream_info(name), STREAM_INFO_TIMEOUT_S)).config
         except (NatsError, TimeoutError):
             self._error = None
             return None
@@ -300,7 +300,7 @@ class NatsSource(SourceConnector):
         identity, position = split_position(stored)
         if position is not None and self._can_replay:
             stored_by = position["time"] if identity is None else identity
-            is_new = await self._is_made_anew(link, info, position["sequence"], stored_by)
+            is_new = await self._was_recreated(link, info, position["sequence"], stored_by)
             position = resumed(
                 position_in(stored_by, position),
                 lambda _: not is_new,
@@ -348,7 +348,7 @@ class NatsSource(SourceConnector):
         self._consumer, self._stored_by = consumer.name, consumer.created
         self._inbox = await link.client.subscribe(link.client.new_inbox(), pending_bytes_limit=BUFFER_BYTES)
 
-    async def _is_made_anew(self, link: _Link, info: StreamInfo, sequence: int, stored_by: float) -> bool:
+    async def _was_recreated(self, link: _Link, info: StreamInfo, sequence: int, stored_by: float) -> bool:
         """Return whether the position belongs to an earlier stream of the same name.
 
         The creation time alone does not tell, because some servers update it when a stream is changed after a
@@ -433,7 +433,8 @@ class NatsSource(SourceConnector):
         Missing sequences after the first were deleted individually, which does not count as a loss.
         """
         end = min(first, read[-1]) if read else first
-        if (count := end - 1 - self._seen - sum(self._seen < sequence < end for sequence in read)) > 0:
+        read_count = sum(self._seen < sequence < end for sequence in read)
+        if (count := end - 1 - self._seen - read_count) > 0:
             qualifier = "" if self.settings.subject is None else ", whatever their subjects"
             self.context.report_gap(
                 f"the stream {self.settings.stream} removed {count:,} messages before they were read{qualifier}"

@@ -52,7 +52,7 @@ SHARED = ("$share/", "$queue/")
 PACKET_BYTES_MAX = 268_435_455
 IN_FLIGHT_MAX = 100
 CLOSE_S = 5.0
-PASSING = (0x88, 0x89, 0x8B, 0x96, 0x97, 0x9F)
+TEMPORARY_CODES = (0x88, 0x89, 0x8B, 0x96, 0x97, 0x9F)
 """The reason codes of a server that is unavailable, busy, shutting down, or at a limit."""
 REFUSALS = (0x84, 0x85, 0x86, 0x87, 0x8A, 0x8C, 0x9A, 0x9B, 0x9D)
 """The reason codes of a wrong version, client id, login or right, a missing feature, or a server that has moved."""
@@ -62,7 +62,7 @@ PROPERTIES = {
     "mqtt.response_topic": "ResponseTopic",
 }
 """The headers that stand for properties."""
-UNFIT = (0x90, 0x99)
+INVALID_MESSAGE_CODES = (0x90, 0x99)
 """The reason codes of a message with an invalid topic or payload."""
 
 
@@ -235,9 +235,11 @@ class _Link:
 def _check(reason: ReasonCode, about: str) -> None:
     if reason.is_failure:
         code = reason.value
-        error_class = (
-            FatalError if code in REFUSALS else RetriableError if code in PASSING else UnexplainedError
-        )
+        error_class: type[Exception] = UnexplainedError
+        if code in REFUSALS:
+            error_class = FatalError
+        elif code in TEMPORARY_CODES:
+            error_class = RetriableError
         raise error_class(f"the MQTT server refuses {about}: {reason}")
 
 
@@ -416,9 +418,9 @@ class MqttSink(SinkConnector):
             """Wait for one acknowledgement, and record the server's refusal if it is one."""
             packet_id, reason, _ = link.answer()
             index = in_flight.pop(packet_id)
-            if reason.value in UNFIT:
+            if reason.value in INVALID_MESSAGE_CODES:
                 refusals[index] = RejectedRecord(f"the MQTT server refuses it: {reason}")
-            elif reason.value in PASSING:
+            elif reason.value in TEMPORARY_CODES:
                 refusals[index] = RetriableError(f"the MQTT server refuses a message: {reason}")
             else:
                 _check(reason, f"a message to {messages[index].address}")

@@ -75,7 +75,7 @@ ROUTING_HEADERS = ("CC", "BCC")
 """RabbitMQ would route a message by them."""
 NAME_BYTES_MAX = 128
 REFUSALS = (AuthenticationError, ProbableAuthenticationError, ChannelAccessRefused, ConnectionNotAllowed)
-PASSING = (ChannelNotFoundEntity, ChannelLockedResource)
+TEMPORARY_ERRORS = (ChannelNotFoundEntity, ChannelLockedResource)
 TOO_LARGE = re.compile(r"message size \d+ is larger than (?:configured )?max size (\d+)")
 TEXT_PROPERTIES = ("correlation_id", "content_type", "content_encoding", "type", "reply_to", "app_id")
 """The message properties that pass in both directions, as record headers that begin with "amqp."."""
@@ -85,7 +85,7 @@ ANCHOR_S = TIMEOUT_S
 SKIPPED_MAX = 100
 """The most missing offsets that are not reported as a gap. Other readers' stored positions take up offsets too."""
 PREFETCH_BYTES = 64 << 20
-CONFIRM_S, LOOK_S = 2 * TIMEOUT_S, 1.0
+CONFIRM_S, BLOCKED_CHECK_S = 2 * TIMEOUT_S, 1.0
 """How long the sink waits for confirmations, and how often it checks meanwhile whether the server is blocked."""
 
 for _library in ("aio_pika", "aiormq"):  # their errors reach the worker, which logs them without secrets
@@ -141,12 +141,12 @@ class RabbitSinkSettings(RabbitServer):
         ROUTING_RULE.check("routing_key", self.routing_key)
 
 
-def _sorted(error: Exception) -> Exception:
+def _translated_error(error: Exception) -> Exception:
     """Translate an error of the AMQP libraries into one that the worker acts on."""
     text = f"RabbitMQ: {str(error) or type(error).__name__}"
     if isinstance(error, REFUSALS):
         return FatalError(text)
-    if isinstance(error, PASSING):
+    if isinstance(error, TEMPORARY_ERRORS):
         return RetriableError(text)
     if isinstance(error, OSError | ChannelInvalidStateError):
         return network_failure(text, is_timeout=isinstance(error, TimeoutError))
@@ -192,7 +192,7 @@ class _Link:
         assert self.connection is not None
         try:
             if (transport := self.connection.transport) is not None:
-                await asyncio.wait_for(transport.ready(), LOOK_S)
+                await asyncio.wait_for(transport.ready(), BLOCKED_CHECK_S)
         except TimeoutError:
             return True
         return False
@@ -202,7 +202,7 @@ class _Link:
         try:
             return self._loop.run(work)
         except (AMQPError, ChannelInvalidStateError, OSError) as error:
-            raise _sorted(error) from error
+            raise _translated_error(error) from error
 
     def close(self) -> None:
         with suppress(AMQPError, OSError):
@@ -300,13 +300,13 @@ class RabbitSource(SourceConnector):
     async def _attach(self, link: _Link) -> None:
         """Start consuming. First try as for a stream; an ordinary queue refuses that, which shows what it is."""
         _, position = split_position(self._stored)
-        start = (
-            "first"
-            if position is None
-            else position
-            if isinstance(position, int)
-            else datetime.fromtimestamp(position["time"], UTC)
-        )
+        start: str | int | datetime
+        if position is None:
+            start = "first"
+        elif isinstance(position, int):
+            start = position
+        else:
+            start = datetime.fromtimestamp(position["time"], UTC)
         try:
             await self._consume(link, self.settings.prefetch, {OFFSET: start})
         except ChannelPreconditionFailed:
@@ -342,12 +342,8 @@ class RabbitSource(SourceConnector):
             self._stored = None
             self._connect()
             return SourceBatch(positions={self.settings.queue: None})
-        batch.records = list(
-            map(
-                _record,
-                self._unread(batch.receipts, is_first=is_first) if self._is_stream else batch.receipts,
-            )
-        )
+        messages = self._unread(batch.receipts, is_first=is_first) if self._is_stream else batch.receipts
+        batch.records = list(map(_record, messages))
         if self._is_stream and (batch.records or self._unsaved):
             batch.positions[self.settings.queue], self._unsaved = self._stored, False
         return batch if batch.receipts or batch.positions else None
@@ -477,7 +473,7 @@ class RabbitSink(SinkConnector):
             return asyncio.create_task(self._publish_all(link, messages))
 
         publishing, deadline = link.run(start()), time.monotonic() + CONFIRM_S
-        while (refusals := link.run(_result_within(publishing, LOOK_S))) is None:
+        while (refusals := link.run(_result_within(publishing, BLOCKED_CHECK_S))) is None:
             if link.run(link.is_blocked()):
                 self.context.wait("RabbitMQ takes no messages, since it is short of memory or disk space", 0)
                 deadline = time.monotonic() + CONFIRM_S

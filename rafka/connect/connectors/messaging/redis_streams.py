@@ -58,11 +58,11 @@ STREAM_RULE = AddressRule(r"^$|^rafka:offsets:", "", 1024)
 HISTORY_ENDING = ":history"
 """Added to an offset's key, this and TAG_ENDING name the keys that identify the offset's topic (see SinkOffset)."""
 TAG_ENDING = ":topic"
-LASTING = re.compile(
+PERMANENT_ERRORS = re.compile(
     r"WRONGTYPE|unknown command|DB index|CROSSSLOT|not allowed in cluster mode|^\d+ \S+:\d+$"
 )
 """The errors that waiting does not cure; the last is a cluster's redirection."""
-PASSING = re.compile(r"BUSY |MISCONF|MASTERDOWN|Link with MASTER|NOREPLICAS|NOGROUP|no such key")
+TEMPORARY_ERRORS = re.compile(r"BUSY |MISCONF|MASTERDOWN|Link with MASTER|NOREPLICAS|NOGROUP|no such key")
 """The errors that waiting may cure."""
 EntryFields: TypeAlias = dict[bytes, bytes | list[bytes]]
 """A field that an entry has several times has a list."""
@@ -149,9 +149,11 @@ def _redis_errors() -> Iterator[None]:
         yield
     except RedisError as error:
         text = f"Redis: {error}"
-        if isinstance(error, AuthenticationError | NoPermissionError) or LASTING.search(str(error)):
+        if isinstance(error, AuthenticationError | NoPermissionError) or PERMANENT_ERRORS.search(str(error)):
             raise FatalError(text) from error
-        if isinstance(error, BusyLoadingError | OutOfMemoryError | WatchError) or PASSING.search(text):
+        if isinstance(error, BusyLoadingError | OutOfMemoryError | WatchError) or TEMPORARY_ERRORS.search(
+            text
+        ):
             raise RetriableError(text) from error
         if isinstance(error, redis.ConnectionError | redis.TimeoutError):
             raise network_failure(text, is_timeout=isinstance(error, redis.TimeoutError)) from error
@@ -169,7 +171,9 @@ def _check_types(client: Any, streams: Sequence[str]) -> None:
                 raise FatalError(f"the key {stream} in Redis is a {key_type.decode()}: name another stream")
 
 
-def _rehearse(server: RedisServer, streams: Sequence[str], commands: Sequence[Sequence[str]]) -> None:
+def _check_permissions(
+    server: RedisServer, streams: Sequence[str], commands: Sequence[Sequence[str]]
+) -> None:
     """Queue commands in a transaction that never runs: the server checks the rights, and that it takes writes."""
     with _redis_errors(), closing(server.client()) as client:
         _check_types(client, streams)
@@ -279,16 +283,16 @@ class RedisSource(SourceConnector):
                 ["XREAD", "STREAMS", name, "0"],
                 ["XREADGROUP", "GROUP", group, "rafka", "STREAMS", name, ">"],
             ]
-        _rehearse(self.settings, self.settings.streams, commands)
+        _check_permissions(self.settings, self.settings.streams, commands)
 
     def open(self, positions: SourcePositions) -> None:
         self._client, self._group = self.settings.client(), f"rafka-{self.context.pipeline}"
         self._client.set_response_callback("XREAD", _parse_read)
         self._saved, self._count, self._inspected_at = dict(positions), FIRST_READ, -INSPECT_S
         with _redis_errors():
-            self._places = {name: self._resume(name, positions.get(name)) for name in self.settings.streams}
+            self._cursors = {name: self._resume(name, positions.get(name)) for name in self.settings.streams}
             if not self.context.is_dry_run:
-                for name, cursor in self._places.items():
+                for name, cursor in self._cursors.items():
                     self._rewind(name, cursor)
 
     def _ask(self, *command: str) -> Any:
@@ -315,21 +319,23 @@ class RedisSource(SourceConnector):
             fresh.last = end if self.settings.start == "latest" else "0-0"
             fresh.advance([], info)
             return fresh
-        cursor = (
-            attrs.evolve(fresh, last=progress)
-            if identity is None
-            else _StreamPlace(identity[0], progress[0], identity[1], progress[1])
-        )
+        if identity is None:
+            cursor = attrs.evolve(fresh, last=progress)
+        else:
+            cursor = _StreamPlace(mark=identity[0], digest=identity[1], last=progress[0], passed=progress[1])
 
         def is_same(_: object) -> bool:
             if identity is None:
                 return _order(end) >= _order(cursor.last)
             if self._has_mark(stream, cursor.mark):
                 return True
-            last_entry = self._client.xread(
-                {stream: _preceding(cursor.last)}, 1
-            )  # somebody may have removed the group
-            return bool(last_entry) and _digest(last_entry[0][1][0][1]) == cursor.digest
+            # Somebody may have removed only the group, so compare the last entry that was read.
+            answer = self._client.xread({stream: _preceding(cursor.last)}, 1)
+            if not answer:
+                return False
+            _, entries = answer[0]
+            _, fields = entries[0]
+            return _digest(fields) == cursor.digest
 
         if resumed(cursor.position(), is_same, f"the stream {stream}", self.context.report_gap) is None:
             fresh.advance([], info)
@@ -354,11 +360,11 @@ class RedisSource(SourceConnector):
     def poll(self, timeout_s: float) -> SourceBatch | None:
         batch, size_bytes = SourceBatch(), 0
         with _redis_errors():
-            lasts = {name: cursor.last for name, cursor in self._places.items()}
+            lasts = {name: cursor.last for name, cursor in self._cursors.items()}
             entries_by_stream = dict(self._client.xread(lasts, self._count, max(1, int(timeout_s * 1000))))
             if is_due := time.monotonic() >= self._inspected_at + INSPECT_S:
                 self._inspected_at = time.monotonic()
-            for stream, cursor in self._places.items():
+            for stream, cursor in self._cursors.items():
                 if not (entries := entries_by_stream.get(stream.encode(), [])) and not is_due:
                     continue
                 info = self._ask("STREAM", stream)
@@ -416,7 +422,7 @@ class RedisSource(SourceConnector):
 
     def lag(self) -> Mapping[str, int]:
         with _redis_errors():
-            groups = [group for name in self._places for group in self._client.xinfo_groups(name)]
+            groups = [group for name in self._cursors for group in self._client.xinfo_groups(name)]
         lags = [group.get("lag") for group in groups if group["name"] == self._group.encode()]
         return {} if None in lags else {"records": sum(lags)}
 
@@ -440,7 +446,7 @@ class RedisSink(SinkConnector):
             ["MSET", offset, "0"],
             *(["XADD", stream, "*", "a", "b"] for stream in streams),
         ]
-        _rehearse(self.settings, streams, commands)
+        _check_permissions(self.settings, streams, commands)
 
     def open(self) -> None:
         self._client = self.settings.client()

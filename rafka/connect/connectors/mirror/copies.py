@@ -117,7 +117,9 @@ class CopyWriter:
                 self._admin.delete_records({copy.place: copy.end})
         elif last is not None:
             copy.next, copy.end = _original_offset(last) + 1, end
-        else:  # each record that was appended since, and is gone, had an offset of its own
+        else:
+            # Whatever was appended since the checkpoint has been deleted again. Each of those records stood for at
+            # least one offset of the original, so resuming this far on skips nothing.
             copy.next, copy.end = copy.next + end - copy.end, end
 
     def append(self, reads: Sequence[tuple[PartitionCopy, Sequence[RecordOrigin]]]) -> None:
@@ -170,10 +172,10 @@ class CopyWriter:
             self._write([(copy, [b""] * min(count_max, first - copy.end))])
         copy.next = copy.end
 
-    def _write(self, turn: Sequence[tuple[PartitionCopy, Sequence[Record] | Sequence[bytes]]]) -> None:
+    def _write(self, chunks: Sequence[tuple[PartitionCopy, Sequence[Record] | Sequence[bytes]]]) -> None:
         """Write one batch to each copy. If a topic's settings refuse a batch, relax them and try again."""
         batches = {}
-        for copy, records in turn:
+        for copy, records in chunks:
             self._writer.seek(copy.place, copy.end)
             batches[copy.place] = self._writer.build(copy.place, records, FILLER_MS)
 
@@ -187,7 +189,7 @@ class CopyWriter:
         outcomes: dict[TopicPartition, int | ClientError] = {}
         for attempt in range(REFUSED_ATTEMPTS):
             outcomes = self._perform(list(batches), send)
-            for copy, records in turn:
+            for copy, records in chunks:
                 if isinstance(offset := outcomes.get(copy.place), int):
                     if offset != copy.end:
                         raise _foreign(copy.place)

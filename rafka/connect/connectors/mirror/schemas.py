@@ -123,8 +123,10 @@ class SchemaMirror:
                 )
         hidden = wanted.keys() - self._source.versions(deleted=False).keys()
         visible = self._target.versions(deleted=False) if hidden else {}
-        for subject, version in filter((hidden & visible.keys()).__contains__, reversed(order)):
-            self._target.ask("DELETE", f"/subjects/{_segment(subject)}/versions/{version}", may_lack=True)
+        to_delete = hidden & visible.keys()
+        for subject, version in reversed(order):  # a version must go before those that it references
+            if (subject, version) in to_delete:
+                self._target.ask("DELETE", f"/subjects/{_segment(subject)}/versions/{version}", may_lack=True)
         self._seen |= {(split_subject(schema["subject"])[1], schema["id"]) for schema in wanted.values()}
         self._seen |= {("", UUID(schema["guid"])) for schema in wanted.values() if schema.get("guid")}
         self._highest = max((schema["id"] for schema in wanted.values()), default=0)

@@ -81,7 +81,7 @@ def _on_the_source() -> Iterator[None]:
         ) from error
 
 
-def _stream(topic_partition: TopicPartition) -> str:
+def _position_name(topic_partition: TopicPartition) -> str:
     """Return the name under which a partition's checkpoint is stored among the positions."""
     return f"{topic_partition.topic}/{topic_partition.partition}"
 
@@ -124,8 +124,8 @@ class MirrorSource(SourceConnector):
             with self.settings.cluster().consumer(
                 auto_offset_reset="earliest", fetch_max_bytes=1
             ) as consumer:
-                consumer.assign(self._places())
-                if consumer.end_offsets(self._places()):
+                consumer.assign(self._source_partitions())
+                if consumer.end_offsets(self._source_partitions()):
                     consumer.poll(CHECK_S, 1)  # it shows a missing right to read
         if cluster is not None:
             self._check_copies(cluster)
@@ -155,7 +155,7 @@ class MirrorSource(SourceConnector):
         self._resources.callback(self._consumer.close)
         if self.context.cluster is None:
             self._read_topics()
-            self._consumer.assign(self._places())
+            self._consumer.assign(self._source_partitions())
             return
         self._connect_target()
         if (producer_id := positions.get(PRODUCER)) is None:
@@ -185,7 +185,7 @@ class MirrorSource(SourceConnector):
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
         if self.context.cluster is None:
-            return self._look(timeout_s)
+            return self._dry_run_batch(timeout_s)
         if not self._fetched and time.monotonic() >= self._refresh_due:  # a refresh may seek
             if claims := self._claim():
                 self._positions |= claims
@@ -208,7 +208,7 @@ class MirrorSource(SourceConnector):
                 size_bytes += size_of(batch_records)
         return records
 
-    def _look(self, timeout_s: float) -> SourceBatch:
+    def _dry_run_batch(self, timeout_s: float) -> SourceBatch:
         """Return records for a dry run, which writes nothing."""
         prefix = self.settings.prefix
         return SourceBatch(
@@ -235,7 +235,7 @@ class MirrorSource(SourceConnector):
         moved = {}
         for partition in reads:
             copy = self._copies[partition]
-            moved[_stream(partition)] = self._positions[_stream(partition)] | {
+            moved[_position_name(partition)] = self._positions[_position_name(partition)] | {
                 "next": copy.next,
                 "end": copy.end,
             }
@@ -255,7 +255,7 @@ class MirrorSource(SourceConnector):
                         described = self._source.describe_topic(name)
                         self._topics[name] = MirroredTopic(described, self._source.describe_configs(name))
 
-    def _places(self) -> list[TopicPartition]:
+    def _source_partitions(self) -> list[TopicPartition]:
         counts = {name: len(topic.description.partitions) for name, topic in self._topics.items()}
         return [TopicPartition(name, index) for name, count in counts.items() for index in range(count)]
 
@@ -271,9 +271,9 @@ class MirrorSource(SourceConnector):
             ids = {"source": original.description.topic_id.hex(), "copy": created.topic_id.hex()}
             for index in range(len(original.description.partitions)):
                 partition = TopicPartition(name, index)
-                checkpoint = self._positions.get(_stream(partition))
+                checkpoint = self._positions.get(_position_name(partition))
                 if checkpoint is None or checkpoint["copy"] != ids["copy"]:
-                    claims[_stream(partition)] = ids | {"next": 0, "end": 0}
+                    claims[_position_name(partition)] = ids | {"next": 0, "end": 0}
                     self._copies.pop(partition, None)
                     self._conformed.pop(name, None)
                     self._group_offsets.clear()
@@ -285,7 +285,7 @@ class MirrorSource(SourceConnector):
         """Bring the schemas, the topic settings and the groups' offsets up to date, and start reading new
         partitions.
         """
-        partitions = self._places()
+        partitions = self._source_partitions()
         self._copies = {
             partition: self._copies[partition] for partition in partitions if partition in self._copies
         }
@@ -313,13 +313,16 @@ class MirrorSource(SourceConnector):
         """Refuse a topic that has another writer, before its settings are changed."""
         copy_name = self.settings.prefix + name
         for index in range(len(self._target.describe_topic(copy_name).partitions)):
-            checkpoint = self._positions.get(_stream(TopicPartition(name, index)), {"end": 0})
+            checkpoint = self._positions.get(_position_name(TopicPartition(name, index)), {"end": 0})
             if not checkpoint["end"]:
                 self._writer.check_own(TopicPartition(copy_name, index))
 
     def _resume(self, topic_partition: TopicPartition, first: int, end: int) -> int:
         """Find where a partition's copy ends, and return the next offset to read."""
-        original, checkpoint = self._topics[topic_partition.topic], self._positions[_stream(topic_partition)]
+        original, checkpoint = (
+            self._topics[topic_partition.topic],
+            self._positions[_position_name(topic_partition)],
+        )
         target = TopicPartition(self.settings.prefix + topic_partition.topic, topic_partition.partition)
         copy = PartitionCopy(target, original.batch_bytes_max, checkpoint["next"], checkpoint["end"])
         self._writer.resume(copy, first, self.settings.pad_max if original.can_be_padded else 0)

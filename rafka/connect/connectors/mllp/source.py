@@ -174,9 +174,13 @@ class MllpSource(ListeningSource):
     def _key_of_unreadable(self, content: bytes) -> str | None:
         """A dead letter gets its patient's key where that can be found, so that it can be erased by it."""
         text = content.decode(errors="surrogateescape").translate(STRAY_BYTES)
-        text = HEADER.sub(
-            lambda header: header[0][3].join(header[0].split(header[0][3])[:17]), text, 1
-        )  # no MSH-18
+
+        def without_character_set(header: re.Match[str]) -> str:
+            """Cut the header before MSH-18, since the text has been decoded already."""
+            separator = header[0][3]
+            return separator.join(header[0].split(separator)[:17])
+
+        text = HEADER.sub(without_character_set, text, 1)
         with suppress(RejectedRecord):
             if len(patients := self._pseudonyms(Hl7Message(text.encode()))) == 1:
                 return patients.pop()
@@ -195,16 +199,17 @@ class MllpSource(ListeningSource):
                 for repetition in range(1, min(patient.repeats(3), 50) + 1)
                 if patient.get(3, repeat=repetition).strip()
             ]
-            if repetition := next(
-                (repetition for repetition in repetitions if patient.get(3, 5, repeat=repetition) == "MR"),
-                [*repetitions, 0][0],
-            ):
-                issuer = (
-                    patient.get(3, 4, repeat=repetition)
-                    or patient.get(3, 4, 2, repeat=repetition)
-                    or message.get("MSH", 4)
-                )
-                pseudonyms.add(self._digest([issuer.strip(), patient.get(3, repeat=repetition).strip()]))
+            if not repetitions:
+                continue
+            # Component 5 is the identifier's type, and component 4 its issuer. MSH-4 is the sending facility.
+            record_numbers = (number for number in repetitions if patient.get(3, 5, repeat=number) == "MR")
+            repetition = next(record_numbers, repetitions[0])
+            issuer = (
+                patient.get(3, 4, repeat=repetition)
+                or patient.get(3, 4, 2, repeat=repetition)
+                or message.get("MSH", 4)
+            )
+            pseudonyms.add(self._digest([issuer.strip(), patient.get(3, repeat=repetition).strip()]))
         return pseudonyms
 
     def _digest(self, parts: list[object]) -> str:

@@ -108,7 +108,6 @@ def gtid_of(event: BinlogEvent) -> Gtid:
     # A tagged GTID is a series of integers: three of a header, and then each field after its field number. So 6 to
     # 21 are the bytes of the UUID, 23 is the transaction number shifted by a sign bit, and 25 is the length of the
     # tag, whose text follows.
-    # Three integers of a header; then, each after its field's number: flags, 16 of a UUID, the number, the tag.
     numbers, ends = zip(
         *(integer for _, integer in zip(range(26), _serialized_integers(body), strict=False)), strict=True
     )
@@ -119,13 +118,17 @@ def gtid_of(event: BinlogEvent) -> Gtid:
 def statement_of(event: BinlogEvent) -> tuple[str, str]:
     """Return the default database and the text of a statement."""
     body = event.body
-    start = (26 if event.kind == LOAD_QUERY else 13) + int.from_bytes(body[11:13], "little")
-    text = body[start + body[8] + 1 :]
+    fixed_bytes = 26 if event.kind == LOAD_QUERY else 13
+    status_bytes = int.from_bytes(body[11:13], "little")
+    database_start = fixed_bytes + status_bytes
+    database_end = database_start + body[8]  # byte 8 is the length of the database's name
+    text = body[database_end + 1 :]  # a zero byte ends the name
     text = inflated(text) if event.kind == COMPRESSED_QUERY else text
+    database = body[database_start:database_end].decode()
     try:
-        return body[start : start + body[8]].decode(), text.decode()
+        return database, text.decode()
     except UnicodeDecodeError:
-        return body[start : start + body[8]].decode(), text.decode("latin-1")
+        return database, text.decode("latin-1")
 
 
 def _unpacked(payload: BinlogEvent) -> Iterator[BinlogEvent]:

@@ -153,7 +153,9 @@ def document(count_bytes: int, data: bytes, at: int) -> tuple[bytes, int]:
 
 def _json(value_type: int, data: bytes, at: int) -> str:
     if value_type < JSON_LITERAL:
-        return _json_container(value_type < 2, 4 if value_type & 1 else 2, data, at)
+        is_object = value_type < 2
+        offset_bytes = 4 if value_type & 1 else 2
+        return _json_container(is_object, offset_bytes, data, at)
     if value_type == JSON_LITERAL:
         return JSON_LITERALS[data[at]]
     if value_type in JSON_NUMBERS:
