@@ -34,6 +34,7 @@ _MISNAMED: Final = re.compile(r"UTF-?8|(US-)?ASCII|ISO[-_]?8859-\d\d?|(WINDOWS-|
 _MARKS: Final = re.compile(rb"[!-/:-@\[-`{-~]{5,6}")
 _SEGMENT: Final = re.compile(r"[A-Z][A-Z0-9]{2}")
 _LEADING: Final = b"\xef\xbb\xbf \t\r\n"
+"""The bytes that are ignored before a message: a UTF-8 byte-order mark and white space."""
 
 
 class Hl7Segment:
@@ -80,6 +81,7 @@ class Hl7Segment:
         return "" if text == '""' else text
 
     def _unescaped(self, sequence: re.Match[str]) -> str:
+        """Resolve one escape sequence. The letters F, S, R, E, T and P stand for the marks, and X begins hex bytes."""
         replacements = dict(zip("FSRETP", self._marks, strict=False)) | {".br": "\n", "H": "", "N": ""}
         if (code := sequence[1]).startswith("X"):
             with suppress(ValueError):
@@ -105,6 +107,7 @@ class Hl7Message:
         except UnicodeDecodeError as error:
             raise RejectedRecord(f"its byte {error.start} is not {self.encoding}: check MSH-18") from None
         name, separator = _SEGMENT.pattern, re.escape(marks[0])
+        # Line ends separate segments only before a segment's name, as the class docstring describes.
         ends = rf"(?<![\r\n])[\r\n]+(?={name}(?:{separator}|$|[\r\n]+{name}(?:{separator}|[\r\n]|$)))"
         lines = re.split(ends, text.rstrip("\r\n\0"))
         self.segments = [Hl7Segment(line, marks, self.encoding) for line in lines]

@@ -5,6 +5,9 @@ then skip records of the new one. So a source stores `position_in(identity, at)`
 that keeps its own offsets stores what the `ledger` of its context returns, which `client/positions.py` can follow
 through a restore or a failover.
 
+A topic's "history id" is shared with its restored and mirrored copies, which have other topic ids. A "cut" is the
+offset at which such a copy ends, if the sink had already read beyond it. The leader epoch reveals a cut.
+
 A position without an identity is trusted, and gets an identity when it next advances.
 """
 
@@ -102,6 +105,7 @@ class SinkOffset(_OffsetAndTag):
 
     def at_epoch(self, history_tag: int, leader_epoch: int) -> "SinkOffset":
         """For the ledger: return this offset with a new `history`."""
+        # The high 32 bits are the epoch plus 1, so that 0 means unknown. The low 32 bits are the checksum.
         return self.with_history(history_tag, (min(leader_epoch + 1, _EPOCH_MAX) << 32) | self._checksum())
 
     @property

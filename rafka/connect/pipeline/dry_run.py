@@ -25,6 +25,7 @@ from rafka.formats.stream import InputError, chunks_of, text_of, without_marks
 
 PARTS = {"topic", "key", "value"}
 NAMES_MAX = 100
+"""The most field names that are remembered for suggesting a correct spelling."""
 
 
 def json_documents(path: Path) -> Iterator[Any]:
@@ -41,6 +42,7 @@ def sample_records(path: Path, task: ConnectTask) -> Generator[ConnectRecord | R
     """Yield a file's documents as records: they are values, or objects with a value and a key or a topic."""
     topic = task.reads.topic[0] if task.reads else ""
     for content in json_documents(path):
+        # The object has "value", at least one of "key" and "topic", and nothing else.
         if isinstance(content, dict) and {"value"} < content.keys() <= PARTS:
             yield ConnectRecord(content["value"], content.get("key"), str(content.get("topic", topic)))
         else:

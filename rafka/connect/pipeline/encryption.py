@@ -1,4 +1,8 @@
-"""The transforms `encrypt` and `decrypt`. They write and read the fields of `serdes/person_keys.py`."""
+"""The transforms `encrypt` and `decrypt`, which protect fields with a separate key for each person.
+
+Deleting a person's key makes that person's fields unreadable everywhere. The keys are stored in a topic, wrapped by
+a master key. `serdes/person_keys.py` manages them, and defines the format of an encrypted field.
+"""
 
 from collections.abc import Callable
 from functools import cached_property

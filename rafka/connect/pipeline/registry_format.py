@@ -60,8 +60,8 @@ class RegistryFormat:
         self._by_type = lru_cache(SCHEMAS_MAX)(self._new_by_type)
 
     def read(self, side: str, data: bytes, origin: RecordOrigin) -> tuple[Any, DataType | None]:
-        """Decode data with the schema that it refers to; return the content and its type. `side` is "key" or
-        "value".
+        """Decode a key or value, as `side` says, with the schema that it refers to. Return its content and its
+        type.
         """
         if (named := schema_data(data, origin.headers, origin.topic, side)) is None:
             raise RejectedRecord("the bytes do not start with a zero and the id of a schema")

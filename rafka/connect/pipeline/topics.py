@@ -38,6 +38,7 @@ PLACEHOLDER = "{topic}"
 DataFormat = Literal["auto", "bytes", "text", "json", "connect", "registry", "avro", "json-schema"]
 RECORD_BYTES, RECORD_BYTES_MAX = ByteSize(1_000_000), 64 << 20
 TOPICS_KEPT = 2000
+"""The size of the cache of checked topic names."""
 _PartReader: TypeAlias = Callable[[bytes, RecordOrigin], tuple[Any, DataType | None]]
 
 
@@ -256,10 +257,12 @@ class TopicEncoder:
     def _bytes(
         self, content: Any, declared: DataType | None, form: DataFormat, topic: str, side: str
     ) -> bytes | None:
+        """Encode a key or value, as `side` says, in the format `form`. `declared` is its type, if that is known."""
         if content is None:
             return None
         if form in ("auto", "bytes", "text"):
             return content.data if type(content) is UnchangedFields else to_bytes(content)
+        # Raw bytes come from a source that does not parse them, so they are parsed here for a structured format.
         is_raw = isinstance(content, bytes) and (declared is None or declared.kind != "bytes")
         if form == "json":
             if type(content) is UnchangedFields:

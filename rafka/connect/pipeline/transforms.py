@@ -222,16 +222,17 @@ class _Mask:
                 raise RejectedRecord(
                     f"it has no field {missing[0]} to mask; {suggestion(missing[0], fields)}"
                 )
+        # A masked field may also be the key, or a part of it. It is then hidden there too.
         key, names = _readable(record.key), list({ENVELOPE_PART.sub("", name): None for name in self.fields})
-        is_plain = not isinstance(key, dict | None) and self._hides(text_of_field(key), record)
-        if is_plain or any(field_at(key, name) is not ABSENT for name in names):
+        hides_whole_key = not isinstance(key, dict | None) and self._hides(text_of_field(key), record)
+        if hides_whole_key or any(field_at(key, name) is not ABSENT for name in names):
             if self.hash_key is None:
                 raise FatalError(
                     "a masked field is part of the key, so all keys would be equal: set hash_key"
                 )
-            hidden = self._hidden(key) if is_plain else self._mask(names, key)
+            hidden = self._hidden(key) if hides_whole_key else self._mask(names, key)
             record = evolve(
-                record, key=hidden, key_schema=None if is_plain else self._key_types(record.key_schema)
+                record, key=hidden, key_schema=None if hides_whole_key else self._key_types(record.key_schema)
             )
         return _changed(record, partial(self._mask, self.fields), self._types, key=False)
 
@@ -245,7 +246,7 @@ class _Mask:
         return new_types({ENVELOPE_PART.sub("", name): TEXT for name in self.fields})
 
     def _hides(self, key: str, record: ConnectRecord) -> bool:
-        """Return whether a key that is no object must be hashed."""
+        """Return whether a key that is no object must be hashed. By default it must if it equals a masked field."""
         if self.plain_keys != "auto":
             return self.plain_keys == "hash"
         if record.value is not None:

@@ -28,6 +28,7 @@ IDLE_STOP_S = 3.0
 """The seconds that a connector gets to stop if it is not running, and so has no batch to finish."""
 LINE_BYTES_MAX = 1 << 20
 WORKING = ("running", "rejecting")
+"""The states in which a connector is processing records."""
 COUNTS = ("read", "written", "rejected", "retries", "gaps")
 
 

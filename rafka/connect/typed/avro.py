@@ -1,6 +1,8 @@
-"""Converts between Avro schemas and Rafka's DataType. `conversions.py` defines readings, writings and notes.
+"""Converts between Avro schemas and Rafka's DataType.
 
-A type that Avro lacks is written as a string, and the schema's note says which type it was.
+A "reading" has the DataType of a schema, and converts decoded values into Rafka's form. A "writing" has the schema
+of a DataType, and converts values for the encoder. A "note" is an extra schema attribute that records the exact
+DataType. So a type that Avro lacks can be written as a string, and still be read back as itself.
 """
 
 import re
@@ -53,6 +55,7 @@ def _if_count(convert: Callable[[int], str], content: Any) -> Any:
 
 
 def _logical_reading(avro_type: AvroType) -> TypedReading:
+    # "timestamp-millis" splits into a name and a unit. A name without a dash, such as "date", ends up in `unit`.
     name, _, unit = str(avro_type.props["logicalType"]).rpartition("-")
     if unit == "decimal":
         return TypedReading(

@@ -80,10 +80,14 @@ def each_field(conversions: Mapping[str, Conversion]) -> Conversion:
 
 
 def each_item(step: Conversion, item: DataType | None) -> Conversion:
-    """Return the conversion of an array, which may have several dimensions, or be its source's text."""
+    """Return the conversion of an array whose elements have the type `item`, and are converted by `step`.
+
+    Nested lists are further dimensions, unless the elements are containers themselves. A value that is no list,
+    such as the source's text for the array, is left as it is.
+    """
     if step is None:
         return None
-    is_flat = item is not None and item.kind in ("array", "map")
+    has_container_items = item is not None and item.kind in ("array", "map")
 
     def convert(items: Any) -> Any:
         if not isinstance(items, list):
@@ -92,7 +96,7 @@ def each_item(step: Conversion, item: DataType | None) -> Conversion:
             None
             if element is None
             else convert(element)
-            if isinstance(element, list) and not is_flat
+            if isinstance(element, list) and not has_container_items
             else step(element)
             for element in items
         ]

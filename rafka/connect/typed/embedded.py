@@ -1,6 +1,7 @@
 """The format of Kafka Connect's JSON converter: {"schema": …, "payload": …} in every key and value.
 
-`conversions.py` defines readings, writings and notes.
+A "reading" has the DataType of a schema, and converts payloads into Rafka's form. A "writing" has the schema of a
+DataType, and converts values into payloads. A "note" is an extra schema parameter that records the exact DataType.
 """
 
 from collections.abc import Mapping
@@ -74,7 +75,7 @@ def _reading(schema: dict[str, Any]) -> TypedReading:
 
 
 def _entries(convert_key: Conversion, content: Any) -> dict[str, Any]:
-    """A map whose keys are not text is written as pairs."""
+    """Return a map as a dict with text keys. The format writes a map whose keys are not text as a list of pairs."""
     pairs = content.items() if isinstance(content, dict) else content
     return {text_of_field(converted(convert_key, key)): value for key, value in pairs}
 

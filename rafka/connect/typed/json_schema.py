@@ -1,4 +1,7 @@
-"""Converts between JSON Schema and Rafka's DataType. `conversions.py` defines readings, writings and notes.
+"""Converts between JSON Schema and Rafka's DataType.
+
+A "reading" has the DataType of a schema, and converts parsed values into Rafka's form. A "writing" has the schema
+of a DataType, and converts values for it. A "note" is an extra schema attribute that records the exact DataType.
 
 Values are written as plain JSON. A field of the type "json" is written as a string, which preserves its exact text.
 """

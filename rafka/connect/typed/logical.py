@@ -60,6 +60,7 @@ def raw_bytes(content: Any) -> bytes:
 
 
 def _decimal(scale: int, content: Any) -> str:
+    """Return the text of a decimal that is encoded as an unscaled big-endian integer in two's complement."""
     if isinstance(content, int | float | Decimal):  # the converter's decimal.format = NUMERIC
         return str(content)
     if abs(scale) > SCALE_MAX:

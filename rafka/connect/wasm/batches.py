@@ -35,6 +35,7 @@ READ_BYTES = 1 << 20
 TERMS_S = 10.0
 """How long an output topic's partition count and limits are cached."""
 NO_KEY = NO_TIME = -1
+"""Stands for a missing key among the key hashes, and for a missing timestamp."""
 
 
 def run_batches(run: TaskRun, topics: KafkaInput, step: WasmStep) -> None:
@@ -139,7 +140,12 @@ class _Transaction:
     def _distribute(
         self, topic_partition: TopicPartition, records: RecordTails, start: int, results: WasmResults
     ) -> None:
-        """Sort results into their partitions. If a topic would refuse one, none of its record's is written."""
+        """Sort the module's results into their partitions. If a topic would refuse one, its input record is
+        rejected.
+
+        The results are parallel lists: `sources` has the index of each one's input record, counted from `start`,
+        `outputs` the number of its output topic, and `hashes` the hash of its key.
+        """
         _, _, tails, sources, outputs, hashes = results
         targets = {
             output: self._targets.find(topic_partition.topic, output) for output in sorted(set(outputs))
@@ -160,6 +166,7 @@ class _Transaction:
             self._reject(topic_partition, records, start + source, reason)
         indices_by_partition: dict[tuple[str, int], list[int]] = defaultdict(list)
         (topic, terms), *others = targets.values()
+        # Fast path: all results go to the same partition.
         if not (others or refused) and (terms.partitions == 1 or max(hashes) == NO_KEY):
             indices_by_partition[topic, topic_partition.partition % terms.partitions] = list(
                 range(len(tails))

@@ -1,4 +1,4 @@
-"""The deployed transforms of a cluster, in a compacted topic.
+"""The catalogue of a cluster's deployed WebAssembly transforms, which is kept in a compacted topic.
 
 The key NAME has a definition as JSON, and the keys NAME/VERSION/N have its module, compressed and in pieces. A
 definition is written after its pieces, and the old pieces are removed after that, so a reader never lacks one.
@@ -32,6 +32,7 @@ from rafka.wasm.settings import FUEL, MEMORY_BYTES, MODULE_BYTES_MAX
 LOGS_TOPIC = "rafka-transform-logs"
 CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
 LOOK_S = 0.5
+"""The interval at which the catalogue and the transforms' logs are polled."""
 PIECE_BYTES = 500_000
 CATALOG_BYTES_MAX = 512 << 20
 TRANSFORM_NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,79}", re.ASCII)

@@ -28,6 +28,7 @@ from rafka.core.errors import RafkaError
 from rafka.hosting.supervisor import TURN_S, Supervisor
 
 RETRY_S, LAST_WORD_S = 2.0, 5.0
+"""The pause after a failure, and how long the last log lines may take to be written at shutdown."""
 LINES_MAX = 10_000
 LOGS_CONFIGS = {
     "cleanup.policy": "delete",
@@ -171,7 +172,7 @@ class TransformHost(Supervisor):
         return records
 
     def failed(self) -> list[str]:
-        """Return the names of the transforms that wait for a person."""
+        """Return the names of the transforms that have failed, and are not restarted."""
         return [name for name, (_, worker) in self._workers.items() if worker.status.state == "failed"]
 
     def _is_over(self) -> bool:

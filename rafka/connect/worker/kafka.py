@@ -343,7 +343,11 @@ class KafkaInput:
         return [Position(offset, topology.epoch(*partition)) for partition, offset in ends]
 
     def _resumed_starts(self, topic: str, recorded: list[StoredPosition]) -> list[Position]:
-        """Return the recorded starts of a topic's partitions, moved back to any cut; none if it was replaced."""
+        """Return where each partition of a topic starts, given the recorded starts; an empty list if it was
+        recreated.
+
+        A start is moved back if a restore or a failover has truncated the log below it.
+        """
         by_partition = {TopicPartition(topic, index): start for index, start in enumerate(recorded)}
         positions = []
         for partition, resumption in self._resumptions(by_partition, bytes.hex).items():
@@ -358,7 +362,11 @@ class KafkaInput:
     def _resumptions(
         self, positions: Mapping[TopicPartition, StoredPosition], shorten: Callable[[bytes], Identity]
     ) -> dict[TopicPartition, Resumption]:
-        """Ask the cluster where positions go on. Raises RetriableError if a topic is not the one that was joined."""
+        """Check stored positions against the cluster's logs, and return where reading resumes for each.
+
+        `shorten` turns a topic id into the form in which the positions store it. Raises RetriableError if a topic
+        is no longer the one that this worker has joined.
+        """
 
         def attempt(cluster: NetworkClient) -> Steps[dict[TopicPartition, Resumption]]:
             histories = yield from look_up_histories(cluster.topology, self._histories)
@@ -391,23 +399,23 @@ class KafkaInput:
         ends = self._ends(partitions)
         context, group_positions = self._context, self._group_positions(partitions)
         stored = dict(group_positions) if sink_offsets is None or self._reads.start == "latest" else {}
-        own = {
+        sink_positions = {
             partition: position_of(offset)
             for partition, offset in (sink_offsets or {}).items()
             if partition in firsts
         }
-        stored |= own
-        for partition, position in own.items():
+        stored |= sink_positions
+        for partition, position in sink_positions.items():
             group_position = group_positions.get(partition)
             if position.leader_epoch < 0 and group_position and group_position.offset == position.offset:
                 # The group's offset is committed after each write, and has the epoch that the sink does not store.
                 stored[partition] = position._replace(leader_epoch=group_position.leader_epoch)
         starts = {partition: Position(start.offset) for partition, start in self._starts.items()}
         for partition, resumption in self._resumptions(stored, topic_tag).items():
-            if partition in own:
-                context.ledger.accept(partition, own[partition], resumption, context.report_gap)
+            if partition in sink_positions:
+                context.ledger.accept(partition, sink_positions[partition], resumption, context.report_gap)
                 self._warn_if_unverified(
-                    partition, own[partition], resumption, group_positions.get(partition)
+                    partition, sink_positions[partition], resumption, group_positions.get(partition)
                 )
                 starts[partition] = resumption.position or Position(firsts[partition])
                 continue
@@ -551,7 +559,9 @@ class KafkaInput:
         return sum(max(0, end - self._consumer.position(partition)) for partition, end in ends.items())
 
     def _ends(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, int]:
-        """Return the high watermarks: the stable offsets pass a transaction only some time after its commit."""
+        """Return the high watermarks. Last stable offsets would lag, as they pass a transaction only after its
+        markers.
+        """
         listed = self._writer.admin.list_offsets(dict.fromkeys(partitions, LATEST)) if partitions else {}
         return {partition: entry.offset for partition, entry in listed.items()}
 

@@ -1,8 +1,9 @@
 """The stored form of the offsets at which a pipeline with `start = "latest"` began to read a topic.
 
 Each topic has two entries in the pipeline's positions topic. The first has the topic id and the offsets. The second
-adds the history id and the leader epochs. It is separate because version 0.2.0 reads only entries of exactly the first
-form. It repeats the first entry, and is ignored if that has been changed since.
+adds the leader epochs and the history id, which a topic shares with its restored and mirrored copies. It is
+separate because version 0.2.0 reads only entries of exactly the first form. It repeats the first entry, and is
+ignored if that has been changed since.
 """
 
 from collections.abc import Sequence

@@ -50,6 +50,7 @@ class TaskRun:
     policy: FailurePolicy = attrs.field(factory=FailurePolicy, kw_only=True)
     _lag_due: float = 0.0
     _rejections: int = 0
+    """How many records in a row have been rejected, with nothing written in between."""
 
     def attempt(self, life: Callable[[], None]) -> float | None:
         """Run one life. Return the pause before the next, or None if it has ended well. Raises FatalError."""
@@ -116,6 +117,7 @@ def run_source(run: TaskRun, output: SourceOutput) -> None:
 
     def dead_letter(record: ConnectRecord, reason: str) -> EncodedRecord:
         if task.dead_letters is None and source.counts_deliveries:
+            # The server will drop this message after some redeliveries, so save a copy before the pipeline stops.
             keeper = attrs.evolve(task, dead_letters=f"connect-{task.pipeline}-rejected")
             output.commit([keeper.dead_letter(record, reason)], {})
             reason += f"; a copy is in the topic {keeper.dead_letters}"
@@ -304,7 +306,10 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
 
 
 def is_drained(run: TaskRun, topics: SinkInput, waiting: int, *, has_read: bool) -> bool:
-    """Measure the lag when that is due; return whether the task should end."""
+    """Measure the lag when that is due; return whether the task should end.
+
+    `waiting` is the number of records that were polled but not yet written.
+    """
     run.progress.turns += 1
     may_end = run.draining.is_set() and not has_read
     if not (may_end or run.is_lag_due()) or (lag := topics.lag()) is None:

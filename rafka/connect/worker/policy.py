@@ -112,6 +112,7 @@ class FailurePolicy:
         return pause_s
 
     def _give_up(self, error: UnexplainedError) -> None:
+        """Make a culprit of the one record that was being written, or raise FatalError if it cannot be blamed."""
         if not self._writing:
             raise FatalError(f"{ATTEMPTS_MAX} attempts in a row have failed: {error}") from error
         topic, partition, offset = coordinates = _place(self._writing[0])

@@ -130,6 +130,7 @@ class ConnectTask:
             record = origin
             notes |= {"topic": origin.topic, "partition": origin.partition, "offset": origin.offset}
         key, value, headers = _any_bytes(record.key), _any_bytes(record.value), record.headers
+        # An upper bound: a character has at most 4 bytes in UTF-8, and each of a header's two lengths at most 5.
         size = (
             len(key or b"")
             + len(value or b"")

@@ -302,17 +302,17 @@ class BinlogDecoder:
     ) -> None:
         group, label, records = self._group, self._capture.label(table), layout.records
         assert group is not None
-        taken, seen = self._partial.setdefault(str(group.gtid), {}), group.seen.get(label, 0)
+        delivered_counts, seen = self._partial.setdefault(str(group.gtid), {}), group.seen.get(label, 0)
         # Skip the changes of this transaction that were committed before a restart.
-        first = max(0, taken.get(label, 0) - seen)
+        first_new = max(0, delivered_counts.get(label, 0) - seen)
         group.seen[label] = seen + len(pairs)
-        taken[label] = max(taken.get(label, 0), group.seen[label])
+        delivered_counts[label] = max(delivered_counts.get(label, 0), group.seen[label])
         op, source = ROW_EVENTS[event.kind], {}
         if self._capture.settings.format == "debezium":
             source = envelope_source(self._capture.context.pipeline, table) | times_of(event.time_s * 10**9)
             source |= {"snapshot": "false", "server_id": event.server_id, "gtid": str(group.gtid)}
             source |= {"file": self._file, "pos": event.offset}
-        for number, (before, after) in enumerate(pairs[first:], first):
+        for number, (before, after) in enumerate(pairs[first_new:], first_new):
             row_source = source and source | {"row": number}
             try:
                 if before and after and records.key_of(before) != records.key_of(after):

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from uuid import UUID
 
 TAGGED_FORMAT = 1 | 1 << 56
+"""The marker of the encoding with tags: the version 1 in both the first and the last byte of the count field."""
 
 
 class Gtid(NamedTuple):
@@ -19,6 +20,7 @@ class Gtid(NamedTuple):
     number: int
 
     def __str__(self) -> str:
+        # A MariaDB origin has exactly one dash, and a MySQL origin has the four of its UUID.
         return f"{self.origin}{'-' if self.origin.count('-') == 1 else ':'}{self.number}"
 
 
@@ -44,6 +46,7 @@ class MysqlGtids:
         )
 
     def add(self, gtid: Gtid) -> None:
+        """Add a transaction, and merge the ranges that it touches or connects."""
         ranges = self.ranges.setdefault(gtid.origin, [])
         first = last = gtid.number
         start = stop = bisect_left(ranges, first - 1, key=lambda interval: interval[1])

@@ -31,6 +31,7 @@ SELECT table_schema, table_name, table_type, engine FROM information_schema.tabl
 WHERE table_type NOT IN ('SEQUENCE', 'TEMPORARY') AND table_schema NOT IN %s
 """
 COLLATIONS = "SELECT id, character_set_name FROM information_schema.collation"
+"""The common start of two catalogue tables' names. `introduce` appends the rest of each name."""
 COLUMNS = f"""
 SELECT column_name, data_type, column_type,
        COALESCE(datetime_precision, numeric_precision, character_maximum_length, 0),
@@ -43,8 +44,11 @@ FOREIGN_KEY = re.compile(
 )
 JSON_CHECK = re.compile(rf"CHECK \(json_valid\(({NAME})\)\)")
 FAMILIES = re.compile(r"(?:tiny|medium|long)(?=text|blob)")
+"""Matches the size prefix of a type such as mediumtext. All sizes of a type are treated alike."""
 SHAPES = re.compile(r"(?:multi)?(?:point|linestring|polygon)|geom\w+")
+"""Matches the spatial types, which are all treated as "geometry"."""
 NO_SUCH_TABLE, DATABASE_DENIED, TABLE_DENIED = (1049, 1146), 1044, 1142
+"""The server's error codes for a missing database or table, and for denied access to each."""
 
 
 class MysqlTable(NamedTuple):
@@ -172,14 +176,13 @@ class MysqlServer:
                     raise
 
     def has(self, anchor: LogAnchor) -> bool:
-        """Return whether the log contains the anchor's event. If its file was purged, the answer is assumed to be
-        yes.
-        """
+        """Return whether the log contains the anchor's event. A file that was purged is assumed to have had it."""
         if anchor.file not in (files := self.files()):
             return anchor.file < min(files)
         try:
             return self._anchor_at(anchor.file, anchor.offset) == anchor
         except UnexplainedError as error:
+            # A plain UnexplainedError means that no event begins at the offset. A broken connection says nothing.
             if type(error) is not UnexplainedError:
                 raise
         except pymysql.Error as error:
@@ -241,6 +244,7 @@ class MysqlServer:
         indexes: dict[str, list[str]] = {}
         for _, _, index, _, column, *_ in self.rows(f"SHOW INDEX FROM {quoted(*table)}"):
             indexes.setdefault(index, []).append(column)
+        # Without a primary key, the server marks the columns of a unique NOT NULL index as PRI.
         in_key = {row[0] for row in rows if row[6]}
         references = FOREIGN_KEY.findall(definition)
         return MysqlTable(

@@ -63,4 +63,7 @@ class MysqlSourceSettings(MysqlAccess):
         return ("insert",) if self.format == "outbox" else self.operations
 
     def server_id_of(self, pipeline: str) -> int:
+        """Return the replica's server id. The default has its top bit set, to stay clear of the small ids of real
+        servers.
+        """
         return self.server_id or crc32(pipeline.encode()) | 1 << 31

@@ -55,9 +55,7 @@ ROW_FAULTS = (
     3819,  # CHECK violated (MySQL)
     4025,  # CHECK violated (MariaDB)
 )
-"""The codes of errors that a row causes: a null, a duplicate, a value that does not fit, a foreign key, a trigger's
-SIGNAL, bad JSON, a CHECK.
-"""
+"""The codes of the errors that a row causes. Such a row is rejected, and the rest of its batch is written."""
 WHERE = "WHERE table_schema = DATABASE() AND table_name = %s"
 SQL_MODE = "STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ZERO_DATE,NO_ZERO_IN_DATE,ERROR_FOR_DIVISION_BY_ZERO"
 COLUMNS = f"""
@@ -73,6 +71,7 @@ WHERE constraint_schema = DATABASE() AND referenced_table_name = %s
 UNION SELECT 'parent', referenced_table_name FROM information_schema.referential_constraints
 WHERE constraint_schema = DATABASE() AND table_name = %s
 """
+"""Lists whether a table has triggers, whether foreign keys refer to it, and the tables that it refers to."""
 MISSING_PARENT = 1452
 
 

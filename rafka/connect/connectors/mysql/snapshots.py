@@ -61,10 +61,12 @@ def _ordered(column: MysqlColumn) -> str:
 
 
 def _literal(column: MysqlColumn, data: bytes) -> str:
+    """Return a key column's value, as the server has sent it, as an SQL literal that compares exactly."""
     if column.type in ("char", "varchar", "text", "binary", "varbinary", "blob"):
         return f"_{column.charset} X'{data.hex()}'"
     if column.type in ("date", "time", "datetime", "timestamp", *PACKED_BYTES):
         return f"'{data.decode()}'"
+    # Without an exponent, the server would read the literal as a DECIMAL.
     needs_exponent = column.type in ("float", "double") and b"e" not in data
     return data.decode() + ("e0" if needs_exponent else "")
 
@@ -155,6 +157,7 @@ class SnapshotView:
         return records
 
     def _scan(self, name: TableName) -> Iterator[list[ConnectRecord]]:
+        """Yield the remaining rows of a table in chunks, and update its progress in `capture.due` before each."""
         capture, settings = self._capture, self._capture.settings
         self._run("ROLLBACK TO begun")  # releases the previous table's metadata lock
         self._run(f"SELECT 1 FROM {quoted(*name)} LIMIT 0")  # takes this table's, which blocks ALTER TABLE
@@ -165,7 +168,7 @@ class SnapshotView:
         key = [column for key_name in table.key for column in table.columns if column.name == key_name]
         finisher = RowFinisher(table.columns, self._server.dialect.charsets, settings)
         records = TableRecords(capture.label(name), finisher.types, table.key, settings.format, SOURCE_TYPE)
-        steps = [
+        converters = [
             (index, step) for index, column in enumerate(table.columns) if (step := _selected(column)[1])
         ]
         cursor, width = self._connection.cursor(SSCursor), len(table.columns)
@@ -176,7 +179,7 @@ class SnapshotView:
             while room > 0 and len(rows) < settings.chunk_rows and (texts := cursor.fetchone()):
                 room -= sum(map(len, filter(None, texts))) + CELL_BYTES * width
                 raw = list(texts[:width])
-                for index, step in steps:
+                for index, step in converters:
                     if raw[index] is not None:
                         raw[index] = step(raw[index])
                 rows.append(finisher.row(raw))

@@ -1,6 +1,9 @@
 """The source `mysql`: a snapshot, then changes from the binary log of MySQL or MariaDB.
 
-The server keeps no state for the source. The position is split into three streams, so that only the first has to be
+A snapshot reads from a "view": a transaction that sees the tables as of a known set of GTIDs (global transaction
+ids). The log is read exactly up to that set before the view's rows are emitted.
+
+The server keeps no state for the source. The position is stored as three entries, so that only the first has to be
 written with every batch:
 
 - "binlog" has the GTIDs that were read, and identifies the server and the log that they came from.
@@ -97,17 +100,17 @@ class MysqlSource(SourceConnector):
     def _resume(self, identity: Mapping[str, Any], saved: Mapping[str, Any]) -> bool:
         """Resume from a stored position. Return False if there is a gap, so that the source starts at the present."""
         server, capture = self._server, self._capture
-        is_same, anchor = identity["server"] == server.identity, LogAnchor(*identity["anchor"])
-        if not is_same:
+        is_same_server, anchor = identity["server"] == server.identity, LogAnchor(*identity["anchor"])
+        if not is_same_server:
             for table in [
                 table for table, progress in capture.due.items() if progress.rows and not progress.key
             ]:
                 capture.restart(table, "it has no key, and this is another server")
-        if reason := self._gap(identity, saved, anchor if is_same else None):
+        if reason := self._gap(identity, saved, anchor if is_same_server else None):
             capture.gap(reason)
             capture.request(list(capture.due))
             return False
-        if not is_same:
+        if not is_same_server:
             anchor = server.anchor()
             self.context.log(f"the server {server.identity} has taken over from {identity['server']}")
         self._decoder = BinlogDecoder(capture, server.gtids(saved["gtids"]), anchor, saved)

@@ -22,6 +22,7 @@ FILLERS = {"IF", "NOT", "EXISTS"}
 TABLE = ("TABLE", "TABLES")
 CLAUSES = {"ADD", "ALTER", "CHANGE", "DROP", "MODIFY", "RENAME"}
 NO_COLUMNS = {"CHECK", "CONSTRAINT", "FOREIGN", "FULLTEXT", "INDEX", "KEY", "PARTITION", "SPATIAL", "UNIQUE"}
+"""The words after ADD that show that the clause adds something other than a column."""
 EXACT_TYPES = {"ENUM", "SET", "VARCHAR", "TINYTEXT", "TEXT", "MEDIUMTEXT", "LONGTEXT"}
 """A strict server rounds nothing when it converts a column to one of these."""
 
@@ -56,6 +57,7 @@ class _Words:
 
     def __init__(self, database: str, text: str, *, folds_case: bool) -> None:
         tokens = list(filter(None, TOKEN.findall(text)))
+        # MariaDB's SET STATEMENT variable = value FOR is only a prefix of the real statement.
         if [token.upper() for token in tokens[:2]] == ["SET", "STATEMENT"]:
             tokens = tokens[[token.upper() for token in tokens].index("FOR") + 1 :]
         self.words = [token.upper() for token in tokens] + [""] * 3
@@ -63,6 +65,7 @@ class _Words:
         self.database = database.lower() if folds_case else database
 
     def name_at(self, at: int) -> int:
+        """Return the index of the name that begins at `at`, after skipping IF [NOT] EXISTS."""
         while self.words[at] in FILLERS:
             at += 1
         return at
@@ -79,6 +82,7 @@ class _Words:
         return [self.table(index + 1) for index, word in enumerate(self.words) if word in markers]
 
     def has(self, firsts: Sequence[str], second: str) -> bool:
+        """Return whether one of the words `firsts` is directly followed by `second`."""
         return any(
             word in firsts and following == second
             for word, following in zip(self.words, self.words[1:], strict=False)
@@ -134,6 +138,7 @@ def _altered(statement: _Words, table: TableName, others: list[TableName]) -> St
     is_filled = statement.has(["IMPORT"], "TABLESPACE") or statement.has(["IMPORT"], "PARTITION")
     starts = [index for index, word in enumerate(words) if word in CLAUSES]
     clauses = [words[start:end] for start, end in pairwise([*starts, len(words)])]
+    # ALTER IGNORE TABLE deletes the rows that would violate a new unique key.
     return StatementEffects(
         emptied=[table] if is_emptied or "IGNORE" in words[:3] else [],
         filled=[table] if is_filled else [],

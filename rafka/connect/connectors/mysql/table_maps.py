@@ -29,13 +29,20 @@ TYPES = {
 }  # fmt: skip
 """For each type code in the log: the type's name, and the size of its parameters in bytes."""
 SYMBOLIC = {247: "enum", 248: "set"}
+"""The log gives these the type code of "char", and their real code in the first byte of the parameters."""
 BINARY = {"char": "binary", "varchar": "varbinary", "text": "blob"}
 NUMERIC = {*INTEGER_BYTES, "float", "double", "decimal", "year"}
 SIGNS, CHARSETS, NAMES, SETS, ENUMS, KEY, PREFIXED_KEY, SYMBOL_CHARSETS = 1, 2, 4, 5, 6, 8, 9, 10
+"""The type numbers of the optional metadata fields at the end of a TABLE_MAP event."""
 OPS: tuple[ChangeOp, ...] = ("c", "u", "d")
 ROW_EVENTS = {first + index: op for first in (23, 30, 166, 169) for index, op in enumerate(OPS)}
+"""The operation of each row event type. There are four families of three types: versions 1 and 2, and MariaDB's
+compressed form of each.
+"""
 WITH_EXTRAS, FIRST_COMPRESSED = (30, 31, 32, 169, 170, 171), 166
+"""The row events of version 2, which have an extra data block; and the first type code of the compressed ones."""
 ID_BYTES, NAMES_OFFSET = 6, 8
+"""The size of the table id that begins an event, and of that id together with the flags after it."""
 
 
 class UnreadableRows(Exception):
@@ -118,6 +125,7 @@ class TableMap:
     def __init__(self, body: bytes, dialect: ServerDialect, hints: Mapping[str, str]) -> None:
         numbers, position = _string(body, mapped_name(body)[2])
         parameters, position = _string(body, position)
+        # Skip the bitmap of nullable columns.
         position += (len(numbers) + 7) // 8
         fields = {}
         while position < len(body):
@@ -130,13 +138,14 @@ class TableMap:
         self.key = [names[position] for position in key]
         self.columns: list[MysqlColumn] = []
         self._readers: list[cells.CellReader] = []
-        signs = (bool(byte << bit & 128) for byte in fields.get(SIGNS, b"") for bit in range(8))
+        # One bit for each numeric column, the highest bit first. A set bit means unsigned.
+        unsigned_flags = (bool(byte << bit & 128) for byte in fields.get(SIGNS, b"") for bit in range(8))
         text_collations, symbol_collations = (
             _collations(fields, field, len(names)) for field in (CHARSETS, SYMBOL_CHARSETS)
         )
         symbols = {"enum": _symbol_lists(fields.get(ENUMS, b"")), "set": _symbol_lists(fields.get(SETS, b""))}
         for name, (kind, type_parameters) in zip(names, _types(numbers, parameters), strict=True):
-            column = MysqlColumn(name, kind, is_unsigned=kind in NUMERIC and next(signs))
+            column = MysqlColumn(name, kind, is_unsigned=kind in NUMERIC and next(unsigned_flags))
             if kind in symbols:
                 column = column._replace(charset=dialect.collations[next(symbol_collations)])
                 column, reader = _symbolic(column, type_parameters[1], next(symbols[kind]), dialect.charsets)
@@ -156,16 +165,16 @@ class TableMap:
         if event.kind in WITH_EXTRAS:
             position += int.from_bytes(data[position : position + 2], "little")
         count, position = packed_integer(data, position)
-        size, whole = (count + 7) // 8, (1 << len(readers)) - 1
+        bitmap_bytes, all_columns = (count + 7) // 8, (1 << len(readers)) - 1
         images_per_row = 2 if ROW_EVENTS[event.kind] == "u" else 1
         for _ in range(images_per_row):
-            present, position = cells.integer(size, False, data, position)
-            if present & whole != whole:
+            present, position = cells.integer(bitmap_bytes, False, data, position)
+            if present & all_columns != all_columns:
                 raise UnreadableRows("it was logged without binlog_row_image = FULL")
         if event.kind >= FIRST_COMPRESSED:
             data, position = inflated(data[position:]), 0
         while position < len(data):
-            nulls, position = cells.integer(size, False, data, position)
+            nulls, position = cells.integer(bitmap_bytes, False, data, position)
             row = []
             for read in readers:
                 content = None
@@ -179,6 +188,7 @@ class TableMap:
 def _symbolic(
     column: MysqlColumn, size: int, symbols: Sequence[bytes], charsets: CharacterSets
 ) -> tuple[MysqlColumn, cells.CellReader]:
+    """Return an ENUM or SET column with its symbols filled in, and the reader of its values."""
     texts = map(charsets.decoder(column.charset), symbols)
     column = column._replace(symbols=",".join("'" + symbol.replace("'", "''") + "'" for symbol in texts))
     if column.type == "enum":
@@ -189,6 +199,7 @@ def _symbolic(
 def _counted(
     column: MysqlColumn, parameters: bytes, charsets: CharacterSets, hint: str
 ) -> tuple[MysqlColumn, cells.CellReader]:
+    """Return a text or binary column with its exact type and size, and the reader of its length-prefixed values."""
     kind = BINARY.get(column.type, column.type) if column.charset == "binary" else column.type
     if column.type not in ("char", "varchar"):
         kind = hint if (kind, hint) == ("text", "json") else kind
@@ -206,6 +217,7 @@ def _counted(
 
 
 def _plain(column: MysqlColumn, parameters: bytes) -> tuple[MysqlColumn, cells.CellReader]:
+    """Return any other column with its size filled in, and the reader of its values."""
     match column.type:
         case "decimal":
             return column._replace(size=parameters[0], scale=parameters[1]), cells.decimal_reader(*parameters)

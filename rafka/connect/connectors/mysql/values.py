@@ -61,6 +61,7 @@ class MysqlColumn(NamedTuple):
 
 
 def _whole_type(bits: int) -> DataType:
+    """Return the smallest type that holds a signed integer of so many bits."""
     kinds: tuple[tuple[int, TypeKind], ...] = ((8, "int8"), (16, "int16"), (32, "int32"), (64, "int64"))
     fitting = (DataType(kind) for most, kind in kinds if bits <= most)
     return next(fitting, DataType("decimal", precision=20, scale=0))
@@ -138,12 +139,14 @@ def _document(decode: Callable[[bytes], str], data: bytes) -> JsonText | str:
 
 
 def _moment(ending: str, keeps_zeros: bool, text: str) -> str | None:
+    """Return a date or timestamp in ISO 8601. One whose month or day is 00 becomes None, unless `keeps_zeros`."""
     if keeps_zeros or (text[5:7] != "00" and text[8:10] != "00"):
         return text.replace(" ", "T") + ending
     return None
 
 
 def _finish(column: MysqlColumn, charsets: CharacterSets, settings: MysqlSourceSettings) -> Finish | None:
+    """Return the function that turns a column's raw value into a record's value; None if the two are the same."""
     if column.type in TEXTS:
         return charsets.decoder(column.charset)
     if column.type == "json":

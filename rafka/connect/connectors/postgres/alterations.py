@@ -21,8 +21,10 @@ def column_traces(
 ) -> dict[str, Any]:
     """Return a table's traces, for `alteration` to compare later. `columns` are those that its records have.
 
-    "names" has the digests of the column names by column number. "former" has those of columns that are gone, under
-    which a copy of the table may still hold values.
+    "names" has the digests of the column names by column number, with "-" for a number that is not read. "former"
+    has those of columns that are gone, under which a copy of the table may still hold values. "entries" changes
+    when a column's catalogue entry is written, and "files" when the table is rewritten. "labels" has the count and
+    the digest of each enum column's values.
     """
     names = {column.number: _digest(column.name) for column in columns}
     last = max((column.number for column in table.columns), default=0)

@@ -21,6 +21,7 @@ from rafka.connect.connectors.sql.selection import TableSelection, check_topics
 from rafka.connect.errors import FatalError
 
 KEYS_MAX = 4
+"""How many keys are remembered for a table: its current one, and the latest earlier ones."""
 
 
 class SnapshotOrder(NamedTuple):
@@ -84,6 +85,7 @@ class TableCapture:
         self.publication.check()
         tables = {table.oid: table for table in survey.tables if self._is_fit(table)}
         check_topics(table.label for table in tables.values())
+        # For each table and each of its partitions, the oid of the selected table that it belongs to.
         roots = {part.oid: oid for oid, table in tables.items() for part in table.tree()}
         for table in tables.values():
             if parents := [tables[oid].label for oid in table.ancestors if oid in tables]:
@@ -200,6 +202,7 @@ class TableCapture:
                 yield SnapshotOrder(table)
         else:
             marks = self.publication.marks(table)
+            # A mark identifies one way in which the table is published. If none has lasted, changes may be missing.
             if set(marks).isdisjoint(earlier.get("published", marks)) and self._has_gap(table):
                 yield SnapshotOrder(table)
             if "partitions" in earlier:
@@ -235,9 +238,11 @@ class TableCapture:
         )
         if self._settings.gaps == "stop":
             raise FatalError(f'{problem}: set gaps = "snapshot" to read its rows again, or "skip" to go on')
-        is_mended = self._settings.gaps == "snapshot"
-        self._context.report_gap(f"{problem}; its snapshot will not show deletions" if is_mended else problem)
-        return is_mended
+        takes_snapshot = self._settings.gaps == "snapshot"
+        self._context.report_gap(
+            f"{problem}; its snapshot will not show deletions" if takes_snapshot else problem
+        )
+        return takes_snapshot
 
     def _compare_partitions(
         self, table: CapturedTable, earlier: Mapping[str, Any]

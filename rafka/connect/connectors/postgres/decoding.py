@@ -1,4 +1,8 @@
-"""Turns the messages of logical replication into records, and tracks the position after each message.
+"""Turns the messages of PostgreSQL's logical replication into records, and tracks the position after each message.
+
+A position is an LSN: a byte offset in the write-ahead log. The operations have Debezium's letters: "c" for an
+insert, "u" for an update and "d" for a delete. Each change also "supersedes" its row in a snapshot that is being
+read at the same time (see `snapshots.py`).
 
 An update does not repeat a large (TOASTed) value that it has not changed. Depending on the setting `toast`, the
 decoder reads such values from the table, leaves them out, or writes Debezium's placeholder.
@@ -36,7 +40,9 @@ from rafka.connect.records import ConnectRecord, SourceBatch
 PLACEHOLDER = "__debezium_unavailable_value"
 OPERATIONS = {"insert": "c", "update": "u", "delete": "d"}
 REREAD_ROWS = 1000
+"""The most updates whose unchanged large values are read from the tables in one go."""
 PATIENCE_S = 2.0
+"""How long a transaction may stay invisible to queries before the decoder looks for the reason."""
 
 
 class WalDecoder:
@@ -100,11 +106,11 @@ class WalDecoder:
                     self.partial = self._transaction = None
                 case WalChange() | WalTruncate() | WalNote():
                     assert self._transaction is not None
-                    here = (self._transaction.commit_lsn, self._seen + 1)
-                    if self.partial is None or here > self.partial:
+                    message_position = (self._transaction.commit_lsn, self._seen + 1)
+                    if self.partial is None or message_position > self.partial:
                         if not self._take_new(message, batch):
                             break
-                        self.partial = here
+                        self.partial = message_position
                     self._seen += 1
                 case WalRelation():
                     self._relations[message.oid] = message
@@ -134,6 +140,7 @@ class WalDecoder:
         return True
 
     def _changed(self, layout: TableLayout, change: WalChange, batch: SourceBatch) -> bool:
+        """Add the records of one row change. Return False if the change has to wait for the next batch."""
         supersede, oid, old = self._snapshots.supersede, change.oid, change.old
         if change.op == "c":
             after = layout.reader.row(change.new or ())
@@ -229,6 +236,10 @@ class WalDecoder:
         return True
 
     def _incomplete(self, view: QueryView) -> Iterator[tuple[int, TableLayout, UpdatedRow]]:
+        """Yield the waiting updates that lack large values, each with its message number.
+
+        This stops at a change of a table's columns, and at a transaction that queries do not see yet.
+        """
         for number, message in enumerate(self.waiting, self._taken):
             if isinstance(message, WalRelation) or (
                 isinstance(message, WalBegin) and not view.sees(message.xid)

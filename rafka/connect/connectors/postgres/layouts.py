@@ -26,6 +26,7 @@ SOURCE_TYPE = struct_type(
         "lsn": NUMBER,
     }
 )
+"""The type of the field `source` in Debezium's envelope."""
 
 
 class UpdatedRow(NamedTuple):
@@ -79,10 +80,10 @@ class TableLayout:
     def present(
         self, catalogue: TableCatalogue, places: Sequence[int], rows: Sequence[WalTuple], bytes_max: int
     ) -> CopiedRows:
-        """Read the current values of the columns at the indices `places` for these rows, in order, up to
-        `bytes_max`.
+        """Read the current values of some columns for these rows, in order, up to `bytes_max`.
 
-        A value is None if its row or its column is gone, or if the column now has another type.
+        `places` has the indices of those columns. A value is None if its row or its column is gone, or if the
+        column now has another type.
         """
         table = catalogue.describe([self.relation.oid]).get(self.relation.oid)
         types = {column.name: column.type_oid for column in table.columns} if table else {}
@@ -120,6 +121,7 @@ def layout_of(
     if table is None and current is not None and current.label == label:
         # The table is new or left out. The snapshot with which its reading begins will include this change.
         return None
+    # With REPLICA IDENTITY FULL ("f") on the table and all its partitions, the log has each whole old row.
     is_whole = relation.identity == "f" and all(
         leaf.identity == "f" for leaf in (table.leaves if table else ())
     )
@@ -141,10 +143,16 @@ def layout_of(
 
 
 def _key(relation: WalRelation, keys: Sequence[tuple[str, ...]]) -> tuple[str, ...] | None:
-    """Return the key that a table had at this point of the log. `keys` has its current key and its earlier ones."""
+    """Return the key that a table had at this point of the log. `keys` has its current key and its earlier ones.
+
+    The result is empty if the table may have had no key, and None if it always had one but none fits the log.
+    """
     names = {column.name for column in relation.columns}
-    marked = tuple(column.name for column in relation.columns if column.is_identity)
-    if marked and relation.identity != "f":
-        fitting = set(marked).issuperset if relation.identity == "i" else set(marked).__eq__
-        return next((key for key in keys if key and fitting(set(key))), marked)
+    identity_columns = tuple(column.name for column in relation.columns if column.is_identity)
+    if identity_columns and relation.identity != "f":
+        # An identity index ("i") may have more columns than the key. The default identity is exactly the key.
+        fits_identity = (
+            set(identity_columns).issuperset if relation.identity == "i" else set(identity_columns).__eq__
+        )
+        return next((key for key in keys if key and fits_identity(set(key))), identity_columns)
     return next((key for key in keys if key and names.issuperset(key)), None if keys and all(keys) else ())

@@ -91,8 +91,10 @@ class WalKeepalive(NamedTuple):
 WalMessage: TypeAlias = WalBegin | WalCommit | WalRelation | WalChange | WalTruncate | WalNote | WalKeepalive
 OPS: dict[int, Literal["c", "u", "d"]] = {ord("I"): "c", ord("U"): "u", ord("D"): "d"}
 KEEPALIVE, BEGIN, COMMIT, AS_TEXT, AS_UNCHANGED = b"kBCtu"
+"""The bytes that begin a keepalive, a Begin and a Commit; and those that mark a value as text or as unchanged."""
 _begin, _commit = Struct("!xQqI").unpack_from, Struct("!10xQ").unpack_from
 _change_head = Struct("!xQ17xI").unpack_from
+"""Reads the LSN from the streaming header, and the table's oid after the message's type byte."""
 _length = Struct("!xI").unpack_from
 
 
@@ -135,6 +137,7 @@ def parse_message(data: bytes) -> WalMessage | None:
         return WalKeepalive(*unpack_from("!Q8x?", data, 1))
     if (op := OPS.get(letter := data[HEADER])) is not None:
         (lsn, oid), position = _change_head(data), HEADER + 5
+        # The old row is present only after a "K" (its key) or an "O" (the whole row).
         old, position = _tuple(data, position + 1) if data[position] in b"KO" else (None, position)
         return WalChange(op, oid, old, None if op == "d" else _tuple(data, position + 1)[0], lsn)
     if letter == BEGIN:
@@ -148,6 +151,7 @@ def parse_message(data: bytes) -> WalMessage | None:
             return _relation(data)
         case b"T":
             return WalTruncate(unpack_from(f"!{int.from_bytes(data[1:5])}I", data, 6))
+        # A logical message. Its lowest flag says that it is part of a transaction.
         case b"M" if data[1] & 1:
             prefix, position = _string(data, 10)
             return WalNote(prefix, data[position + 4 :])

@@ -73,6 +73,7 @@ class Publication:
         return list(self._published.get((table.schema, table.name), {}).get("attnames", ())) or None
 
     def _carries(self, table: CapturedTable, column: CatalogueColumn) -> bool:
+        """Return whether the publication sends a column. A generated one ("s" if stored) is sent only on request."""
         if (listed := self._column_list(table)) is not None:
             return column.name in listed
         has_stored = self._catalogue.version >= 18 and self._options["pubgencols"] == "s"
@@ -152,6 +153,8 @@ class Publication:
         ):
             raise FatalError(f"{name} needs a REPLICA IDENTITY within the publication's column list, {harm}")
         condition = self._members.get(table.oid, {}).get("prqual") or ""
+        # The row filter is stored as an expression tree, in which `varattno` is the number of a column that it
+        # uses.
         numbers = set(map(int, re.findall(r":varattno (\d+)", condition)))
         if offending := [
             column.name

@@ -18,6 +18,7 @@ from rafka.connect.errors import ConnectionBroken
 RowTexts: TypeAlias = list[str | None]
 ESCAPES = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 XID_MASK = 0xFFFF_FFFF
+"""The log has only the low 32 bits of a transaction id."""
 TYPE_NAMES = (
     "SELECT attname, format_type(atttypid, atttypmod) FROM pg_attribute WHERE attrelid = %s AND attnum > 0"
 )
@@ -33,6 +34,7 @@ class CopiedRows(NamedTuple):
 
 
 def _unescaped(text: str) -> str | None:
+    """Decode one value in COPY's text format; None for its null."""
     if text == "\\N":
         return None
     if text.startswith("\\\\") and text.find("\\", 2) < 0:  # as all of bytea
@@ -118,4 +120,5 @@ class QueryView:
 
     def sees(self, xid: int) -> bool:
         """Return whether queries see a transaction. Its commit must already be in the log."""
+        # Ids wrap around, so "below the snapshot's limit" is a difference that is negative as a 32-bit number.
         return xid not in self._running and (xid - self._limit) & XID_MASK >= 1 << 31

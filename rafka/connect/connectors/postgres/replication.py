@@ -19,6 +19,7 @@ from rafka.connect.connectors.sql.chunks import BATCH_BYTES
 from rafka.connect.errors import ConnectionBroken, RetriableError
 
 REPORT_S = 5.0
+"""The interval between status updates to the server."""
 SILENCE_S = 120.0
 BATCH_MESSAGES = 10_000
 
@@ -139,6 +140,7 @@ class WalStream:
 
     def report(self, *, wants_reply: bool = False) -> None:
         """Send a status update."""
+        # The message "r" has the written, flushed and applied positions, and then the client's time, left at 0.
         self._wire.put_copy_data(pack("!cQQQq?", b"r", *[self._confirmed] * 3, 0, wants_reply))
         self._wire.flush()
         self._reported_at = time.monotonic()

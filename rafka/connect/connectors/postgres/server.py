@@ -27,6 +27,7 @@ class ReplicationSlot(NamedTuple):
 
 def may_be_synchronous(catalogue: TableCatalogue) -> bool:
     """Whether the server may take the source for a synchronous standby."""
+    # The source's application name has a space, so it can appear in the setting only quoted, or as *.
     names = re.findall(r'"((?:[^"]|"")*)"|(\*)', catalogue.setting("synchronous_standby_names").lower())
     return not {"*", catalogue.setting("application_name").lower()}.isdisjoint(map("".join, names))
 

@@ -57,6 +57,7 @@ KINDS: dict[int, TypeKind] = {
 }  # fmt: skip
 """The kind of each built-in type, by oid. Any other type counts as a union, and the server judges its values."""
 ZONED = (1184, 1266)
+"""The oids of timestamptz and timetz."""
 TYPE_NAME = re.compile(r'[\w ."]+(?:\(\d+(?:,-?\d+)?\))?[a-z ]*(?:\[\])*')
 ROW_FAULTS = ("21", "22", "23", "44", "54000", "P0001")
 """By SQLSTATE: a key twice in a statement, bad data, a constraint, a view's check, a size, a trigger's RAISE."""
@@ -76,6 +77,9 @@ SELECT c.relkind IN ('r', 'p') AND NOT c.relhasrules AND NOT c.relrowsecurity, c
        ARRAY(SELECT ARRAY[n.nspname::text, p.relname::text] FROM pg_constraint k JOIN pg_class p ON p.oid = k.confrelid
              JOIN pg_namespace n ON n.oid = p.relnamespace WHERE k.conrelid = c.oid)
 FROM pg_class c WHERE c.oid = to_regclass(%s)
+"""
+"""For one table: whether it is plain (no view, rules or row security), has inheriting tables, has triggers, and is
+referred to by foreign keys; and the tables that it refers to.
 """
 TYPE = """
 SELECT typbasetype, typtypmod, CASE WHEN typoutput = 'array_out'::regproc THEN typelem END, format_type(oid, -1)
@@ -127,6 +131,7 @@ def _has_dimensions(item: DataType, cells: list[Any]) -> bool:
 
 
 def _cell(column: DataType, may_round: bool) -> Callable[[Any], Any]:
+    """Return the function that converts a field for a column. For an array column, it gives an array literal."""
     if column.item is None:
         return cell_converter(column, may_round=may_round)
     item, convert = column.item, _cell(column.item, may_round)
@@ -159,6 +164,7 @@ def _declared(column: DataType) -> str:
 
 
 def _cast(action: RowAction, name: str) -> str:
+    """Return the SQL that casts a column of the unnested rows `v` to the type of the table's column."""
     native = action.shape.columns[name].native
     assert native is not None
     return f"v.c{action.columns.index(name)}::{native.name.replace('%', '%%')}"
@@ -224,6 +230,8 @@ class PostgresDatabase:
         self._takes_copy[name] = is_plain
         excludes_heirs = has_heirs and is_plain and not has_triggers
         self._targets[name] = ("ONLY " if excludes_heirs else "") + self.table(name)
+        # In a row of COLUMNS, 3 is the position in the primary key, 5 says that the column has a default, 6 that it
+        # is generated, and 7 that it is GENERATED ALWAYS AS IDENTITY.
         return TableShape(
             {
                 column: attrs.evolve(self._type(oid, modifier), is_optional=has_default or not is_required)
@@ -302,6 +310,7 @@ class PostgresDatabase:
         return self.execute(template.format(rows=rows, **parts), list(map(_array, columns)))
 
     def _equated(self, action: RowAction, names: Sequence[str], form: str) -> list[str]:
+        """Return `form` filled in for each of these columns, with the column's name and its new value."""
         return [form.format(self.quoted(name), _cast(action, name)) for name in names]
 
     def write(self, action: RowAction, columns: Sequence[ColumnCells]) -> None:

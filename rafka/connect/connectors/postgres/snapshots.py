@@ -41,8 +41,11 @@ WATERMARK = b"watermark "
 PART = "\0"
 """Stands between a table's label and the oid of the partition to which a snapshot is limited."""
 CHUNK_PAGES = 256
+"""The most pages that one chunk of a table without a key covers. A ctid is a row's page and its number there."""
 ANCESTORS_DEPTH = 1000
+"""The most generations of parent rows that are fetched ahead for a table that refers to itself."""
 EARLY_ROWS_MAX = 100_000
+"""The limit on `_TableScan._early`."""
 STORAGE = "SELECT pg_relation_filenode(%s)::text, pg_relation_size(%s) / current_setting('block_size')::int"
 KeyTexts: TypeAlias = tuple[str | None, ...]
 
@@ -115,6 +118,7 @@ class _TableScan:
         index_by_number = {
             column.number: names.index(column.name) for column in table.columns if column.name in names
         }
+        # For each foreign key from the table to itself, the indices of its columns and of those that it refers to.
         links = [
             (
                 [index_by_number[number] for number in foreign_key.columns],
@@ -127,11 +131,13 @@ class _TableScan:
         if not links:
             return rows
         key = [names.index(name) for name in table.key]
+        # Leave out the rows that an earlier chunk has already emitted as parents.
         rows_by_key = {_at(row, key): row for row in rows if _at(row, key) not in self._early}
         self._early.difference_update(_at(row, key) for row in rows)
-        fresh, room = list(rows_by_key.values()), BATCH_BYTES
+        newly_added, room = list(rows_by_key.values()), BATCH_BYTES
+        # Each pass fetches the parents of the rows that the previous pass has added.
         for _ in range(ANCESTORS_DEPTH if later else 0):
-            children, fresh = fresh, []
+            children, newly_added = newly_added, []
             for columns, targets in links:
                 if room > 0 and (
                     wanted := [*{row_key for row in children if None not in (row_key := _at(row, columns))}]
@@ -147,17 +153,18 @@ class _TableScan:
                     new = {
                         row_key: row for row in copied.rows if (row_key := _at(row, key)) not in self._early
                     }
-                    fresh += [row for row_key, row in new.items() if row_key not in rows_by_key]
+                    newly_added += [row for row_key, row in new.items() if row_key not in rows_by_key]
                     rows_by_key |= new
                     self._early.update(new if len(self._early) < EARLY_ROWS_MAX else ())
-            if not fresh:
+            if not newly_added:
                 break
-        owners = [
+        keys_by_target = [
             {_at(row, targets): row_key for row_key, row in rows_by_key.items()} for _, targets in links
         ]
         parents = {
             row_key: [
-                keys.get(_at(row, columns), ()) for keys, (columns, _) in zip(owners, links, strict=True)
+                keys.get(_at(row, columns), ())
+                for keys, (columns, _) in zip(keys_by_target, links, strict=True)
             ]
             for row_key, row in rows_by_key.items()
         }
@@ -191,6 +198,7 @@ def _at(row: RowTexts, indices: Sequence[int]) -> KeyTexts:
 
 
 def _name_of(table: CapturedTable, row: TableRow) -> str:
+    """Return what identifies a row within a window: its key as JSON, or all its values if the table has no key."""
     return to_json([row.get(name) for name in table.key] or row)
 
 

@@ -22,6 +22,7 @@ ARRAY(SELECT a.attname FROM pg_index i, unnest(i.indkey) WITH ORDINALITY k(numbe
       WHERE i.indrelid = c.oid AND i.{} AND i.indimmediate AND k.place <= i.indnkeyatts
         AND (a.attrelid, a.attnum) = (c.oid, k.number) ORDER BY k.place)
 """
+"""A template for the column names of one of a table's indexes. The placeholder is a flag of `pg_index`."""
 LABELS = """
 ARRAY(SELECT enumlabel FROM pg_type t JOIN pg_enum e ON e.enumtypid IN (t.oid, t.typelem, t.typbasetype)
       WHERE t.oid = atttypid ORDER BY e.oid)
@@ -95,7 +96,11 @@ class CapturedTable:
     attachment: str | None
     """The transaction that has made it a partition."""
     is_untouched: bool
-    """Whether a column's entry is still the one that CREATE TABLE wrote. ATTACH PARTITION writes them all anew."""
+    """Whether the table was created as a partition, rather than attached later with rows of its own.
+
+    It shows in a column's catalogue entry that is still the one that CREATE TABLE wrote, since ATTACH PARTITION
+    rewrites them all.
+    """
     is_own: bool
     """Whether the source's user has the privileges of the table's owner."""
     is_reachable: bool
@@ -206,17 +211,17 @@ class TableCatalogue:
                 or (entry.kind != "f" and excluded.isdisjoint(ancestors[oid]))
             )
         }
-        below = {oid for oid, above in ancestors.items() if not ranks.keys().isdisjoint(above)}
-        described = self.describe([*ranks, *below])
+        partition_oids = {oid for oid, above in ancestors.items() if not ranks.keys().isdisjoint(above)}
+        described = self.describe([*ranks, *partition_oids])
         children = defaultdict(list)
-        for oid in sorted(below & described.keys()):
+        for oid in sorted(partition_oids & described.keys()):
             children[ancestors[oid][0]].append(described[oid])
         for oid, table in described.items():
             table.partitions, table.ancestors = children[oid], ancestors[oid]
         tables = [
             table
             for table in (described[oid] for oid in sorted(ranks, key=ranks.__getitem__) if oid in described)
-            if table.oid not in below or selection.is_named(table.schema, table.name)
+            if table.oid not in partition_oids or selection.is_named(table.schema, table.name)
         ]
         heirs = [
             entry

@@ -19,6 +19,7 @@ ValueReader: TypeAlias = Callable[[str], Any]
 ARRAY_PART = re.compile(r'[{}]|"(?:[^"\\]|\\.)*+"|[^{},]+', re.DOTALL)
 ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 NUMERIC, INTERVAL, CHARACTERS = 1700, 1186, (1042, 1043)
+"""The oids of numeric, of interval, and of char and varchar."""
 TYPE = """
 SELECT format_type(oid, %s), typbasetype, typtypmod,
        CASE WHEN typoutput = 'array_out'::regproc AND typdelim = ',' THEN typelem END
@@ -35,6 +36,7 @@ class ColumnReader(NamedTuple):
 
 
 def _number(text: str) -> ExactDecimal | str:
+    """Parse a numeric. NaN and the infinities, which do not end in a digit, stay text."""
     return ExactDecimal(text) if text[-1].isdigit() else text
 
 
@@ -93,6 +95,7 @@ def _modified(plain: DataType, oid: int, modifier: int) -> DataType:
     if modifier < 0:
         return plain
     if oid == NUMERIC:
+        # After subtracting 4, the modifier has the precision in its high 16 bits, and a signed scale in its low 11.
         precision, scale = (modifier - 4) >> 16, ((modifier - 4) & 0x7FF ^ 1024) - 1024
         return attrs.evolve(plain, precision=max(precision, scale, precision - scale), scale=max(0, scale))
     if oid in CHARACTERS:

@@ -191,7 +191,7 @@ def _finite(number: float) -> float | str:
 
 
 def _infinity(count: int, bits: int) -> str | None:
-    """Return PostgreSQL's word for the largest and the smallest count, which DuckDB writes for it."""
+    """Return "infinity" or "-infinity" for the extreme values by which DuckDB writes those; None for any other."""
     return None if abs(count) < (1 << bits - 1) - 1 else "-infinity" if count < 0 else "infinity"
 
 
@@ -217,6 +217,7 @@ def _time(digits: int, ticks: int) -> time | str:
 
 
 def _seconds(digits: int, ticks: int) -> float | Decimal:
+    """Return a duration as an exact number of seconds. A tick is 10**-digits seconds."""
     whole, places = divmod(abs(ticks), 10**digits)
     sign = "-" if ticks < 0 else ""
     fraction = f"{places:0{digits}d}".rstrip("0") or "0"

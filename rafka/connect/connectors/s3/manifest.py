@@ -39,8 +39,9 @@ class PartitionManifest:
     def generation_of(self, offset: SinkOffset, first_offset: int | None = None) -> int:
         """Return the generation of the files that are committed with an offset. File names include it.
 
-        A new generation begins with another topic id, and when a cut makes the sink write the same offsets again.
-        New files would otherwise replace old ones. `first_offset` is the offset at which the files begin.
+        A new generation begins with another topic id, and when the sink writes the same offsets again because a
+        restore or a failover has truncated the log. New files would otherwise replace old ones. `first_offset` is
+        the offset at which the files begin.
         """
         if self.offset is None:
             return self._generation
@@ -106,6 +107,7 @@ class PartitionManifest:
             self._store.delete(path)
 
     def _replace(self, offset: SinkOffset | None, files: dict[str, str], generation: int) -> None:
+        """Write the manifest, on the condition that nobody else has since this worker last read or wrote it."""
         next_offset, topic_tag = offset or (None, 0)
         history = offset.history if offset else (0, 0)
         fields = {

@@ -52,7 +52,7 @@ SINKS_FILE = re.compile(r"[^+]+\+[^+]+\+\d+\+\d{20}\b")
 """Matches the file names of the sink `s3`. Their folders are named after timestamps, so they add no fields."""
 
 ObjectEntry = tuple[ConnectRecord, str, int]
-"""A record, the reason to reject it if any, and about its size."""
+"""A record, the reason to reject it ("" if there is none), and its approximate size in bytes."""
 
 
 @attrs.frozen(kw_only=True)
@@ -153,6 +153,7 @@ class S3Source(SourceConnector):
         return gone
 
     def _read(self, path: str, tag: str) -> SourceBatch:
+        """Return the next batch of an object, resuming at its stored position if its ETag `tag` is unchanged."""
         position = self._positions.get(path, {})
         count = position["records"] if position.get("tag") == tag else 0
         if position and position["tag"] != tag and not position["done"]:

@@ -21,6 +21,7 @@ from rafka.formats.strict_json import JsonText
 from rafka.formats.temporal import DAY_S, time_text, time_ticks, timestamp_text, timestamp_ticks
 
 DIGITS_MAX = 12
+"""The digits after the second that are kept while a time is converted to UTC."""
 MOMENT = re.compile(
     r"(?P<day>\d{4}-\d\d-\d\d[T ])?-?\d{1,3}:\d\d(?::\d\d(?:\.(?P<places>\d+))?)?(?P<zone>Z|[+-]\d\d[\d:]*)?",
     re.ASCII,
@@ -88,13 +89,17 @@ def _nearest_single(number: float) -> float:
 
 
 def _single(content: Any) -> str:
-    """Refuse a number whose digits a float of 32 bits does not give back. The server judges what is out of range."""
+    """Convert a field for a 32-bit float column. Raises ValueError if reading it back would give other digits.
+
+    A value that is no number, or is out of range, is passed on for the server to judge.
+    """
     text = text_of_field(content)
     try:
         number = number_of(text)
         stored = _nearest_single(float(number))
         if stored == float(number):
             return text
+        # The stored float, printed with as many significant digits as the field has.
         shown = Decimal(f"{stored:.{number.adjusted() + places_of(number)}e}")
         # At a power of two, the shortest digits that name a float need not be the nearest.
         if shown == number or _nearest_single(float(shown)) != stored:

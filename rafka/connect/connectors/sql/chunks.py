@@ -39,6 +39,7 @@ def parents_first(parents: Mapping[T, Iterable[T]]) -> list[T]:
     ordered: list[T] = []
     seen: set[T] = set()
     for first, its_parents in parents.items():
+        # A depth-first search without recursion. `path` holds each open node with its parents yet to be visited.
         path = [] if first in seen else [(first, iter(its_parents))]
         seen.add(first)
         while path:

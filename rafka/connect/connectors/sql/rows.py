@@ -104,6 +104,7 @@ class TableWriter:
             if not key.keys() <= fields.keys():
                 fields = key | fields
             self._keys_of_records[tuple(key)] = record.key_schema
+        # A key that is no object goes into the one key column: that of the setting, or for a tombstone the table's.
         elif key is not None and len(self._settings.key) == 1:
             if self._settings.key[0].casefold() not in map(str.casefold, fields):
                 fields = {self._settings.key[0]: key} | fields
@@ -117,7 +118,10 @@ class TableWriter:
         return fields
 
     def _note(self, record: ConnectRecord, fields: dict[str, Any], unknown: list[str]) -> None:
-        """A field that is null gets its column now only if its type is known."""
+        """Remember a record's fields that have no column, so that `follow` adds them. Raises RejectedRecord.
+
+        A field that is null gets its column now only if its type is known.
+        """
         takes_nulls = self._shape is None or self._settings.new_fields == "add"
         types = {name: _field_type(record, name) for name in unknown}
         names = [
@@ -232,6 +236,7 @@ class TableWriter:
         return action, tuple(identity), cells(fields), record
 
     def _plan(self, layout: tuple[str, ...], is_deletion: bool) -> _RowPlan:
+        """Work out how the records with these field names are written. Raises RejectedRecord."""
         settings, shape = self._settings, self._shape
         pairs = [(column, name) for name in layout if (column := self._column(name))]
         if len(dict(pairs)) < len(pairs):
@@ -247,11 +252,11 @@ class TableWriter:
         elif missing := [name for name in key if name not in names]:
             raise RejectedRecord(f"it has no value for the key column {missing[0]}")
         # In a plain insert null stands for a missing field, so that sparse records share a statement.
-        nulls = set() if key else self._filled - shape.defaulted - shape.generated
+        null_columns = set() if key else self._filled - shape.defaulted - shape.generated
         columns = (
             key
             if is_deletion
-            else tuple(column for column in shape.columns if column in names or column in nulls)
+            else tuple(column for column in shape.columns if column in names or column in null_columns)
         )
         sources: list[Any] = [names.get(column) for column in columns]
         return _RowPlan(

@@ -21,7 +21,11 @@ from rafka.formats.datatypes import DataType
 
 
 def _extra_parts(partition: int) -> list[int]:
-    """Return the values of `part` in the rows that hold a partition's topic tag and the two numbers of its history."""
+    """Return the values of `part` in the three extra rows of a partition in the offsets table.
+
+    Those rows hold the SinkOffset's topic tag and the two numbers of its history, which identify the topic that the
+    offset belongs to. The values are negative, so that they cannot be mistaken for partitions.
+    """
     return [-1 - partition - row * 1_000_000_000 for row in range(3)]
 
 

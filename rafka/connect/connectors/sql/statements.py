@@ -100,16 +100,16 @@ def _rounds(changes: Sequence[RowChange]) -> Iterator[_Round]:
     """
     this_round: _Round = {}
     seen: dict[Hashable, RowAction] = {}
-    is_closed = False
+    admits_no_other_action = False
     for action, identity, cells, _ in changes:
         rows, earlier = this_round.get(action), seen.get(identity)
         is_repeated = earlier is not None and (earlier is not action or bool(action.key))
-        if is_repeated or (rows is None and this_round and (is_closed or action.is_ordered)):
+        if is_repeated or (rows is None and this_round and (admits_no_other_action or action.is_ordered)):
             yield this_round
             this_round, seen, rows = {}, {}, None
         if rows is None:
             rows = this_round[action] = []
-            is_closed = action.is_ordered
+            admits_no_other_action = action.is_ordered
         rows.append(cells)
         seen[identity] = action
     yield this_round
@@ -140,6 +140,8 @@ def _write(
             raise RejectedRecord(
                 f"its field {name} does not fit the column of {action.table}: {error}"
             ) from error
+    # An upsert that leaves out a required column fails even for an existing row, so update first, and insert only
+    # the rows that were not found.
     if updates_first or not all(column.is_optional for column in action.lacking):
         absent = database.update(action, columns)
         columns = [[cells[number] for number in absent] for cells in columns]

@@ -31,10 +31,12 @@ ORDER_SHOWS = """
 SELECT EXISTS (SELECT 1 FROM sqlite_master WHERE type = 'trigger' AND tbl_name = %s COLLATE NOCASE)
     OR EXISTS (SELECT 1 FROM pragma_index_list(%s) WHERE "unique" AND origin <> 'pk')
 """
+"""Whether the order of writes to a table can be observed: it has a trigger, or a unique index besides its key."""
 
 
 def is_passing(error: Exception) -> bool:
     """Whether the file is locked, missing, or on a disk that has trouble."""
+    # The low byte of an extended result code is the primary code.
     return getattr(error, "sqlite_errorcode", 0) & 0xFF in PASSING
 
 

@@ -24,6 +24,7 @@ from rafka.connect.settings import check_range, suggestion
 
 BATCH_BYTES = 8 << 20
 STEP_ROWS = 32
+"""The most rows that are fetched between two checks of a batch's size."""
 
 
 @attrs.frozen(kw_only=True)
@@ -90,6 +91,7 @@ class SqliteSource(SourceConnector):
         ties = [f"t.{database.quoted(name)}" for name in shape.key] or ["t._rowid_"]
         self._order = ["t._rowid_"] if cursor is None else [f"t.{database.quoted(cursor)}", *ties]
         self._table = OrderedTable(database, table, self._order, self._inode)
+        # A query for no rows, which fails if the table lacks something that the order needs, such as a rowid.
         with self._connection():
             self._table.rows("1", "", [], 0)
 

@@ -84,12 +84,14 @@ class OrderedTable:
             if self._digests(known.columns, "=", candidate[0], 1) == [candidate]
         )
         witness = next(unchanged, None)
+        # The table still reaches the position. Updated rows cannot be told from a refill, so only warn.
         if is_same_schema and self._exists(">=", place):  # updates look the same as a refill
             if witness is None and len(known.witnesses) > 1 and self._exists("=", place):
                 report_gap(
                     f"{name} has changed throughout: if it was emptied and filled, rows are being skipped"
                 )
             return place
+        # Only the first row, which is the last witness, is unchanged: the table's end was deleted.
         if is_same_schema and witness is not None and known.witnesses.index(witness) == WITNESSES_MAX:
             end: RowPlace = self._digests(known.columns, "", [], 1, "DESC")[0][0]
             report_gap(f"{name} has lost its last rows: any that have taken their places since are skipped")
@@ -114,6 +116,7 @@ class OrderedTable:
     def _digests(
         self, columns: Sequence[str], comparison: str, place: RowPlace, limit: int, direction: str = ""
     ) -> list[list[Any]]:
+        """Return the place and the content digest of each row that `rows` selects with these arguments."""
         names, width = ", ".join(f"t.{self._database.quoted(column)}" for column in columns), len(self._order)
         return [
             [place_of(row[:width]), sha256(ascii(row[width:]).encode()).hexdigest()[:12]]
