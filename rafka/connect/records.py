@@ -155,7 +155,8 @@ def from_json_each(documents: Sequence[bytes]) -> list[Any]:
     and no other NaN occurs, each document was exactly one value. Otherwise they are parsed one by one.
     """
     separators = len(documents) - 1
-    marks = repeat(..., separators + 1)  # one is left, unless a document has a NaN or an Infinity
+    # Each NaN or Infinity is parsed as one of these markers. One is left over, unless a document has such a value.
+    marks = repeat(..., separators + 1)
     with suppress(ValueError, ArithmeticError, RecursionError):
         text = (b"[%b]" % b"\n,NaN,".join(documents)).decode()
         items: list[Any] = json.loads(text, parse_constant=partial(next, marks), parse_float=exact_number)

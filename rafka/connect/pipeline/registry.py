@@ -40,7 +40,8 @@ class RegistrySettings:
 
 def check_registry(registry: RegistrySettings | None, *formats: str | None) -> None:
     """Raise SettingError unless a registry and one of its formats are named together."""
-    if (registry is None) == any(format_name in REGISTRY_FORMATS for format_name in formats):
+    uses_registry = any(format_name in REGISTRY_FORMATS for format_name in formats)
+    if uses_registry != (registry is not None):
         raise SettingError(
             "registry", 'this setting and the format "registry", "avro" or "json-schema" go together'
         )

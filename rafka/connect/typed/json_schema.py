@@ -49,10 +49,8 @@ def json_reading(schema: Any) -> TypedReading:
     if not isinstance(schema, dict):
         return TypedReading(None)
     choices = schema.get("oneOf") or schema.get("anyOf") or ()
-    if (
-        len(others := [choice for choice in choices if choice != {"type": "null"}]) == 1
-        and "type" not in schema
-    ):
+    others = [choice for choice in choices if choice != {"type": "null"}]
+    if len(others) == 1 and "type" not in schema:  # merely a nullable type
         return json_reading(others[0])
     type_names, note = schema.get("type"), schema.get(NOTE)
     kinds = [

@@ -118,9 +118,8 @@ def _position_records(pipeline: str, positions: SourcePositions) -> list[Encoded
 def stored_positions(cluster: ConnectCluster, admin: Admin, context: ConnectorContext) -> SourcePositions:
     """Return a pipeline's committed positions. Their topic must exist."""
     partition = _positions_place(context.pipeline)
-    end = admin.list_offsets({partition: LATEST})[
-        partition
-    ].offset  # past the stable offset, if markers are late
+    # The high watermark, which is past the last stable offset if transaction markers are late.
+    end = admin.list_offsets({partition: LATEST})[partition].offset
     stored: dict[bytes | None, bytes | None] = {}
     with cluster.consumer(auto_offset_reset="earliest", fetch_max_wait_ms=50) as consumer:
         consumer.assign([partition])
@@ -276,7 +275,8 @@ class KafkaInput:
 
         def assigned(consumer: Consumer, partitions: list[TopicPartition]) -> None:
             self._assignments += 1
-            # A static member first gets its old share, of a topic that may since have been made anew, and smaller.
+            # A static member first gets its old assignment. If the topic has since been recreated with fewer
+            # partitions, some of them no longer exist.
             existing = {
                 partition for topic in self._histories for partition in consumer.partitions_for(topic)
             }
@@ -295,7 +295,7 @@ class KafkaInput:
             *self._reads.topic,
             group_id=self._group,
             group_instance_id=self._instance,
-            auto_offset_reset="none",  # the next life reports the gap, and goes on behind it
+            auto_offset_reset="none",  # after the error, the restarted task reports the gap and skips it
             max_poll_records=1,  # so that only one response is buffered for each partition
             fetch_max_bytes=8 << 20,
             fetch_max_wait_ms=FETCH_WAIT_MS,
@@ -383,7 +383,8 @@ class KafkaInput:
         return resumptions
 
     def _leave(self) -> None:
-        with suppress(ClientError):  # as after an error, so that no callback reaches the closed sink
+        # Close the consumer as if after an error, so that no revoke callback reaches the sink, which is closed.
+        with suppress(ClientError):
             self._consumer.__exit__(RetriableError, RetriableError(), None)
 
     def _position(

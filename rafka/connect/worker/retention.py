@@ -66,8 +66,8 @@ class RetentionGuard:
             for record in records
         ]
 
-    def _timed(self, record: EncodedRecord, own_ms: int, now_ms: int) -> EncodedRecord:
-        topic, age_ms = record.topic, now_ms - own_ms
+    def _timed(self, record: EncodedRecord, record_ms: int, now_ms: int) -> EncodedRecord:
+        topic, age_ms = record.topic, now_ms - record_ms
         past_ms, future_ms, kept_ms = self._bounds.get(topic) or self._look_up(topic)
         if not -future_ms <= age_ms <= past_ms:
             what, setting = ("old", "before") if age_ms > 0 else ("far ahead", "after")
@@ -79,7 +79,7 @@ class RetentionGuard:
         else:
             self._warn(topic, "old", "will soon be deleted", "retention.ms")
             return record
-        return record._replace(timestamp=None, headers=((TIME_HEADER, b"%d" % own_ms), *record.headers))
+        return record._replace(timestamp=None, headers=((TIME_HEADER, b"%d" % record_ms), *record.headers))
 
     def _warn(self, topic: str, what: str, fate: str, setting: str) -> None:
         if (topic, setting) not in self._warned and not self._task.is_linked:

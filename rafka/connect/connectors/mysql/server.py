@@ -202,7 +202,8 @@ class MysqlServer:
         status = "SHOW MASTER STATUS" if is_old else "SHOW BINARY LOG STATUS"
         ((_, _, only, ignored, *_),) = self.rows(status)
         for schema in sorted(schemas):
-            if schema not in only.split(",") if only else schema in ignored.split(","):
+            is_logged = schema in only.split(",") if only else schema not in ignored.split(",")
+            if not is_logged:
                 raise FatalError(
                     f"binlog_do_db or binlog_ignore_db keeps the database {schema} out of the log"
                 )

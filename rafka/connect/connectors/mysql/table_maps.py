@@ -209,9 +209,8 @@ def _counted(
         size = (~parameters[0] & 0x30) << 4 | parameters[1]  # two bits of the length hide in the type
     column = column._replace(type=kind, size=size // charsets.widths[column.charset])
     if kind == "binary":
-        return column._replace(type=hint if PACKED_BYTES.get(hint) == size else kind), partial(
-            cells.padded, size
-        )
+        exact_type = hint if PACKED_BYTES.get(hint) == size else kind
+        return column._replace(type=exact_type), partial(cells.padded, size)
     length_bytes = 2 if size > 255 else 1
     return column, partial(cells.counted, length_bytes)
 

@@ -118,9 +118,8 @@ class CharacterSets:
 def _short_float(number: float) -> float:
     """Return 0.1 for the FLOAT 0.10000000149011612."""
     for digits in (6, 7, 8, 9):
-        if abs(short := float(f"{number:.{digits}g}")) <= FLOAT_MAX and FLOAT.pack(short) == FLOAT.pack(
-            number
-        ):
+        short = float(f"{number:.{digits}g}")
+        if abs(short) <= FLOAT_MAX and FLOAT.pack(short) == FLOAT.pack(number):
             return short
     return number
 

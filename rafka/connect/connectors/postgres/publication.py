@@ -138,9 +138,8 @@ class Publication:
         """Raise FatalError if publishing a table would make PostgreSQL refuse the application's updates of it."""
         harm = "or PostgreSQL refuses its updates while it is published"
         identifying = set(leaf.identifying)
-        if not identifying or (
-            table.kind == "p" and not table.key
-        ):  # its next partition would have no identity
+        # A partitioned table ("p") needs a key, or its next partition would have no identity.
+        if not identifying or (table.kind == "p" and not table.key):
             remedy = "" if table.kind == "p" else ", REPLICA IDENTITY FULL"
             raise FatalError(
                 f"{name} needs a primary key that is not deferrable{remedy} or an index as its REPLICA IDENTITY,"

@@ -238,7 +238,8 @@ class PostgresDatabase:
                 for column, oid, modifier, _, is_required, has_default, _, _ in rows
             },
             tuple(row[0] for row in sorted((row for row in rows if row[3]), key=lambda row: row[3])),
-            defaulted=frozenset(row[0] for row in rows if row[5] or not is_plain),  # a view hides its table's
+            # A view hides the defaults of its table, so any of its columns may have one.
+            defaulted=frozenset(row[0] for row in rows if row[5] or not is_plain),
             generated=frozenset(row[0] for row in rows if row[6]),
             fixed=frozenset(row[0] for row in rows if row[7]),
             is_ordered=has_triggers or not is_plain,

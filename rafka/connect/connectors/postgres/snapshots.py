@@ -241,14 +241,15 @@ class TableSnapshots:
         table, part, is_altered = order
         if is_altered:
             self._is_behind, self._barrier = True, None
-        parts = [part] if part else [] if table.key else table.leaves
         if part is None:
             self._forget(table.label)
-        for entry in (
-            [f"{table.label}{PART}{partition.oid}" for partition in parts]
-            if part or not table.key
-            else [table.label]
-        ):
+        if part:
+            entries = [f"{table.label}{PART}{part.oid}"]
+        elif table.key:
+            entries = [table.label]
+        else:  # a ctid is unique only within one partition
+            entries = [f"{table.label}{PART}{partition.oid}" for partition in table.leaves]
+        for entry in entries:
             self.due[entry] = []
             self._abandon(entry)
 

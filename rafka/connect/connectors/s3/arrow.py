@@ -132,13 +132,12 @@ def _plain_reading(arrow_type: Any) -> ArrowReading:
         wide = DataType("decimal", precision=20, scale=0)
         return ArrowReading(arrow_type, DataType(cast("TypeKind", f"int{bits}")) if bits <= 64 else wide)
     is_binary = kinds.is_fixed_size_binary(arrow_type) or arrow_type in (pa.large_binary(), pa.binary_view())
-    plain = (
-        pa.binary()
-        if is_binary
-        else pa.string()
-        if arrow_type in (pa.large_string(), pa.string_view())
-        else arrow_type
-    )
+    if is_binary:
+        plain = pa.binary()
+    elif arrow_type in (pa.large_string(), pa.string_view()):
+        plain = pa.string()
+    else:
+        plain = arrow_type
     kind = (
         "uuid"
         if arrow_type == pa.uuid()
@@ -192,7 +191,9 @@ def _finite(number: float) -> float | str:
 
 def _infinity(count: int, bits: int) -> str | None:
     """Return "infinity" or "-infinity" for the extreme values by which DuckDB writes those; None for any other."""
-    return None if abs(count) < (1 << bits - 1) - 1 else "-infinity" if count < 0 else "infinity"
+    if abs(count) < (1 << bits - 1) - 1:
+        return None
+    return "-infinity" if count < 0 else "infinity"
 
 
 def _date(days: int) -> date | str:

@@ -141,7 +141,8 @@ class S3Sink(SinkConnector):
         keys = FOLDERS[self.settings.folders]
         fields = {*self._columns, *(record.value if isinstance(record.value, dict) else ())}
         taken = {str(name).lower() for name in fields}
-        # Readers take a folder's value for that of the field with its name.
+        # Readers take a folder such as date=2026-05-01 for a column, which would hide a field of that name. The
+        # folders then get the prefix "record_".
         prefix = next(
             (candidate for candidate in ("", "record_") if taken.isdisjoint(candidate + key for key in keys)),
             None,

@@ -67,7 +67,8 @@ def apply_changes(database: SqlDatabase, changes: Sequence[RowChange], batch: Si
         apply_changes(database, changes[len(changes) // 2 :], batch)
         return
     action, _, _, record = changes[0]
-    # A CHECK judges the row that an upsert would insert, although only a part of it is to be updated.
+    # A CHECK constraint judges the row that an upsert would insert, even if only some columns of an existing row
+    # are to be updated. So a refused record that lacks columns is tried once more, as an UPDATE.
     if not action.lacking or (reason := _attempt(database, changes, updates_first=True)):
         batch.reject(record, reason)
 
