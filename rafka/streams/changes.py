@@ -1,4 +1,8 @@
-"""Compares two versions of a topology, to tell which state stores the new version can keep."""
+"""Compares two versions of a topology, to tell which state stores the new version can keep.
+
+A store's "meaning" is a text that describes its entries, such as "count in tumbling(1m) by text keys, of orders". A
+store is kept only if both its name and its meaning stay the same.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Literal

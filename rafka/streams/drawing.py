@@ -14,6 +14,7 @@ def _label(part: SubtopologyPlan, operation: Operation) -> str:
 
 
 def _origins(part: SubtopologyPlan) -> list[Operation]:
+    """Return the operations at which records enter a subtopology: those that read one of its input topics."""
     return [
         operation
         for operation in part.operations
@@ -22,6 +23,7 @@ def _origins(part: SubtopologyPlan) -> list[Operation]:
 
 
 def _readers(part: SubtopologyPlan, upstream: Operation) -> list[tuple[Outlet, Operation]]:
+    """Return the operations that take the output of `upstream`, each with the output port that it reads."""
     return [
         (outlet, operation)
         for operation in part.operations

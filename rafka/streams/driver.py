@@ -1,4 +1,9 @@
-"""Runs a topology inside a test: no broker, no thread, no clock. Each call returns when all its effects are there."""
+"""Runs a topology inside a test: no broker, no thread, no clock. Each call returns when all its effects are there.
+
+The driver also stands in for the engine in passing event time across repartition topics. A "watermark" is the event
+time that a writing task has reached. A "hold" is the oldest event time that may still come from a topic, which lags
+behind if a window upstream emits its results late.
+"""
 
 import logging
 from collections import Counter, defaultdict, deque
@@ -242,6 +247,9 @@ class TestDriver:
         return [task for (part, _), task in self._tasks.items() if part == self._readers[topic]]
 
     def _take(self, task: StreamTask) -> list[tuple[str, int, OutputRow]]:
+        """Return a task's new output as (topic, partition, record), and keep that of the user's topics for
+        `records`.
+        """
         taken = [(*destination, row) for destination, rows in task.take_output().items() for row in rows]
         for topic, partition, row in taken:
             if topic in self._written:

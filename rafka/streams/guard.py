@@ -158,6 +158,7 @@ class TaskGuard:
             self._depth -= 1
 
     def _lengths(self) -> list[int]:
+        """Return the current length of each output buffer, to which `_undo` can cut it back."""
         return list(map(len, self._context.output.values()))
 
     def _undo(self, lengths: list[int], log_length: int) -> None:
@@ -208,11 +209,12 @@ class TaskGuard:
         not help.
         """
         key, value, headers, time = letter
-        mended: set[RefusedFor] = {"content"}
+        # The flaws that were already worked around, or that cannot be: no change is known to cure "content".
+        handled_flaws: set[RefusedFor] = {"content"}
         while refusal := self._refusal(topic, (key, value, headers, time)):
-            if refusal.flaw in mended:
+            if refusal.flaw in handled_flaws:
                 raise ResultRefused(refusal.why)
-            mended.add(refusal.flaw)
+            handled_flaws.add(refusal.flaw)
             if refusal.flaw == "time":
                 time = refusal.wall_ms
             elif refusal.flaw == "no key":

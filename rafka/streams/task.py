@@ -124,8 +124,12 @@ class StreamTask:
         self._renewable: dict[Operation, RenewableOperator] = {}
         self._context.forget_operators()
         self._clocks.rebuild()
+        # For each operation and output port, the functions of its readers, each with whether it may change the
+        # record.
         ports: dict[Operation, dict[str, list[tuple[Push, bool]]]] = defaultdict(lambda: defaultdict(list))
         inputs = set(plan.input_topics)
+        # For each step with an event-time clock, the steps that must be rebuilt if a result that time triggers
+        # fails.
         downstream_of_timed: dict[Operation, list[Operation]] = {}
         if self._guard and plan.dead_letters:
             downstream_of_timed = {

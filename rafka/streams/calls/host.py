@@ -1,5 +1,8 @@
-"""The environment of the user's functions: their open resources, and a thread with an event loop for the async
-ones.
+"""The environment of the user's functions: their open resources, and an event loop thread for the async ones.
+
+A "resource" is something that the functions need open, such as a connection. Its "hook" is the user's generator
+that opens it, yields it and closes it. A "call" is one record's invocation of a `map_async` function, and may take
+several attempts. `queue.py` decides when each attempt starts, and this module runs it.
 """
 
 import asyncio
@@ -20,6 +23,7 @@ Outcomes = list[tuple[PendingCall, CallOutcome]]
 
 @contextmanager
 def _blamed(resource: StreamResource[Any]) -> Iterator[None]:
+    """Turn any error in the block into a ProcessingFailed that names the resource which could not be opened."""
     try:
         yield
     except Exception as error:
@@ -72,6 +76,8 @@ class FunctionHost:
                         self._open[resource] = stack.enter_context(contextmanager(resource.hook)())
             if any(resource.is_async for resource in self._resources):
                 self._running_loop()
+                # The loop's clean-up joins the stack last, so that the loop ends before the plain resources are
+                # closed.
                 stack.push(self._stack.pop_all())
             self._stack = stack.pop_all()
         return self

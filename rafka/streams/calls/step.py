@@ -3,6 +3,9 @@
 A commit therefore need not wait for a call. A record's offset is committed together with its entry in the store,
 and its result together with the deletion of that entry. Whoever opens the task calls the function again for the
 entries that are left.
+
+Each waiting record has a sequence number. `stamp` encodes that number in the store key, so that the keys sort by
+it.
 """
 
 from collections import OrderedDict, deque
@@ -83,6 +86,7 @@ class CallStep:
         store, clock, last_number = wiring.store, wiring.clock, SavedNumber(wiring, b"sequence")
         for store_key, data in entries(store.raw, WAITING, _WAITING_END) if is_first else ():
             self._note(int.from_bytes(store_key[1:]), WaitingRecord.unpacked(data), data)
+        # A record whose number exceeds the stored counter was undone, so its call must not be made.
         while self._clocks and next(reversed(self._clocks)) > last_number.value:
             del self._new[self._clocks.popitem()[0]]
         clock.reach = 1

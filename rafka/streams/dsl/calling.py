@@ -32,7 +32,7 @@ def call_rule(
 
 
 def called(flow: Flow, rule: CallRule, name: str | None) -> Flow:
-    """Return the results of the calls. Each task builds the step itself, from the rule."""
+    """Add a `map_async` step to a flow, and return the step's output. Each task builds the operator from `rule`."""
     return flow.stateful(
         "map_async", lambda _: (), layout="private", name=name, timing="timed", held_ports=("",), call=rule
     ).with_new_values()

@@ -1,4 +1,8 @@
-"""Compiles a graph of operations into a plan: names, subtopologies, and the topics that must be co-partitioned."""
+"""Compiles a graph of operations into a plan: names, subtopologies, and the topics that must be co-partitioned.
+
+An operation with an `intake` reads a topic. A repartition is a single operation that both writes and reads its
+topic, so it belongs to two subtopologies: as itself to the writer's, and by its topic's name to the reader's.
+"""
 
 from collections.abc import Hashable, Iterable, Sequence
 from typing import TypeVar
@@ -64,6 +68,7 @@ def _names(order: Sequence[Operation]) -> dict[Operation, str]:
 
 
 def _check_topics(order: Sequence[Operation]) -> None:
+    """Raise TopologyError for a graph that uses a topic in conflicting ways, or has state after `set_time`."""
     formats = {
         operation.looks_into.topic: operation.looks_into.key.name
         for operation in order
@@ -134,6 +139,7 @@ class _Compiler:
         return TopologyPlan(self._application, with_order(parts))
 
     def _subtopology(self, name: str, vertices: set[Operation | str]) -> SubtopologyPlan:
+        """Return the plan of one connected component, whose vertices are operations and the topics that they read."""
         topics = self._topics
         members = [
             operation
@@ -170,10 +176,9 @@ class _Compiler:
         )
 
     def _dead_letters(self, readers: Iterable[Operation]) -> dict[str, Intake]:
-        """Return how failed records are handled, for each reader's topic and each source upstream that has dead
-        letters.
+        """Return the dead-letter settings by topic, for the readers' own topics and for the source topics upstream.
 
-        A repartition topic uses the first such source.
+        A repartition topic gets the settings of the first source upstream that has a dead-letter topic.
         """
         intakes: dict[str, Intake] = {}
         for reader in readers:

@@ -1,6 +1,9 @@
 """`Flow`, the layer below streams and tables that builds the graph, and the checks of the user's arguments.
 
-To "place" a record means to put it into the partition of its key.
+To "place" a record means to put it into the partition of its key. An operation's `build` function makes its
+operator in each task: one `Push` function, taking key, value and time, for each input. A key or value that no step
+has replaced is written "as read", with its original bytes, since decoding and encoding it could lose digits or
+fields.
 """
 
 import inspect
@@ -162,6 +165,7 @@ class Flow:
 
         def build(wiring: Wiring) -> list[Push]:
             context, topic, plain = wiring.context, wiring.topic, pack_key_as_given
+            # If the topic carries watermarks, each key is prefixed with the number of the task that writes it.
             write_key, no_key = (
                 tagging(context.partition, plain) if topic in context.marked else (plain, None)
             )

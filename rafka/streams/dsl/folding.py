@@ -1,4 +1,8 @@
-"""The `Fold` behind each built-in aggregation, and the aggregation methods that streams, windows and groups share."""
+"""The `Fold` behind each built-in aggregation, and the aggregation methods that streams, windows and groups share.
+
+A Fold has a name and these functions, in this order: `first` makes an aggregate of one value, `add` adds a value,
+`merge` combines two aggregates, `subtract` removes a value, and `finish` turns the aggregate into the result.
+"""
 
 import operator
 from bisect import bisect_left
@@ -128,6 +132,7 @@ def _merge_top(count: int, score: _Unary, best: list[Any], others: list[Any]) ->
 
 def _rank(value: Any) -> tuple[int, Any]:
     """Return what orders values of any types: numbers by size, texts by code points, and the rest by their bytes."""
+    # NaN differs from itself and has no order, so it is ranked by its bytes.
     return (0, value) if isinstance(value, int | float | Decimal) and value == value else (1, pack_key(value))  # noqa: PLR0124
 
 

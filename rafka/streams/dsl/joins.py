@@ -1,5 +1,7 @@
-"""Builds the graphs of joins: stream with stream, table or global table, and table with table by key or foreign
-key.
+"""Builds the graphs of joins: of a stream with a stream, table or global table, and of two tables.
+
+A "flow" is the output of a step. It is "placed" if each record is in the partition of its key. Both sides of a join
+by key must be placed alike, and are repartitioned otherwise.
 """
 
 from collections.abc import Callable, Sequence
@@ -23,6 +25,7 @@ JoinKind = Literal["inner", "left", "outer"]
 _Combine = Callable[[Any, Any], Any]
 _Build = Callable[[Wiring], Sequence[Push]]
 _KEEPS = {"inner": (False, False), "left": (True, False), "outer": (True, True)}
+"""For each kind of join, whether an unmatched value of the left and of the right side gives a result."""
 
 
 _ROW_BY_ROW = {
@@ -124,9 +127,11 @@ def of_tables(left: Flow, right: Flow, combine: _Combine, how: JoinKind) -> Rows
     """Join two stored tables by key."""
     rule = tables.TableJoinRule(combine, keeps_of(combine, how, "inner", "left", "outer"))
     left = left.placed_like(right, "join", None)
-    ours, theirs = _origins(left.outlet), _origins(right.outlet)
-    change_together = ours.keys() & theirs.keys() or _feeds(left, right) or _feeds(right, left)
-    origins = (ours | theirs).values() if change_together else ()
+    # If one input record can change both tables, the join must wait until both have changed. It then also gets the
+    # outputs that the tables derive from, whose records arrive after those changes.
+    left_origins, right_origins = _origins(left.outlet), _origins(right.outlet)
+    change_together = left_origins.keys() & right_origins.keys() or _feeds(left, right) or _feeds(right, left)
+    origins = (left_origins | right_origins).values() if change_together else ()
     build = partial(tables.join_views if origins else tables.join_tables, rule)
     others = [right, *(attrs.evolve(left, outlet=outlet) for outlet in origins)]
     flow = left.then("join", with_checked_keys(build, left, right), *others, detail=how, timing="any")
@@ -139,8 +144,9 @@ def _feeds(table: Flow, other: Flow) -> bool:
 
 
 def _origins(outlet: Outlet) -> dict[tuple[Operation, str], Outlet]:
-    """Return the furthest upstream outputs of which each record makes at most one change here, and makes it at
-    once.
+    """Return the furthest upstream outputs from which a table derives row by row.
+
+    Each record of such an output causes at most one change of the table, and causes it immediately.
     """
     operation = outlet.operation
     if (

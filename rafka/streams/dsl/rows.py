@@ -42,11 +42,13 @@ class Rows:
     """How to compute the rows from a store. None if no store has what they are made of."""
 
     def kept(self, test: Callable[[Any], object]) -> "Rows":
+        """Return the table with only the rows that pass `test`."""
         checked_function(test, "filter", "value")
         view = self.view
         if view is None:
             return Rows(self.flow.then("filter", partial(stateless.keep_rows, test)), None)
         join = view.root if isinstance(view.root, TableJoinRule) else None
+        # After maps or filters, the store is no longer the direct input, so it is added as a second input.
         roots = [view.root] if view.steps and isinstance(view.root, Flow) else []
         flow = self.flow.then("filter", partial(stateless.keep_stored_rows, test, view, join), *roots)
         return Rows(flow, view.then(lambda _, value: value if test(value) else None))

@@ -97,6 +97,7 @@ class WindowResults:
         left = _items(self.finals, lambda window, value: (window.key, [window.start, {0: value}]))
         right = _items(other.finals, lambda window, value: (window.key, [window.start, {1: value}]))
         both = self._again(_SIDES, name, left, right.placed_like(left, "join", name))
+        # A result with only one side is kept if the kind of join keeps that side's unmatched values.
         matched = both.kept(lambda sides: len(sides) == 2 or keeps[next(iter(sides))])
         results = matched.mapped(lambda _, sides: combine(sides.get(0), sides.get(1)))
         return attrs.evolve(results, updates=Rows(results.finals, None))
@@ -145,6 +146,7 @@ def _timed(
     *others: Flow,
     of: str = "",
 ) -> Flow:
+    """Add a windowed aggregation step to the graph. `of` is appended to the description of its store."""
     return flow.stateful(
         fold.name,
         build,

@@ -32,7 +32,10 @@ def _bounds(key: bytes) -> tuple[int, int]:
 
 
 def close_between(wiring: Wiring, open_from: int, bound: int, kept: int) -> None:
-    """Close the windows with open_from <= start < bound, and delete those that have been kept long enough."""
+    """Close the windows with open_from <= start < bound, and delete those that closed more than `kept` ms ago.
+
+    A closed window's result goes to the port "final".
+    """
     store, headers = wiring.store, KeptHeaders(wiring)
     if final := wiring.outputs.get("final"):
         for key, result, time in store.rows(stamp(open_from), stamp(bound)):
@@ -59,6 +62,8 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
         clock.due = open_from + lifetime
         clock.release(open_from)
 
+    # The step's event-time clock calls `close` as it advances, but not before `clock.due`. `reach` is how far time
+    # must pass a record for all of its windows to close.
     clock.on_advance, clock.reach, clock.needs_keys = close, lifetime, True
 
     def push(key: Any, value: Any, time: int) -> None:
@@ -70,6 +75,7 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
             late(key, value, time)
             return
         packed = pack_key(key)
+        # The start of the earliest window that contains the record.
         start = (time - size + advance) // advance * advance
         if start < open_from:  # noqa: PLR1730 – faster than max()
             start = open_from
@@ -117,6 +123,7 @@ def _with_shortcut(push: Push, windows: Windows, fold: Fold, wiring: Wiring) -> 
             row_keys[key] = stamp(start) + stamp(end) + pack_key(key), Windowed(key, start, end)
         row_key, window = row_keys[key]
         row = cache.get(row_key)
+        # Only a number is cached as a tuple. Anything else, and a record with headers to keep, takes the slow path.
         if type(row) is not tuple or (keeps_headers and context.headers):
             push(key, value, time)
             return

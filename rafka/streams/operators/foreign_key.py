@@ -50,7 +50,11 @@ def subscribe(foreign_key_of: Callable[[Any], Any], wiring: Wiring) -> list[Push
 
 
 def answer(wiring: Wiring) -> list[Push]:
-    """Keep the subscriptions beside the right table, and answer them."""
+    """Keep the subscriptions beside the right table, and answer them.
+
+    A subscription is the packed left key and its version, where None cancels it. It is stored under the foreign key
+    followed by the left key, so that one range scan finds all subscribers of a right row.
+    """
     store, right, forward = wiring.store, wiring.table(1), wiring.forward
 
     def prefix_of(key: bytes) -> bytes:

@@ -56,6 +56,7 @@ class ModuleStep:
                 time,
                 -1 if offset is None else offset,
             )
+            # The loop assigns each result's headers to the context, from which the steps downstream take them.
             for _, new_key, new_value, context.headers in apply(row, f"{topic}-{partition}"):
                 forward(
                     None if new_key is None else new_keys.decode(new_key),

@@ -34,6 +34,9 @@ except ModuleNotFoundError as error:
     raise ModuleNotFoundError(missing_extra(error, "streams"), name=error.name) from None
 
 _OBJECT = 0
+"""The extension code of an enum member or an instance of a record class: its module, its class name and its
+content.
+"""
 _MAIN = ("__main__", "__mp_main__")
 """The names of the file that Python was started with, in its own process and in a spawned one."""
 _FACTORIES = {kind.__name__: kind for kind in (int, float, str, list, set, dict, Counter, deque, Decimal)}
@@ -145,6 +148,7 @@ def _is_topology(value: object) -> bool:
 
 @cache
 def _address(kind: Any) -> tuple[str, str]:
+    """Return the module and the name under which a class is stored. Raises Unwritable if it cannot be stored."""
     if not issubclass(kind, Enum) and _fields(kind) is None:
         raise Unwritable(
             f"a {kind.__name__} cannot be kept in a store or sent to another partition: use plain values, "
@@ -158,6 +162,7 @@ def _address(kind: Any) -> tuple[str, str]:
 
 
 def _extend(value: Any) -> Any:
+    """MessagePack's hook for a type that it lacks: return the value as an extension."""
     kind: Any = type(value)
     if code := _CODES.get(kind):
         return msgpack.ExtType(code, pack(_EXTENSIONS[code][1](value)))
@@ -186,6 +191,7 @@ def _packed_model(address: tuple[str, str], model: Any) -> bytes:
 
 
 def _restore(code: int, data: memoryview) -> Any:
+    """The decoder's hook for an extension: return the value that `_extend` has packed."""
     if code != _OBJECT:
         return _EXTENSIONS[code][2](unpack(data))
     module, name, content = unpack(data)

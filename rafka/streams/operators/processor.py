@@ -138,6 +138,8 @@ class _Processor:
         self._state = KeyedState(wiring.store, self._timers, rule.ttl, is_ordered=rule.is_ordered)
         self._context = ProcessorContext(wiring, self._state, self._timers if rule.on_timer else None)
         self._after_record: list[Callable[[int], None]] = []
+        # Each hook is inserted at the front. Operators are built from the last to the first, so this leaves the
+        # hooks in the order of the topology, and of the arguments.
         for index, punctuation in reversed(list(enumerate(rule.punctuations))):
             hooks = self._after_record if punctuation.clock == "stream" else wiring.context.on_tick
             hooks.insert(
@@ -187,6 +189,7 @@ class _Processor:
             self._state.forget()
 
     def _punctuate(self, punctuation: Punctuation, name: bytes, now: int) -> None:
+        """Run a punctuation if it is due. `name` is the key under which the store has its next due time."""
         due = self._store.number(name, -1)
         if now >= due:
             self._store.set_number(name, (now // punctuation.interval + 1) * punctuation.interval)

@@ -1,4 +1,8 @@
-"""Session windows. A session is closed once the stream time is more than gap and grace past its last record."""
+"""Session windows. A session is closed once the stream time is more than gap and grace past its last record.
+
+`WindowRows` stores the sessions and emits their results. The step's clock calls `close` whenever event time
+advances, and `release` promises the steps downstream that no final result older than a time will follow.
+"""
 
 from functools import reduce
 from itertools import takewhile
@@ -32,17 +36,24 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
             wiring.context.drop("null", key, value, time)
             return
         packed, open_from = pack_key(key), now.value - lifetime
+        # The key's open sessions that end within the gap before the record or later, each as (start, end, data).
         later = rows.ending(packed, max(time - gap, open_from), END_OF_TIME)
-        nearby = list(takewhile(lambda session: session[0] <= time + gap, later))
-        start, end = (min(time, nearby[0][0]), max(time, nearby[-1][1])) if nearby else (time, time)
+        merged_sessions = list(takewhile(lambda session: session[0] <= time + gap, later))
+        start, end = (
+            (min(time, merged_sessions[0][0]), max(time, merged_sessions[-1][1]))
+            if merged_sessions
+            else (time, time)
+        )
         if end < open_from:
             rows.refuse_late(key, value, time)
             return
-        results = [unpack(data)[0] for _, _, data in nearby]
+        results = [unpack(data)[0] for _, _, data in merged_sessions]
         result = fold.add(checked(reduce(merge, results)), value) if results else fold.first(value)
-        is_new = not nearby or nearby[0][:2] != (start, end)
+        # Unless the record lies inside one existing session, the old sessions are deleted and a new one replaces
+        # them.
+        is_new = not merged_sessions or merged_sessions[0][:2] != (start, end)
         if is_new:
-            for old_start, old_end, _ in nearby:
+            for old_start, old_end, _ in merged_sessions:
                 rows.retract(Windowed(key, old_start, old_end), packed, old_end)
         rows.put(Windowed(key, start, end), packed, checked(result), end, is_new=is_new)
 

@@ -51,12 +51,15 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
         packed = pack_key(key)
         sequence.value += 1
         buffer.add(packed, time, sequence.value, wiring.store.pack(value))
+        # The key's buffered records around this one, each as (time, sequence number, packed value).
         nearby = list(buffer.between(packed, time - size - 1, time + size + 1))
         existing = {
             start: data for start, _, data in rows.ending(packed, max(time, open_from), time + size + 1)
         }
-        previous = [record[0] + 1 for record in nearby if record[0] < time][-1:]
-        for start in sorted({*existing, max(time - size, 0), time + 1, *previous}):
+        # The windows that the record may touch are the existing ones, the one that ends with it, the one that
+        # starts just after it, and the one that starts just after the previous record.
+        start_after_previous = [record[0] + 1 for record in nearby if record[0] < time][-1:]
+        for start in sorted({*existing, max(time - size, 0), time + 1, *start_after_previous}):
             window = Windowed(key, start, start + size)
             if start in existing:
                 if start <= time:

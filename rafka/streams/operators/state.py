@@ -18,11 +18,13 @@ operator.
 """
 ROWS_END = b"s"
 NUMBERS = b"n"
+"""The first byte of the keys of named numbers."""
 END_OF_TIME = (1 << 63) - 1
 PAGE = 512
 CACHE_BYTES = 16 << 20
 """The estimated memory of one store's cache, beyond which it is written out and emptied."""
 _ENTRY_BYTES = 200
+"""The estimated overhead of one cache entry in Python."""
 
 _Cached = tuple[Any, int] | bytes | None
 """A cached row: a number and its time, or any other value and its time packed, or None if there is no such row."""
@@ -104,6 +106,7 @@ class CachedStore:
     def has_value(self, key: bytes, value: Any) -> bool:
         """Return whether a row is stored in packed form, and has this value."""
         row = self._held(key)
+        # A row is packed as the list [value, time], so the value's bytes follow the list's one-byte header.
         return type(row) is bytes and row.startswith(self.pack(value), 1)
 
     def put(self, key: bytes, value: Any, time: int) -> None:

@@ -49,19 +49,21 @@ class _StreamJoin:
         self._clock.needs_keys = not any(rule.keeps)
 
     def push(self, side: int, key: Any, value: Any, time: int) -> None:
+        """Join a record of one side with the buffered records of the other, and buffer it for later matches."""
         rule, other = self._rule, 1 - side
         if value is None or (key is None and not rule.keeps[side]):
             self._drop("null", key, value, time)
             return
+        # Windows that end before `open_from` are closed. A record older than `kept_from` is no longer buffered.
         open_from = self._now.value - rule.grace
         kept_from = open_from - rule.before - rule.after
         if key is None:
             self._emit(side, None, value, None, time)
             return
-        packed, data, closes = pack_key(key), self._pack(value), time + self._ahead[side]
+        packed, data, window_end = pack_key(key), self._pack(value), time + self._ahead[side]
         is_matched = False
         for match_time, sequence, match in self._buffers[other].between(
-            packed, time - self._ahead[other], closes
+            packed, time - self._ahead[other], window_end
         ):
             is_matched = True
             if rule.keeps[other]:
@@ -73,11 +75,11 @@ class _StreamJoin:
             self._buffers[side].add(packed, time, self._sequence.value, data)
         if is_matched:
             return
-        if rule.keeps[side] and closes >= open_from:
+        if rule.keeps[side] and window_end >= open_from:
             self._headers.keep(stamp(self._sequence.value))
             original_key = pack_key_as_given(key)  # its format may write a dict in this order
             self._unmatched.add(
-                closes,
+                window_end,
                 _item(side, packed, self._sequence.value),
                 b"" if original_key == packed else original_key,
             )
@@ -108,6 +110,7 @@ class _StreamJoin:
 
 
 def _item(side: int, key: bytes, sequence: int) -> bytes:
+    """Return the entry by which the agenda of unmatched records names a buffered record."""
     return stamp(sequence) + bytes([side]) + key
 
 

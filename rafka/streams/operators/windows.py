@@ -98,6 +98,7 @@ def _day_of(zone: str, moment: int) -> tuple[int, int]:
 
 
 def _ends(grace: TimeSpan, keep: TimeSpan) -> tuple[int, int]:
+    """Return the grace period and the retention of closed windows, in ms."""
     return span_ms(grace, "grace", 0), span_ms(keep, "keep", 0)
 
 

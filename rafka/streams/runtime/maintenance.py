@@ -3,6 +3,9 @@
 The coordinator keeps a group's topology for as long as the group exists. An upgrade therefore deletes the group and
 commits its offsets again. Meanwhile a second group holds the offsets, so an upgrade that is interrupted can be
 repeated.
+
+The metadata of each offset has a "stamp" for each store of its task. It includes the store's "meaning": a text that
+describes the entries, which must stay the same for the store to be kept.
 """
 
 import os

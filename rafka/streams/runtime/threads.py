@@ -88,6 +88,7 @@ class EngineDriver(ThreadDriver):
             self._at_work = None
             # If the deputy is polling the sockets, wake it and wait until it has stepped back.
             if not self._sockets.acquire(blocking=False):
+                # This byte goes to the driver's wake-up socket, and ends the deputy's poll.
                 self._theirs.send(b"!")
                 self._sockets.acquire()
             self._sockets.release()

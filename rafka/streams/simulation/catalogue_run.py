@@ -68,6 +68,8 @@ class CatalogueRun:
         violation, checked = "", {}
         try:
             self._application.check(self._run)
+            # How often each promise was checked: SE1 is exactly-once processing, SE2 the same results as without
+            # faults, and SE3 the same final results as the TestDriver. LV, below, is liveness.
             checked = {
                 "SE1": len(self._application.scenario.records),
                 "SE2": 1,

@@ -27,7 +27,9 @@ from rafka.streams.runtime.engine.feeds import FeedFetcher, PartitionFeed
 from rafka.streams.runtime.engine.offsets import committed_offsets
 
 PATIENCE_MS: Final = 1 << 30
+"""A timeout so long that it never expires in a run."""
 LOOK_MS: Final = 40
+"""The interval at which the auditor polls."""
 
 InputRecords = Sequence[tuple[TopicPartition, OutputRow]]
 TopicContents = dict[TopicPartition, list[RecordRow]]
@@ -63,6 +65,7 @@ def input_writer(
                 topic, value, client.now, key=key, headers=headers, partition=index, timestamp=time
             )
             deliveries.append(sent)
+            # A burst ends after one record in len(records) / 8 on average, which gives about eight bursts.
             if span_ms and chance.happens(8 / len(records)):
                 yield from (delivery for delivery in deliveries if not delivery.is_done)
                 bursts_ms.append((world.time_ns - began_ns) // MS)
@@ -96,6 +99,7 @@ class SimulationAuditor(AdminMachine):
             self.create_topic(name, client.now, partitions=count) for name, count in partitions.items()
         ]
         yield from creations
+        # These two lookups only make the brokers create the topics of the transaction and group coordinators.
         yield self.describe_transaction("any", client.now)
         yield self.describe_group("any", client.now)
         for error in (creation.error for creation in creations):

@@ -254,6 +254,7 @@ class SimulatedInstance:
         The dying process runs to the end of its turn, but its effects are discarded.
         """
         self._is_dying, old_disk = True, self._disk
+        # `strength` is a random fraction. Its third decimal selects one of five equally likely fates.
         fate = int(strength * 1000) % 5
         if fate == 0:
             self._disks += 1

@@ -84,6 +84,7 @@ class _Inference:
         self, operation: Operation, port: str, input_certainty: Certainty, *, are_tables: bool
     ) -> tuple[Certainty, bool]:
         """Return what is certain of a step's output, and whether it is a table."""
+        # What remains certain after a step that needs all records, their order, or only each key's last value.
         records = input_certainty if input_certainty >= Certainty.RECORDS else Certainty.NOTHING
         sequence = input_certainty if input_certainty == Certainty.SEQUENCE else Certainty.NOTHING
         latest = min(input_certainty, Certainty.LATEST) if are_tables else Certainty.NOTHING
@@ -239,6 +240,7 @@ def differences(
     )
     extra, missing = list((have - want).elements()), []
     for row in (want - have).elements():
+        # An unexpected result with the same key and time, whose value differs only by rounding.
         twin = next(
             (
                 candidate

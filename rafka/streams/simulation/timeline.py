@@ -37,6 +37,7 @@ class InputTimeline:
             highs = list(accumulate(times, max))
             self.disorder = max(self.disorder, *map(sub, highs, times))
             all_times.update(times)
+            # A record is merged at the highest time so far in its partition. Among equal times, tables go first.
             ranked += [
                 ((high, partition.topic not in tables, partition), row)
                 for high, row in zip(highs, rows, strict=True)

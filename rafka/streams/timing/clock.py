@@ -74,6 +74,8 @@ class StepClock:
 
     def limits(self) -> list[int]:
         """Return the holds of upstream steps and topics that currently limit this clock."""
+        # An upstream step limits this clock only while it may still have results: its hold has not passed its
+        # latest record, or it is limited itself.
         holds = [
             origin.hold for origin in self.origins if max(origin.hold, 0) <= origin.high or origin.limits()
         ]

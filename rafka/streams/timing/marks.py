@@ -65,6 +65,7 @@ def tagging(task: int, write_key: Callable[[Any], bytes]) -> tuple[Callable[[Any
 
 def read_key(data: bytes) -> Any:
     """Return the key of a record of a repartition topic, with or without watermarks."""
+    # The usual case: UTF-8 text, which never begins with a byte as high as a tag's.
     if data < MARK:
         return data.decode()
     tag = data[:1]

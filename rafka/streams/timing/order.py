@@ -87,12 +87,14 @@ def with_order(parts: Sequence[SubtopologyPlan]) -> tuple[SubtopologyPlan, ...]:
     order_dependent = {
         operation for part in parts for operation in part.operations if _needs_order(operation)
     }
+    # The repartition topics that need watermarks: those upstream of an operation that depends on the order.
     marked = {
         outlet.operation: topics[outlet.operation]
         for operation in order_dependent
         for outlet in above(operation, is_local=False)
         if outlet.operation.is_repartition
     }
+    # Those of them whose records may come later than their event times.
     held = {
         topic for operation, topic in marked.items() if any(map(is_held, above(operation, is_local=False)))
     }

@@ -18,7 +18,9 @@ from rafka.streams.operators.packing import pack_key
 from rafka.streams.operators.routing.forks import detached
 
 SPELLED_KEYS: Final = 20_000
+"""How many keys `checked_spelling` remembers before it starts again."""
 SPELLED_KEY_BYTES: Final = 512
+"""Longer keys are not checked."""
 FIRST_RECORDS: Final = 256
 """How many records of a topic are all checked for their partition. After them, one in `SAMPLE_OFFSETS` is."""
 SAMPLE_OFFSETS: Final = 512
@@ -49,6 +51,7 @@ def checked_spelling(spell: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
         return written
 
     def _noted(key: Any, written: bytes) -> Any:
+        """Remember how a key was written, and return the key. Raises Unwritable if an equal key had other bytes."""
         try:
             earlier_bytes = spellings.setdefault(tuple(key) if type(key) is list else key, written)
         except TypeError:
@@ -159,6 +162,7 @@ class PlacementCheck:
                 )
 
     def _complaint(self, source: _Source, topic: str, raw_key: bytes, placing: bytes, offset: int) -> str:
+        """Return a message if a key is not in the partition where the topology would put it, and otherwise ""."""
         proper = partition_of(placing, self._partitions[topic])
         if proper == self._partition:
             if len(source.placed) < CONVINCING_KEYS:

@@ -23,12 +23,14 @@ _OFFSETS: Final = {
 }
 """The offset of the record's key within a store key, by the store key's first byte."""
 _ROW_OFFSETS: Final = {"table": 1, "private": 1, "windows": 17, "sessions": _SIZED, "sliding": _SIZED}
+"""The offset of the record's key within the store key of a row, by the store's layout."""
 
 
 def _mended(store_key: bytes, offset: int) -> bytes:
     """Return a store key with the record's key, which is at `offset`, in the current encoding."""
     start = offset or 5
     end = len(store_key) if offset else start + int.from_bytes(store_key[1:5])
+    # A packed key that does not begin with 0xFF is plain text, whose encoding has not changed.
     if store_key[start : start + 1] != b"\xff":
         return store_key
     try:
@@ -41,6 +43,7 @@ def _mended(store_key: bytes, offset: int) -> bytes:
 
 
 def _united(first: bytes, second: bytes, merge: Callable[[Any, Any], Any] | None) -> bytes:
+    """Combine two stored rows that now have the same key, in the order of their times."""
     try:
         (earlier, _), (later, time) = sorted(map(unpack_row, (first, second)), key=lambda row: row[1])
         return pack([later if merge is None else merge(earlier, later), time])

@@ -1,4 +1,8 @@
-"""A processor's state: a mapping over its store, with an optional order of keys and time to live."""
+"""A processor's state: a mapping over its store, with an optional order of keys and time to live.
+
+The store holds keys and values in serialized ("packed") form. A function may change a value in place, so each
+mutable value that it gets is remembered ("lent"), and is written back after the call if it has changed.
+"""
 
 import struct
 from collections.abc import Iterator, MutableMapping
@@ -160,6 +164,8 @@ class KeyedState(MutableMapping[Any, Any]):
         if prefix is not None:
             if not isinstance(prefix, str | bytes | tuple | list):
                 raise TypeError(f"a prefix is a text, bytes or a tuple, not {prefix!r:.60}")
+            # Without its two terminating bytes, the prefix's encoding begins that of every key that extends it. The
+            # range ends at the first byte string that does not begin with this stem.
             stem = _INDEX + _sortable(prefix)[:-2]
             above = stem.rstrip(b"\xff")
             first, last = max(first, stem), min(last, above[:-1] + bytes([above[-1] + 1]))

@@ -17,6 +17,7 @@ _AGENDA_END: Final = _AGENDA + stamp(END_OF_TIME)
 
 
 def _item(key: bytes, name: str) -> bytes:
+    """Return the part of a store key that names a timer: the length of the name, the name, and the packed key."""
     written = name.encode()
     if len(written) > NAME_BYTES:
         raise ValueError(f"the name of a timer may have {NAME_BYTES} bytes: put the rest into its key")

@@ -1,7 +1,8 @@
 """Aggregation in the windows of which each record has exactly one.
 
-These are local days, count windows, and the windows of results that are aggregated again. All have the ports that
-`fixed_windows.py` describes, and all but count windows store their rows in the same way.
+These are local days, count windows, and the windows of results that are aggregated again. The operators have the
+output ports "" for each new result, "final" for a closed window's result, and "late" for records whose window has
+closed. All but count windows store their rows as `fixed_windows.py` does.
 """
 
 from collections.abc import Callable

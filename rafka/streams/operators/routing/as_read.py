@@ -20,7 +20,9 @@ _KEEP_BOTH: Final = {"filter", "filter_items", "filter_records", "branch", "merg
     "table",
 }
 _EXACT: Final = {serde.name for serde in (BYTES, TEXT, INT32, INT64)}
+"""The formats that lose nothing when a value is decoded and encoded again."""
 KEEP_KEYS: Final = _KEEP_BOTH | {"map", "map_with_key", "map_records", "flat_map"}
+"""The kinds of operations that leave a record's key unchanged. KEEP_VALUES is the same for the value."""
 KEEP_VALUES: Final = _KEEP_BOTH | {"key_by"}
 
 
@@ -64,6 +66,7 @@ def value_finder(context: TaskContext, sources: set[str], form: Serde[Any]) -> C
 
     def find(value: Any) -> bytes | None:
         data = context.row and context.row[1]
+        # In a repartition topic, only a value that begins with MARK has its original bytes.
         if data is not None and context.topic not in sources:
             data = data[1:] if data[:1] == MARK else None
         if value is not None:

@@ -27,7 +27,7 @@ from rafka.streams.timing.clock import NO_TIME
 
 _UNKNOWN: Final = TaskPace(NO_TIME, is_idle=False, wall_ms=0)
 _MISSED_BEATS: Final = 4
-"""After this many intervals of `beat_ms` without news, a task of another instance no longer counts as idle."""
+"""After this many intervals between a task's watermarks (`beat_ms`) without news, it no longer counts as idle."""
 
 
 class TaskAlignment:

@@ -27,6 +27,7 @@ AHEAD_MS: Final = 3_600_000
 UNTAGGED: Final = -1
 """Stands in for the upstream task of source records, and of records that were repartitioned without watermarks."""
 _PULLED: Final = 4096
+"""The most records that one `pull` takes from the feed."""
 
 
 @attrs.define
@@ -122,6 +123,8 @@ class InputChannel:
             return
         # A mark may have been long on its way. But it was made after the one before it had reached the log.
         self._claim = max(self._claim, previous.arrival.complete_before - mark.lag_ms)
+        # If the upstream task has been idle for `idle_ms` by its own clock since one of these readings, the records
+        # that the partition had by then need not wait for it.
         idle_marks = self._idle_marks
         while idle_marks and idle_marks[0][0] + idle_ms <= mark.wall_ms - mark.lag_ms:
             self.floor = idle_marks.popleft()[1] + 1

@@ -66,8 +66,8 @@ class StreamsHousekeeping:
         """Delete the records below the committed offsets, which are fetched from the coordinator for this purpose.
 
         DeleteRecords names no topic id. So an offset that the instance remembers from before a reset of the
-        application would delete unprocessed records of the new topic. After a cut it is the committed offset that
-        may be too high, so the lower of the two counts.
+        application would delete unprocessed records of the new topic. After a restore or a failover has truncated
+        the log, it is the committed offset that may be too high, so the lower of the two counts.
         """
         offsets = yield from committed_offsets(self._group, processed, require_stable=False)
         if not offsets:

@@ -1,8 +1,11 @@
 """Tracks how far a task has caught up with its inputs, and moves event time on when the inputs are idle.
 
-The inputs are "complete" up to a local time if all records that were written to them before then have been
-processed. Fetch responses and the marks of upstream tasks prove that, and a timeout never does. Flink solves the
-same problem with `WatermarkStrategy.withIdleness`.
+The inputs are "complete" up to a local time (monotonic clock, in ms) if all records that were written to them
+before then have been processed. Fetch responses and the watermark records of upstream tasks prove that, and a
+timeout never does. Flink solves the same problem with `WatermarkStrategy.withIdleness`.
+
+A "lane" is a group of inputs that are merged in event-time order. The main lane has the ordinary inputs, and each
+topic that the task's own output leads to has another.
 """
 
 from collections.abc import Sequence

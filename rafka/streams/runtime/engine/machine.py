@@ -345,6 +345,7 @@ class StreamsEngine(ClientMachine):
             ):
                 self._close(task)
                 self.member.report_soon()
+        # A script without sealed tasks is getting a new producer epoch, and active tasks must wait for that.
         has_epoch = self._writing is None or bool(self._sealed)
         for task, role in target.items() if self._stop_due is None else ():
             if task not in self.replicas and (has_epoch or role != ACTIVE):
@@ -461,6 +462,7 @@ class StreamsEngine(ClientMachine):
         used |= {
             partition for partition in self.storage.checkpoints if partition.topic in self.plan.global_tables
         }
+        # Without an assignment it is unknown which state will be needed, so all of it counts as used.
         self._housekeeping.sweep(
             processed, used if self.member.target else list(self.storage.checkpoints), now
         )

@@ -3,6 +3,9 @@
 State and offsets are only right together. So each offset is committed with a "stamp" for every store of its task. A
 task refuses to start if a stamp shows that the changelog was created anew, or that its entries mean something else.
 It restores up to the changelog offset in the stamp, whatever a deposed leader may say about the changelog's end.
+
+A "channel" is the part of an input partition that one upstream task has written. A topic's "history id" is shared
+with its restored and mirrored copies, whose topic ids differ.
 """
 
 import json

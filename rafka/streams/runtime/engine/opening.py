@@ -5,6 +5,9 @@ Every transaction of a task commits offsets, so from then on no former owner can
 where the former owner's changelog records end (see `offsets.py`). Without that metadata, the records lie below the
 changelog's high watermark, which is read next. The last stable offset would not do, because a zombie's open
 transaction holds it back.
+
+The cluster may have been restored or failed over since. A topic's "history" lists the topics that it is a copy of,
+and a "resumption" says whether a stored position is still in the log, or lies beyond a "cut" where the copy ends.
 """
 
 from collections.abc import Iterable, Mapping
@@ -119,13 +122,13 @@ def look_up_task(
         if resumption.position is not None:
             committed[tp] = committed[tp].resumed(positions[tp].offset, resumption.position.offset)
     copies = yield from _check_copies(cluster, histories, changelogs, checkpoints)
-    highs = yield from _offsets(cluster, inputs + changelogs, LATEST)
+    high_watermarks = yield from _offsets(cluster, inputs + changelogs, LATEST)
     for tp, (offset, *_) in committed.items():
-        if offset > highs[tp]:  # a deposed leader says so only for a while
-            why = f"it ends at offset {highs[tp]}, before the committed {offset}: see `rafka group reset-offsets`"
+        if offset > high_watermarks[tp]:  # a deposed leader says so only for a while
+            why = f"it ends at offset {high_watermarks[tp]}, before the committed {offset}: see `rafka group reset-offsets`"
             raise BrokerError(ErrorCode.OFFSET_NOT_AVAILABLE, str(tp), why)
     starts = yield from _offsets(cluster, inputs + changelogs, EARLIEST)
-    ends = highs | (yield from _offsets(cluster, inputs, LATEST, READ_COMMITTED))
+    ends = high_watermarks | (yield from _offsets(cluster, inputs, LATEST, READ_COMMITTED))
     extents = {tp: PartitionExtent(ids[tp.topic], starts[tp], ends[tp]) for tp in inputs + changelogs}
     return TaskOpening(
         committed,

@@ -2,6 +2,10 @@
 
 A task is first opened (its offsets are looked up), and then restored from its changelogs. An active task then runs.
 A standby task keeps following the changelogs.
+
+A "feed" buffers the fetched records of one partition. A "stamp" is metadata that is committed with the input
+offsets: it names a store's changelog, and the offset up to which that belongs to the commit. A "checkpoint" says
+how far the copy of a changelog on the local disk has come.
 """
 
 from collections.abc import Callable, Mapping

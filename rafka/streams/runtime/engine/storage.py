@@ -12,6 +12,9 @@ Changes = Mapping[bytes, bytes | None]
 ENTRY_BYTES: Final = 120
 """The memory that Python needs for an entry of a dict of bytes, beyond their lengths."""
 _FEW: Final = 32
+"""Up to this many new keys are inserted one by one instead of sorted, and this many tombstones may be scanned
+before their range is remembered as vacant.
+"""
 RECENT_KEYS: Final = 32_768
 """The maximum length of the list into which new keys are inserted one by one. Each insert moves the keys after it."""
 

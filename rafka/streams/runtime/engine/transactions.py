@@ -152,6 +152,8 @@ class TransactionWriter:
         self, outputs: _Outputs, consumed: Callable[[LogEnds], ConsumedOffsets]
     ) -> Steps[LogEnds]:
         requests, ends = self._requests, LogEnds()
+        # With version 1 of the transaction protocol, partitions and the group must be added explicitly. Version 2
+        # (KIP-890) does that implicitly, and bumps the epoch at each commit.
         if requests.version == 1:
             if outputs:
                 yield from self._ask(partial(requests.add_partitions, list(outputs)))
@@ -185,8 +187,8 @@ class TransactionWriter:
         try:
             yield from attempt()
         except ClientError as error:
-            is_void = isinstance(error, BrokerError) and error.code == ErrorCode.CONCURRENT_TRANSACTIONS
-            if not is_void:
+            has_no_effect = isinstance(error, BrokerError) and error.code == ErrorCode.CONCURRENT_TRANSACTIONS
+            if not has_no_effect:
                 self._has_doubts = True
                 self._cluster.refresh()
             raise

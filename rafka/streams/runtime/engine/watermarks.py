@@ -2,6 +2,8 @@
 
 A mark is a control record in a repartition topic. Besides the watermark, it says whether the task has had input
 since its last mark, and how far the task lags. The readers need both to tell an idle task from a slow one.
+
+A "lane" is a group of the task's inputs that are merged in event-time order. Most tasks have only one.
 """
 
 from collections.abc import Sequence
