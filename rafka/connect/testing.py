@@ -38,7 +38,7 @@ SettingsTable: TypeAlias = Mapping[str, Any]
 SettingsMaker: TypeAlias = SettingsTable | Callable[[], SettingsTable]
 TIMEOUT_S = 60.0
 PAUSE_S = 0.05
-LETTERS = "dead-letters"
+DEAD_LETTER_TOPIC = "dead-letters"
 
 
 class _Killed(BaseException):
@@ -94,13 +94,13 @@ def _task(kind: type[ConnectorBase], settings: SettingsTable, pipeline: str, **e
         pipeline=pipeline,
         connector=kind,
         settings=parsed_settings,
-        dead_letters=LETTERS,
+        dead_letters=DEAD_LETTER_TOPIC,
         scrub=reader.scrub,
         **ends,
     )
 
 
-def _persist(run: TaskRun, life: Callable[[], None]) -> None:
+def _run_until_done(run: TaskRun, life: Callable[[], None]) -> None:
     """Restart a worker that was killed or must wait, until it ends. Its pauses are cut short."""
     while True:
         with suppress(_Killed):
@@ -140,7 +140,7 @@ class SourceHarness(_Harness):
     @property
     def records(self) -> list[EncodedRecord]:
         """The committed records, with key and value as bytes. Those without a topic of their own have "records"."""
-        kept = (record for record in self.output.records if record.topic != LETTERS)
+        kept = (record for record in self.output.records if record.topic != DEAD_LETTER_TOPIC)
         return [
             record._replace(topic="records") if record.topic == self._task.pipeline else record
             for record in kept
@@ -148,7 +148,7 @@ class SourceHarness(_Harness):
 
     @property
     def dead_letters(self) -> list[EncodedRecord]:
-        return [record for record in self.output.records if record.topic == LETTERS]
+        return [record for record in self.output.records if record.topic == DEAD_LETTER_TOPIC]
 
     def read(
         self, until: int | Callable[[], bool] | None = None, timeout_s: float = TIMEOUT_S
@@ -171,7 +171,7 @@ class SourceHarness(_Harness):
             watch=watch,
         )
         with suppress(_Enough):
-            _persist(run, lambda: run_source(run, self.output))
+            _run_until_done(run, lambda: run_source(run, self.output))
         return self.records
 
 
@@ -215,7 +215,7 @@ class SinkHarness(_Harness):
             self._ends[partition] += 1
         run = _WatchedRun(self._task, self._context(), deadline=time.monotonic() + timeout_s)
         run.draining.set()
-        _persist(run, lambda: run_sink(run, self.input))
+        _run_until_done(run, lambda: run_sink(run, self.input))
 
 
 def check_source(

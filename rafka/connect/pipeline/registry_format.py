@@ -29,12 +29,12 @@ from rafka.serdes.json_text import json_text_writer
 from rafka.serdes.lookup import SchemaLookup
 from rafka.serdes.schema_data import reader_of, value_of_message
 
-PATIENCE_S = 2.0
+RETRY_FOR_S = 2.0
 """How long a request to the registry is retried here. The worker waits longer, and shows that in the status."""
 
 
 @contextmanager
-def _asking() -> Iterator[None]:
+def _registry_errors() -> Iterator[None]:
     """Translate the errors of a registry request into the errors that the worker acts on."""
     try:
         yield
@@ -54,7 +54,7 @@ class RegistryFormat:
     def __init__(self, settings: RegistrySettings, *, types_protobuf: bool = False) -> None:
         self._types_protobuf = types_protobuf
         token = settings.token.reveal() if settings.token else ""
-        self._lookup = SchemaLookup(settings.address(), token, None, PATIENCE_S, 0)
+        self._lookup = SchemaLookup(settings.address(), token, None, RETRY_FOR_S, 0)
         self._reader = lru_cache(SCHEMAS_MAX)(self._new_reader)
         self._by_latest = lru_cache(SCHEMAS_MAX)(self._new_by_latest)
         self._by_type = lru_cache(SCHEMAS_MAX)(self._new_by_type)
@@ -76,7 +76,7 @@ class RegistryFormat:
             ) from error
 
     def _new_reader(self, schema_id: int | UUID, subject: str) -> Callable[[bytes], tuple[Any, TypedReading]]:
-        with _asking():
+        with _registry_errors():
             source = self._lookup.source(schema_id, subject)
         if source.kind == AVRO:
             schema = AvroSchema(source)
@@ -108,7 +108,7 @@ class RegistryFormat:
             raise RetriableError(str(error)) from error
 
     def _new_by_latest(self, subject: str) -> Callable[[Any], bytes]:
-        with _asking():
+        with _registry_errors():
             source = self._lookup.source(schema_id := self._lookup.id_in(subject, None), subject)
         if source.kind == AVRO:
             return partial(_avro_by_branches, schema_prefix(schema_id), AvroSchema(source))
@@ -116,7 +116,7 @@ class RegistryFormat:
         return lambda content: write(dump_json(content, plain_json))
 
     def _new_by_type(self, form: str, subject: str, declared: DataType) -> Callable[[Any], bytes]:
-        with _asking():
+        with _registry_errors():
             return self._new_avro(subject, declared) if form == "avro" else self._new_json(subject, declared)
 
     def _new_avro(self, subject: str, declared: DataType) -> Callable[[Any], bytes]:

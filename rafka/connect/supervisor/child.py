@@ -68,7 +68,7 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         self._kill_reason = ""
         self._is_draining = False
         self._launched_at = 0.0
-        self._vain_lives = 0
+        self._failed_starts = 0
         """How many processes in a row have crashed soon after their start, without committing a record."""
 
     def tend(self) -> None:
@@ -150,8 +150,8 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         made_no_progress = (
             not self._last_report.get("read") and time.monotonic() - self._launched_at < STEADY_S
         )
-        self._vain_lives = self._vain_lives + 1 if made_no_progress else 0
-        if self._vain_lives >= ATTEMPTS_MAX:
+        self._failed_starts = self._failed_starts + 1 if made_no_progress else 0
+        if self._failed_starts >= ATTEMPTS_MAX:
             status.state, status.error = "failed", f"{ATTEMPTS_MAX} starts in a row have failed: {error}"
             self._log(f"failed: {status.error}")
         else:

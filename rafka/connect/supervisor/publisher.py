@@ -11,9 +11,9 @@ from rafka.client.errors import ClientError
 from rafka.client.reports.pipelines import REPEAT_MS, STATUS_TOPIC, ConnectorStatus
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 
-LOOK_S = 1.0
+PUBLISH_EVERY_S = 1.0
 RETRY_S = 10.0
-LAST_WORD_S = 5.0
+CLOSE_TIMEOUT_S = 5.0
 """How long `close` waits for the final statuses to be written."""
 CONFIGS = {
     "cleanup.policy": "compact,delete",
@@ -40,7 +40,7 @@ class StatusPublisher:
 
     def close(self) -> None:
         self._closing.set()
-        self._thread.join(LAST_WORD_S)
+        self._thread.join(CLOSE_TIMEOUT_S)
 
     def _run(self) -> None:
         has_complained = False
@@ -49,7 +49,7 @@ class StatusPublisher:
                 with self._cluster.admin() as admin:
                     ensure_state_topic(admin, STATUS_TOPIC, CONFIGS)
                 with self._cluster.producer(allow_auto_create_topics=False) as producer:
-                    while not self._closing.wait(LOOK_S):
+                    while not self._closing.wait(PUBLISH_EVERY_S):
                         self._publish(producer)
                     self._publish(producer)
             except ClientError as error:

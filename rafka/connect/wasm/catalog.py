@@ -165,7 +165,7 @@ class TransformCatalog:
         )
         self._check_circle(new)
         # Describing the outputs too makes the deployment fail if any topic is missing.
-        partitions, *_ = map(self._places, (new.input, *new.outputs))
+        partitions, *_ = map(self._partitions_of, (new.input, *new.outputs))
         ensure_state_topic(admin, TRANSFORMS_TOPIC, CONFIGS)
         if old is None and not from_beginning:
             with self._cluster.consumer() as consumer:
@@ -198,7 +198,7 @@ class TransformCatalog:
     def lag(self, definition: TransformDefinition) -> int | None:
         """Return the offsets that a transform has yet to commit; None if its topic is missing or hidden."""
         with suppress(NotThere, NotAuthorized):
-            partitions = self._places(definition.input)
+            partitions = self._partitions_of(definition.input)
             committed = self._admin.group_offsets(definition.group)
             firsts, ends = (
                 self._admin.list_offsets(dict.fromkeys(partitions, timestamp))
@@ -212,7 +212,7 @@ class TransformCatalog:
 
     def logs(self, name: str) -> Generator[tuple[int, str] | None, None, None]:
         """Yield the time and text of a transform's lines for ever, and None whenever all so far have come."""
-        while not (partitions := self._log_places()):
+        while not (partitions := self._log_partitions()):
             yield None
             time.sleep(LOOK_S)
         with self._cluster.consumer(auto_offset_reset="earliest") as consumer:
@@ -225,12 +225,12 @@ class TransformCatalog:
                     if record.key == name.encode(errors="surrogateescape"):
                         yield record.timestamp, (record.value or b"").decode(errors="replace")
 
-    def _log_places(self) -> list[TopicPartition]:
+    def _log_partitions(self) -> list[TopicPartition]:
         with suppress(NotThere):
-            return self._places(LOGS_TOPIC)
+            return self._partitions_of(LOGS_TOPIC)
         return []
 
-    def _places(self, topic: str) -> list[TopicPartition]:
+    def _partitions_of(self, topic: str) -> list[TopicPartition]:
         return [TopicPartition(topic, n) for n in range(len(self._admin.describe_topic(topic).partitions))]
 
     def _check_circle(self, new: TransformDefinition) -> None:

@@ -27,7 +27,7 @@ from rafka.connect.worker.task import ConnectTask
 from rafka.core.errors import RafkaError
 from rafka.hosting.supervisor import TURN_S, Supervisor
 
-RETRY_S, LAST_WORD_S = 2.0, 5.0
+RETRY_S, CLOSE_TIMEOUT_S = 2.0, 5.0
 """The pause after a failure, and how long the last log lines may take to be written at shutdown."""
 LINES_MAX = 10_000
 LOGS_CONFIGS = {
@@ -60,9 +60,9 @@ class _Follower:
             try:
                 with self._cluster.admin() as admin:
                     catalog = TransformCatalog(self._cluster, admin)
-                    self._look(catalog)
+                    self._read_catalog(catalog)
                     while not self.closing.wait(LOOK_S):
-                        self._look(catalog)
+                        self._read_catalog(catalog)
             except (RafkaError, OSError) as error:
                 if self.wanted is None and isinstance(error, AuthenticationFailed | NotAuthorized):
                     self.refusal = error
@@ -70,7 +70,7 @@ class _Follower:
                 self._complain({f"cannot look for new transforms: {error}"})
                 self.closing.wait(RETRY_S)
 
-    def _look(self, catalog: TransformCatalog) -> None:
+    def _read_catalog(self, catalog: TransformCatalog) -> None:
         """Read the catalogue. A transform whose new definition is unusable keeps its previous definition."""
         catalog.refresh()
         before, wanted, problems = self.wanted or {}, {}, dict(catalog.unreadable)
@@ -152,7 +152,7 @@ class TransformHost(Supervisor):
         finally:
             self._follower.closing.set()
             self._logs.closing.set()
-            self._logs.thread.join(LAST_WORD_S)
+            self._logs.thread.join(CLOSE_TIMEOUT_S)
 
     def lineage_records(self) -> dict[str, ProgramRecord]:
         """Return the transforms' records by their consumer groups. Other threads may call this."""

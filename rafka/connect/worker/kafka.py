@@ -99,14 +99,14 @@ def _chunks(records: list[EncodedRecord]) -> Iterator[list[EncodedRecord]]:
         yield records
 
 
-def _positions_place(pipeline: str) -> TopicPartition:
+def _positions_partition(pipeline: str) -> TopicPartition:
     return TopicPartition(f"connect-{pipeline}-offsets", 0)
 
 
 def _position_records(pipeline: str, positions: SourcePositions) -> list[EncodedRecord]:
     return [
         EncodedRecord(
-            _positions_place(pipeline).topic,
+            _positions_partition(pipeline).topic,
             to_bytes([pipeline, {"stream": stream}]),
             None if position is None else json.dumps(position).encode(),
             partition=0,
@@ -117,7 +117,7 @@ def _position_records(pipeline: str, positions: SourcePositions) -> list[Encoded
 
 def stored_positions(cluster: ConnectCluster, admin: Admin, context: ConnectorContext) -> SourcePositions:
     """Return a pipeline's committed positions. Their topic must exist."""
-    partition = _positions_place(context.pipeline)
+    partition = _positions_partition(context.pipeline)
     # The high watermark, which is past the last stable offset if transaction markers are late.
     end = admin.list_offsets({partition: LATEST})[partition].offset
     stored: dict[bytes | None, bytes | None] = {}
@@ -215,7 +215,7 @@ class KafkaOutput:
 
     def take_over(self) -> SourcePositions:
         admin = self._writer.admin
-        ensure_state_topic(admin, _positions_place(self._context.pipeline).topic, POSITIONS_TOPIC)
+        ensure_state_topic(admin, _positions_partition(self._context.pipeline).topic, POSITIONS_TOPIC)
         self._writer.widen_link()
         self._writer.fence()
         return stored_positions(self._cluster, admin, self._context)
@@ -315,7 +315,7 @@ class KafkaInput:
         a new partition has none. Records of a recreated topic or a new partition would then be skipped.
         """
         admin, context = self._writer.admin, self._context
-        ensure_state_topic(admin, _positions_place(context.pipeline).topic, POSITIONS_TOPIC)
+        ensure_state_topic(admin, _positions_partition(context.pipeline).topic, POSITIONS_TOPIC)
         stored = stored_positions(self._cluster, admin, context)
         changed: dict[str, object] = {}
         starts: dict[TopicPartition, Position] = {}

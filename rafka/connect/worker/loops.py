@@ -166,7 +166,7 @@ class _Gathering:
         self._polled: list[RecordOrigin] = []
         self._size_bytes = self._assignments = 0
         self._due = 0.0
-        self.context = attrs.evolve(run.new_context(), on_wait=self._stay)
+        self.context = attrs.evolve(run.new_context(), on_wait=self._stay_in_group)
         self.sink: SinkConnector = run.task.instantiate(self.context)
 
     def reassigned(
@@ -178,7 +178,7 @@ class _Gathering:
         with connecting():
             return self.sink.stored_offsets(partitions)
 
-    def _stay(self, reason: str) -> None:
+    def _stay_in_group(self, reason: str) -> None:
         """Keep the group membership alive while a write waits. Raises RetriableError after a rebalance."""
         if self._run.progress.state != "waiting":
             self.context.log(f"{reason}; waiting")

@@ -25,7 +25,7 @@ RecordPlace: TypeAlias = tuple[str, int, int]
 """A record's topic, partition and offset."""
 
 
-def _place(read: RecordOrigin) -> RecordPlace:
+def _coordinates_of(read: RecordOrigin) -> RecordPlace:
     return read.topic, read.partition, read.offset
 
 
@@ -75,22 +75,22 @@ class FailurePolicy:
         """Yield a batch in the parts to write one by one. A part counts as written when the next is asked for."""
         parts = [polled]
         if self._suspects:  # they are the first unwritten records of their partitions, so the order is kept
-            suspects = [record for record in polled if _place(record) in self._suspects]
-            others = [record for record in polled if _place(record) not in self._suspects]
+            suspects = [record for record in polled if _coordinates_of(record) in self._suspects]
+            others = [record for record in polled if _coordinates_of(record) not in self._suspects]
             parts = [suspects[: len(suspects) // 2], suspects[len(suspects) // 2 :], others]
         for part in filter(None, parts):
             self._writing = part
             yield part
             self._writing = []
             if self._suspects:
-                self._suspects.difference_update(map(_place, part))
-            if not self.culprits.pop(_place(part[0]), ""):
+                self._suspects.difference_update(map(_coordinates_of, part))
+            if not self.culprits.pop(_coordinates_of(part[0]), ""):
                 self._rejections = 0
 
     def note_progress(self) -> None:
         """Forget the failures so far, unless they are those of a record that is still to be written."""
         self._pause_s = BACKOFF_S.first
-        if not self._suspects or self._suspects != set(map(_place, self._writing)):
+        if not self._suspects or self._suspects != set(map(_coordinates_of, self._writing)):
             self._attempts = 0
 
     def pause_after(self, error: RetriableError) -> float:
@@ -99,10 +99,10 @@ class FailurePolicy:
             self._attempts = 0
         # Bisecting makes progress, so it does not use up the attempts.
         elif len(self._writing) > 1:
-            self._suspects = set(map(_place, self._writing))
+            self._suspects = set(map(_coordinates_of, self._writing))
             self._attempts, self._pause_s = 0, BACKOFF_S.first
         else:
-            self._suspects = set(map(_place, self._writing)) or self._suspects
+            self._suspects = set(map(_coordinates_of, self._writing)) or self._suspects
             self._attempts += 1
             if self._attempts >= ATTEMPTS_MAX:
                 self._give_up(error)
@@ -115,7 +115,7 @@ class FailurePolicy:
         """Make a culprit of the one record that was being written, or raise FatalError if it cannot be blamed."""
         if not self._writing:
             raise FatalError(f"{ATTEMPTS_MAX} attempts in a row have failed: {error}") from error
-        topic, partition, offset = coordinates = _place(self._writing[0])
+        topic, partition, offset = coordinates = _coordinates_of(self._writing[0])
         if not isinstance(error, ConnectionBroken) or self._rejections >= CULPRITS_MAX:
             raise FatalError(
                 f"{ATTEMPTS_MAX} attempts to write offset {offset} of {topic}-{partition} have failed: {error}"

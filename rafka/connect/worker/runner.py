@@ -21,7 +21,7 @@ from rafka.connect.worker.kafka import KafkaInput, KafkaOutput
 from rafka.connect.worker.loops import TaskRun, run_copy, run_sink, run_source
 from rafka.core.errors import ErrorCode
 
-PASSING = (
+TEMPORARY_CODES = (
     ErrorCode.INVALID_PRODUCER_EPOCH,
     ErrorCode.INVALID_PRODUCER_ID_MAPPING,
     ErrorCode.INVALID_TXN_STATE,
@@ -75,18 +75,20 @@ def _live(run: TaskRun, instance: str) -> None:
             f"{partition} was cut at offset {error.offset}, below what had been read"
         ) from error
     except ClientError as error:
-        _check_passing(error)
+        _raise_if_permanent(error)
         is_unexplained = (
             type(error) is ClientError or getattr(error, "code", None) == ErrorCode.UNKNOWN_SERVER_ERROR
         )
         raise (UnexplainedError if is_unexplained else RetriableError)(f"the cluster: {error}") from error
 
 
-def _check_passing(error: ClientError) -> None:
+def _raise_if_permanent(error: ClientError) -> None:
     """Raise FatalError unless new clients may succeed."""
     cause = error.cause if isinstance(error, TransactionAborted) else error
     if isinstance(cause, Fenced) and cause.code != ErrorCode.INVALID_PRODUCER_ID_MAPPING:
         raise FatalError("another worker has taken over this pipeline, so this one ends") from error
-    is_refusal = isinstance(cause, BrokerError) and not is_retriable(cause) and cause.code not in PASSING
+    is_refusal = (
+        isinstance(cause, BrokerError) and not is_retriable(cause) and cause.code not in TEMPORARY_CODES
+    )
     if is_refusal or isinstance(cause, AuthenticationFailed | Unsupported):
         raise FatalError(f"the cluster refuses: {cause}") from error

@@ -40,10 +40,8 @@ async def _attempt(call: PendingCall) -> CallOutcome:
     except Exception as error:  # noqa: BLE001 – the function is the user's
         timeout_error = TimeoutError(f"the call took more than {call.rule.timeout_ms} ms")
         return CallOutcome(error=timeout_error if limit.expired() else error)
-    except (
-        asyncio.CancelledError,
-        SystemExit,
-    ) as error:  # from within the function too, and then it must not be lost
+    except (asyncio.CancelledError, SystemExit) as error:
+        # The function may raise these itself, and its call must still get an outcome.
         return CallOutcome(error=RuntimeError(f"the call has ended with {error!r}"))
 
 

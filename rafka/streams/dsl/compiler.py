@@ -35,10 +35,12 @@ def _components(links: Iterable[Iterable[H]]) -> list[set[H]]:
     """Merge all groups that overlap, and return the resulting sets in the order of their first groups."""
     components: list[set[H]] = []
     for link in map(set, links):
-        first, *others = [component for component in components if component & link] or [link]
-        components = [component for component in components if component not in others] + (
-            [first] if first is link else []
-        )
+        overlapping = [component for component in components if component & link]
+        if not overlapping:
+            components.append(link)
+            continue
+        first, *others = overlapping
+        components = [component for component in components if component not in others]
         first.update(link, *others)
     return components
 

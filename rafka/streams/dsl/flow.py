@@ -211,7 +211,7 @@ class Flow:
         """Return the operation that writes these records to a topic."""
         checked_name(topic, "The name of a topic")
         keys = self.key if key is None else chosen_serde(key)
-        values = self.value or JSON if value is None else chosen_serde(value)
+        values = (self.value or JSON) if value is None else chosen_serde(value)
         sink = _Sink(
             topic,
             keys,

@@ -82,9 +82,8 @@ def join_tables(rule: TableJoinRule, wiring: Wiring) -> list[Push]:
             )
         if rule.has_result(left, right):
             forward(key, rule.combine(left, right), max(time, match_time))
-        elif value is None and (
-            match is not None or rule.keeps[side]
-        ):  # a store deletes only rows that it had
+        elif value is None and (match is not None or rule.keeps[side]):
+            # A table forwards only deletions of rows that it had, so this key had a result until now.
             forward(key, None, max(time, match_time))
 
     return [partial(push, 0), partial(push, 1)]

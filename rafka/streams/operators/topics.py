@@ -156,7 +156,7 @@ class TopicReader:
                 if value is not None:
                     value = read_value(value)
                 if not 0 <= time <= LATEST_TIME:
-                    milliseconds(time)
+                    milliseconds(time)  # raises the error for a time that is out of range
                 if key is not None:
                     key = read_key(key)
             except RegistryUnavailable:

@@ -86,11 +86,11 @@ def reset(
     with Admin(bootstrap_servers, **options) as admin:
         deployed = _deployed(admin, plan)
         internal = {*deployed.changelogs, *deployed.repartitions, *_needed_partitions(plan, {})}
-        topics = sorted(_own(plan, internal & deployed.partitions.keys()))
+        topics = sorted(_deletable(plan, internal & deployed.partitions.keys()))
         if execute:
             if deployed.members:
                 raise RafkaError(_still_running(name, deployed.members))
-            _delete(admin, topics, [_holder(name), name])
+            _delete(admin, topics, [_holding_group(name), name])
             remove_state(state_dir, name)
     return topics
 
@@ -112,10 +112,10 @@ def upgrade(
             if report.obstacles:
                 raise RafkaError("\n".join(report.obstacles))
             offsets = _kept_offsets(plan, deployed, report)
-            _commit(admin, _holder(name), offsets)
+            _commit(admin, _holding_group(name), offsets)
             _delete(admin, report.deleted_topics, [name])
             _commit(admin, name, offsets)
-            _delete(admin, [], [_holder(name)])
+            _delete(admin, [], [_holding_group(name)])
     return report
 
 
@@ -179,9 +179,10 @@ def _report(admin: Admin, plan: TopologyPlan, deployed: _Deployed) -> UpgradeRep
     } & deployed.partitions.keys():
         store = _store_of(plan, topic)
         is_same = store in stores and (store not in stamps or stamps[store].describes(stores[store]))
-        meanings[store] = (
-            stores[store].meaning if is_same else stamps[store].meaning if store in stamps else ""
-        )
+        if is_same:
+            meanings[store] = stores[store].meaning
+        else:
+            meanings[store] = stamps[store].meaning if store in stamps else ""
     fates = compare({"subtopologies": [{"stores": dict(sorted(meanings.items()))}]}, plan.description())
     resized = [
         topic for topic, count in needed.items() if count and deployed.partitions.get(topic, count) != count
@@ -349,7 +350,7 @@ def _fetch_more(cluster: NetworkClient, feed: PartitionFeed) -> Steps[bool]:
     return feed.next_fetch != wanted[0].offset
 
 
-def _own(plan: TopologyPlan, topics: Iterable[str]) -> list[str]:
+def _deletable(plan: TopologyPlan, topics: Iterable[str]) -> list[str]:
     """Return those of the topics that are safe to delete. A group's topology could name any topic as a changelog."""
     user_topics = {topic for part in plan.subtopologies for topic in (*part.source_topics, *part.sink_topics)}
     return [
@@ -386,9 +387,11 @@ def _deployed(admin: Admin, plan: TopologyPlan) -> _Deployed:
         yield from _check_group(plan, node, offsets)
         return _Deployed(
             len(description.members),
-            _own(plan, (topic.name for part in subtopologies for topic in part.state_changelog_topics)),
-            _own(plan, (topic.name for part in subtopologies for topic in part.repartition_source_topics)),
-            (yield from committed_offsets(CoordinatorClient(cluster, _holder(name)), None)) | offsets,
+            _deletable(plan, (topic.name for part in subtopologies for topic in part.state_changelog_topics)),
+            _deletable(
+                plan, (topic.name for part in subtopologies for topic in part.repartition_source_topics)
+            ),
+            (yield from committed_offsets(CoordinatorClient(cluster, _holding_group(name)), None)) | offsets,
             {topic.name: len(topic.partitions) for topic in metadata.topics if topic.name},
         )
 
@@ -407,7 +410,7 @@ def _delete(admin: Admin, topics: Iterable[str], groups: Iterable[str]) -> None:
                 raise
 
 
-def _holder(name: str) -> str:
+def _holding_group(name: str) -> str:
     """Return the name of the group that holds an application's offsets during an upgrade."""
     return f"{name}-offsets-during-upgrade"
 

@@ -83,13 +83,13 @@ class QueryRouter:
         `waiting` is entered around each wait for another instance or for a task.
         """
         store, due = self.store(name), time.monotonic() + timeout_s
-        count = _patiently(lambda: self._partitions(store), due, waiting)
+        count = _with_retries(lambda: self._partitions(store), due, waiting)
         partitions = range(count) if key is None else [query.partition_of_key(store, key, count)]
         rows: list[StateRow] = []
         for partition in partitions:
             if len(rows) < limit:
                 question = PartitionQuery(name, partition, key, since, until, limit - len(rows))
-                rows += _patiently(lambda: self._route(question, waiting), due, waiting)  # noqa: B023 – called at once
+                rows += _with_retries(lambda: self._route(question, waiting), due, waiting)  # noqa: B023 – called at once
         return rows
 
     def answer(self, question: PartitionQuery) -> list[StateRow]:
@@ -167,7 +167,7 @@ class QueryRouter:
         return [StateRow(*fields) for fields in unpack(response.body)]
 
 
-def _patiently(attempt: Callable[[], T], due: float, waiting: _Waiting) -> T:
+def _with_retries(attempt: Callable[[], T], due: float, waiting: _Waiting) -> T:
     """Retry while StateUnavailable is raised, until the monotonic time `due`."""
     while True:
         try:

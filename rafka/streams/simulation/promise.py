@@ -90,9 +90,8 @@ class _Inference:
         latest = min(input_certainty, Certainty.LATEST) if are_tables else Certainty.NOTHING
         if operation.is_repartition:
             is_sorted = self._topics[operation] in self._sorted
-            return (
-                input_certainty if is_sorted else min(input_certainty, Certainty.RECORDS)
-            ), input_certainty == Certainty.LATEST
+            certainty = input_certainty if is_sorted else min(input_certainty, Certainty.RECORDS)
+            return certainty, input_certainty == Certainty.LATEST
         if operation.timing == "timed":
             return self._timed_step(operation, port, records)
         if operation.kind in _VALUE_STEPS or (operation.kind == "table" and are_tables):
@@ -110,9 +109,10 @@ class _Inference:
         if operation.detail.startswith("in counted"):
             return min(sequence, Certainty.RECORDS), False
         if operation.store and operation.store.layout == "table" and operation.kind != "table":
-            return sequence or (
-                min(records, Certainty.LATEST) if operation.timing == "any" else sequence
-            ), True
+            # An aggregation. If its input has no certain order, only a commutative one has certain final values.
+            if not sequence and operation.timing == "any":
+                return min(records, Certainty.LATEST), True
+            return sequence, True
         return Certainty.NOTHING, False
 
     def _timed_step(

@@ -52,7 +52,8 @@ def time_sources(one: Operation, *, is_direct: bool = True) -> Iterator[tuple[Op
     """
     for index, outlet in enumerate(one.inputs):
         step = outlet.operation
-        passes = is_direct and not (index and one.kind == "join" and not one.store)
+        is_lookup_table = index > 0 and one.kind == "join" and not one.store
+        passes = is_direct and not is_lookup_table
         if step.intake or is_held(outlet):
             yield step, passes
         else:
@@ -99,8 +100,8 @@ def with_order(parts: Sequence[SubtopologyPlan]) -> tuple[SubtopologyPlan, ...]:
         topic for operation, topic in marked.items() if any(map(is_held, above(operation, is_local=False)))
     }
     feedback = {topic for topic in marked.values() if _is_feedback(topic, parts)}
-    # A feedback topic is not merged in order with the task's other inputs.
-    # Where lanes meet, records are out of order as they are below a window.
+    # A feedback topic is not merged in order with the task's other inputs. So downstream of one, records may come
+    # late too, as they do downstream of a window.
     held |= {
         topic
         for operation, topic in marked.items()

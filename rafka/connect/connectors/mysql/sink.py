@@ -64,7 +64,7 @@ SELECT column_name, data_type, column_type, numeric_scale, datetime_precision, i
        OR extra LIKE '%%auto_increment%%', generation_expression
 FROM information_schema.columns {WHERE} ORDER BY ordinal_position
 """
-SURROUNDINGS = """
+TRIGGERS_AND_FOREIGN_KEYS = """
 SELECT 'trigger', '' FROM information_schema.triggers WHERE event_object_schema = DATABASE() AND event_object_table = %s
 UNION SELECT 'child', '' FROM information_schema.referential_constraints
 WHERE constraint_schema = DATABASE() AND referenced_table_name = %s
@@ -165,7 +165,7 @@ class MysqlDatabase:
             [name],
         ):
             indexes.setdefault(index, []).append(column)
-        relations = self.execute(SURROUNDINGS, [name] * 3).fetchall()
+        relations = self.execute(TRIGGERS_AND_FOREIGN_KEYS, [name] * 3).fetchall()
         return TableShape(
             columns,
             tuple(indexes.get("PRIMARY", ())),

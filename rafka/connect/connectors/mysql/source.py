@@ -39,7 +39,7 @@ DAY_S = 86_400
 
 
 @contextmanager
-def _sorted_errors() -> Iterator[None]:
+def _translated_errors() -> Iterator[None]:
     try:
         yield
     except EOFError as error:
@@ -69,7 +69,7 @@ class MysqlSource(SourceConnector):
         self._capture = MysqlCapture(self._server, self.settings, self.context)
         return self._capture.find(earlier)
 
-    @_sorted_errors()
+    @_translated_errors()
     def check(self) -> None:
         tables = self._connect(None)
         self._server.anchor()
@@ -82,7 +82,7 @@ class MysqlSource(SourceConnector):
                 f"binlog_expire_logs_seconds is {seconds}, so a longer stop or snapshot loses changes"
             )
 
-    @_sorted_errors()
+    @_translated_errors()
     def open(self, positions: SourcePositions) -> None:
         self._stored = dict(positions)
         self._heartbeat_at = 0.0
@@ -164,7 +164,7 @@ class MysqlSource(SourceConnector):
             self._close_view()
         return self._view if self._view and decoder.done.covers(self._view.point) else None
 
-    @_sorted_errors()
+    @_translated_errors()
     def poll(self, timeout_s: float) -> SourceBatch | None:
         if self._failure is not None:
             raise self._failure
@@ -176,7 +176,7 @@ class MysqlSource(SourceConnector):
             return SourceBatch(is_last=True)
         elif BINLOG in self._stored:
             self._read_log(batch, timeout_s)
-        return self._positioned(batch)
+        return self._with_positions(batch)
 
     def _read_log(self, batch: SourceBatch, timeout_s: float) -> None:
         if self._stream is None:
@@ -191,7 +191,7 @@ class MysqlSource(SourceConnector):
         if self._capture.requests != requests:
             self._close_view()
 
-    def _positioned(self, batch: SourceBatch) -> SourceBatch | None:
+    def _with_positions(self, batch: SourceBatch) -> SourceBatch | None:
         """Add the changed positions to a batch. Return None if there is nothing to commit yet.
 
         If only the log position has moved, it is committed at most once per heartbeat.
@@ -215,7 +215,7 @@ class MysqlSource(SourceConnector):
         self._heartbeat_at = time.monotonic() + settings.heartbeat.total_seconds()
         return batch
 
-    @_sorted_errors()
+    @_translated_errors()
     def lag(self) -> Mapping[str, int]:
         files, stream = self._server.files(), self._stream
         if stream is None or stream.file not in files:

@@ -60,7 +60,7 @@ class MysqlColumn(NamedTuple):
     """Those of an ENUM or a SET, as SQL; empty if they are not known exactly."""
 
 
-def _whole_type(bits: int) -> DataType:
+def _integer_type(bits: int) -> DataType:
     """Return the smallest type that holds a signed integer of so many bits."""
     kinds: tuple[tuple[int, TypeKind], ...] = ((8, "int8"), (16, "int16"), (32, "int32"), (64, "int64"))
     fitting = (DataType(kind) for most, kind in kinds if bits <= most)
@@ -73,10 +73,10 @@ def data_type(column: MysqlColumn) -> DataType:
     declared = f"{name}({size})"
     if name in INTEGER_BYTES:
         bits = 8 * INTEGER_BYTES[name]
-        base_type = _whole_type(bits + 1 if column.is_unsigned else bits)
+        base_type = _integer_type(bits + 1 if column.is_unsigned else bits)
         declared = f"{name} unsigned" if column.is_unsigned else name
     elif name == "bit":
-        base_type = _whole_type(size + 1)
+        base_type = _integer_type(size + 1)
     elif name == "decimal":
         base_type = DataType("decimal", precision=size, scale=column.scale)
         declared = f"decimal({size},{column.scale})"

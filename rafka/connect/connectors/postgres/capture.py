@@ -54,7 +54,7 @@ class TableCapture:
             for description in self._known_tables.values()
         }
         """By oid, a table's key and those that it had before, by which the log may still name its rows."""
-        self._said: set[str] = set()
+        self._logged_warnings: set[str] = set()
         """The warnings that have been logged, so that each appears only once."""
 
     @property
@@ -62,8 +62,8 @@ class TableCapture:
         return self.known.get("tables") or {}
 
     def _warn(self, line: str) -> None:
-        if line not in self._said:
-            self._said.add(line)
+        if line not in self._logged_warnings:
+            self._logged_warnings.add(line)
             self._context.log(line)
 
     def _reload(self) -> None:
@@ -83,7 +83,7 @@ class TableCapture:
                 " but its rows are left out: add it to tables"
             )
         self.publication.check()
-        tables = {table.oid: table for table in survey.tables if self._is_fit(table)}
+        tables = {table.oid: table for table in survey.tables if self._is_readable(table)}
         check_topics(table.label for table in tables.values())
         # For each table and each of its partitions, the oid of the selected table that it belongs to.
         roots = {part.oid: oid for oid, table in tables.items() for part in table.tree()}
@@ -106,7 +106,7 @@ class TableCapture:
         for oid, table in tables.items():
             self.keys[oid] = [*dict.fromkeys([table.key, *self.keys.get(oid, ())])][:KEYS_MAX]
 
-    def _is_fit(self, table: CapturedTable) -> bool:
+    def _is_readable(self, table: CapturedTable) -> bool:
         """Return whether a table can be read. Raises FatalError if it cannot, unless it may be skipped.
 
         A table that a pattern first matches after the first start is skipped, so that it does not stop the others.

@@ -32,7 +32,7 @@ NO_TRANSACTION_LIMIT = (
     "SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'transaction_timeout'"
 )
 """Disables `transaction_timeout`. It cannot be in SESSION, because servers before version 17 would refuse that."""
-PASSING = ("08", "25006", "25P03", "40", "53", "55006", "55P03", "57")
+TEMPORARY_STATES = ("08", "25006", "25P03", "40", "53", "55006", "55P03", "57")
 """The SQLSTATE prefixes of temporary errors: a lost connection, a standby, an idle timeout, a deadlock, a lack of
 resources, a slot in use, a lock, a shutdown.
 """
@@ -103,7 +103,7 @@ def sorted_error(error: psycopg.Error) -> RetriableError | FatalError:
     text, state = " ".join(str(error).split()), error.sqlstate or ""
     if state.startswith(DOUBTFUL):
         return UnexplainedError(text)
-    if state.startswith(PASSING):
+    if state.startswith(TEMPORARY_STATES):
         return RetriableError(text)
     is_lost = not state and isinstance(error, psycopg.OperationalError | psycopg.InterfaceError)
     if is_lost and not any(phrase in text for phrase in REFUSED_LOGIN):

@@ -127,9 +127,9 @@ class WalDecoder:
         """Return False if the message has to wait for the next batch."""
         if isinstance(message, WalChange):
             layout = self._layout(message.oid) if message.op in self._ops else None
-            return layout is None or self._changed(layout, message, batch)
+            return layout is None or self._add_change(layout, message, batch)
         if isinstance(message, WalNote):
-            batch.records += self._noted(message)
+            batch.records += self._handle_logical_message(message)
             return True
         if batch.records:
             return False  # they are committed before the source may stop
@@ -139,7 +139,7 @@ class WalDecoder:
                 self._snapshots.truncated(oid)
         return True
 
-    def _changed(self, layout: TableLayout, change: WalChange, batch: SourceBatch) -> bool:
+    def _add_change(self, layout: TableLayout, change: WalChange, batch: SourceBatch) -> bool:
         """Add the records of one row change. Return False if the change has to wait for the next batch."""
         supersede, oid, old = self._snapshots.supersede, change.oid, change.old
         if change.op == "c":
@@ -269,7 +269,7 @@ class WalDecoder:
             self._context.log(f"the transaction {xid} waits for a synchronous standby; {outcome}")
         return gives_up
 
-    def _noted(self, note: WalNote) -> list[ConnectRecord]:
+    def _handle_logical_message(self, note: WalNote) -> list[ConnectRecord]:
         """Handle a logical message for this pipeline: a snapshot's watermark, or a user's request for a snapshot."""
         if note.prefix != self._snapshots.prefix.encode():
             return []

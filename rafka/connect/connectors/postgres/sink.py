@@ -69,7 +69,7 @@ FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
 LEFT JOIN pg_constraint k ON k.conrelid = a.attrelid AND k.contype = 'p'
 WHERE a.attrelid = to_regclass(%s) AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum
 """
-SURROUNDINGS = """
+TABLE_PROPERTIES = """
 SELECT c.relkind IN ('r', 'p') AND NOT c.relhasrules AND NOT c.relrowsecurity, c.relkind = 'r' AND c.relhassubclass,
        EXISTS (SELECT FROM pg_trigger WHERE NOT tgisinternal
                AND (tgrelid = c.oid OR tgrelid IN (SELECT relid FROM pg_partition_tree(c.oid)))),
@@ -225,7 +225,7 @@ class PostgresDatabase:
         table = self._qualified(name)
         if not (rows := self.execute(COLUMNS, [table]).fetchall()):
             return None
-        properties = self.execute(SURROUNDINGS, [table]).fetchone()
+        properties = self.execute(TABLE_PROPERTIES, [table]).fetchone()
         is_plain, has_heirs, has_triggers, is_referenced, parents = properties
         self._takes_copy[name] = is_plain
         excludes_heirs = has_heirs and is_plain and not has_triggers

@@ -86,7 +86,7 @@ class _TableScan:
         if table.key:
             rows, last = self._by_key(table, reader.names, condition, after)
         else:
-            rows, last = self._by_place(table, int(part), reader.names, condition, after)
+            rows, last = self._by_ctid(table, int(part), reader.names, condition, after)
         return RowChunk(captured, reader, list(map(reader.row, rows)), last)
 
     def _copy(self, query: str) -> tuple[list[RowTexts], bool]:
@@ -170,7 +170,7 @@ class _TableScan:
         }
         return [rows_by_key[row_key] for row_key in parents_first(parents)]
 
-    def _by_place(
+    def _by_ctid(
         self, table: CapturedTable, leaf: int, names: Sequence[str], condition: str, after: Sequence[str]
     ) -> tuple[list[RowTexts], list[str] | None]:
         """Read the next chunk of a table without a key, in ctid order.

@@ -30,7 +30,7 @@ class TableSelection:
         """Return the name of a table in messages, positions and records."""
         return name if schema == self.default_schema else f"{schema}.{name}"
 
-    def _means(self, entry: str, schema: str, name: str) -> bool:
+    def _entry_matches(self, entry: str, schema: str, name: str) -> bool:
         if "*" not in entry:
             return entry in (f"{schema}.{name}", self.label(schema, name))
         schemas, names = entry.split(".", 1) if "." in entry else (self.default_schema, entry)
@@ -41,7 +41,7 @@ class TableSelection:
         return f"{schema}.{name}" in self.tables or self.label(schema, name) in self.tables
 
     def is_excluded(self, schema: str, name: str) -> bool:
-        return any(self._means(entry, schema, name) for entry in self.exclude)
+        return any(self._entry_matches(entry, schema, name) for entry in self.exclude)
 
     def rank(self, schema: str, name: str) -> int | None:
         """Return the index of the first entry that selects a table, or None if the table is not selected.
@@ -53,7 +53,8 @@ class TableSelection:
         if self.is_excluded(schema, name):
             return None
         return next(
-            (index for index, entry in enumerate(self.tables) if self._means(entry, schema, name)), None
+            (index for index, entry in enumerate(self.tables) if self._entry_matches(entry, schema, name)),
+            None,
         )
 
     def unmatched(self, existing: Sequence[tuple[str, str]]) -> list[str]:
@@ -61,7 +62,9 @@ class TableSelection:
         none.
         """
         entries = [
-            entry for entry in self.tables if not any(self._means(entry, *table) for table in existing)
+            entry
+            for entry in self.tables
+            if not any(self._entry_matches(entry, *table) for table in existing)
         ]
         if missing := [entry for entry in entries if "*" not in entry]:
             hint = suggestion(missing[0], [self.label(*table) for table in existing[:10_000]])

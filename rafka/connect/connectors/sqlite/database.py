@@ -15,7 +15,7 @@ from rafka.connect.pipeline.fields import text_of_field
 from rafka.formats.datatypes import INTEGER_BITS, DataType, TypeKind
 
 BUSY_S = 5.0
-PASSING = (
+TEMPORARY_CODES = (
     sqlite3.SQLITE_BUSY,
     sqlite3.SQLITE_LOCKED,
     sqlite3.SQLITE_FULL,
@@ -27,7 +27,7 @@ JSON = "JSON TEXT"
 TYPES = {"boolean": "BOOLEAN", "float32": "REAL", "float64": "REAL", "bytes": "BLOB"}
 TYPES |= dict.fromkeys(INTEGER_BITS, "BIGINT") | dict.fromkeys(("json", "array", "map", "struct"), JSON)
 NUMERAL = re.compile(r"\s*[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?\s*", re.ASCII)
-ORDER_SHOWS = """
+IS_ORDER_OBSERVABLE = """
 SELECT EXISTS (SELECT 1 FROM sqlite_master WHERE type = 'trigger' AND tbl_name = %s COLLATE NOCASE)
     OR EXISTS (SELECT 1 FROM pragma_index_list(%s) WHERE "unique" AND origin <> 'pk')
 """
@@ -37,7 +37,7 @@ SELECT EXISTS (SELECT 1 FROM sqlite_master WHERE type = 'trigger' AND tbl_name =
 def is_passing(error: Exception) -> bool:
     """Whether the file is locked, missing, or on a disk that has trouble."""
     # The low byte of an extended result code is the primary code.
-    return getattr(error, "sqlite_errorcode", 0) & 0xFF in PASSING
+    return getattr(error, "sqlite_errorcode", 0) & 0xFF in TEMPORARY_CODES
 
 
 @lru_cache(256)
@@ -120,7 +120,7 @@ class SqliteDatabase:
             tuple(row[0] for row in sorted(rows, key=lambda row: row[2]) if row[2]),
             generated=frozenset(row[0] for row in rows if row[3]),
             defaulted=frozenset(row[0] for row in rows if row[5] is not None),
-            is_ordered=bool(self.execute(ORDER_SHOWS, [name, name]).fetchone()[0]),
+            is_ordered=bool(self.execute(IS_ORDER_OBSERVABLE, [name, name]).fetchone()[0]),
         )
 
     def column_types(self, columns: Sequence[NewColumn], key: Sequence[str]) -> list[str]:

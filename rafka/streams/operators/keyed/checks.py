@@ -128,7 +128,7 @@ class PlacementCheck:
                     if (
                         operation.store
                         and operation.store.layout != "private"
-                        and _is_asked(operation, operations)
+                        and _may_be_queried(operation, operations)
                     ):
                         source.store = name
 
@@ -180,7 +180,7 @@ class PlacementCheck:
         return source is None or (len(source.placed) >= CONVINCING_KEYS and not source.complaint)
 
 
-def _is_asked(operation: Operation, operations: Collection[Operation]) -> bool:
+def _may_be_queried(operation: Operation, operations: Collection[Operation]) -> bool:
     """Return whether a store may be queried, and is not just a table on its way to a repartition."""
     readers = [other for other in operations if any(outlet.operation is operation for outlet in other.inputs)]
     return bool(operation.name) or not readers or not all(other.is_repartition for other in readers)

@@ -38,7 +38,7 @@ def changes_of(
     for row in rows:
         key, value, headers, *_ = row
         try:
-            store_key = None if key is None else _place(source, source.key.whole(key, headers, "key"))
+            store_key = None if key is None else _store_key(source, source.key.whole(key, headers, "key"))
         except ValueError:
             store_key = None
         if store_key is None:
@@ -59,7 +59,7 @@ def apply_to(copy: ByteStore, source: GlobalSource, rows: Iterable[Sequence[Any]
     return len(left_out)
 
 
-def _place(source: GlobalSource, key: bytes) -> bytes:
+def _store_key(source: GlobalSource, key: bytes) -> bytes:
     return b"r" + pack_key(source.key.decode(key))
 
 
@@ -80,7 +80,7 @@ def look_up(
         tried first.
         """
         first = partition_of(written, len(copies))
-        return _place(source, written), (*copies[first:], *copies[:first])
+        return _store_key(source, written), (*copies[first:], *copies[:first])
 
     def row_of(key: Any) -> Any:
         store_key, candidates = whereabouts(encode(key))

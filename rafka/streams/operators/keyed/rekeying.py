@@ -26,7 +26,7 @@ _ROW_OFFSETS: Final = {"table": 1, "private": 1, "windows": 17, "sessions": _SIZ
 """The offset of the record's key within the store key of a row, by the store's layout."""
 
 
-def _mended(store_key: bytes, offset: int) -> bytes:
+def _converted_key(store_key: bytes, offset: int) -> bytes:
     """Return a store key with the record's key, which is at `offset`, in the current encoding."""
     start = offset or 5
     end = len(store_key) if offset else start + int.from_bytes(store_key[1:5])
@@ -42,7 +42,7 @@ def _mended(store_key: bytes, offset: int) -> bytes:
     )
 
 
-def _united(first: bytes, second: bytes, merge: Callable[[Any, Any], Any] | None) -> bytes:
+def _merged_rows(first: bytes, second: bytes, merge: Callable[[Any, Any], Any] | None) -> bytes:
     """Combine two stored rows that now have the same key, in the order of their times."""
     try:
         (earlier, _), (later, time) = sorted(map(unpack_row, (first, second)), key=lambda row: row[1])
@@ -61,11 +61,16 @@ def rekey(store: ByteStore, layout: StoreLayout, merge: Callable[[Any, Any], Any
     offsets, moved = {**_OFFSETS, ROWS: _ROW_OFFSETS[layout]}, 0
     start, end = (ROWS + b"\xff", ROWS_END) if layout == "table" else (b"", b"\xff")
     for store_key, _ in entries(store, start, end):
-        if store_key[:1] in offsets and (mended := _mended(store_key, offsets[store_key[:1]])) != store_key:
+        if (
+            store_key[:1] in offsets
+            and (mended := _converted_key(store_key, offsets[store_key[:1]])) != store_key
+        ):
             data, present = store.get(store_key) or b"", store.get(mended)
             if store_key[:1] == b"u":
                 data = store_key[offsets[b"u"] :]  # the key as it was given
             store.delete(store_key)
-            store.put(mended, _united(present, data, merge) if present and store_key[:1] == ROWS else data)
+            store.put(
+                mended, _merged_rows(present, data, merge) if present and store_key[:1] == ROWS else data
+            )
             moved += 1
     return moved

@@ -72,7 +72,7 @@ class KeyedState(MutableMapping[Any, Any]):
             for store_key, _ in entries(store.raw, _INDEX, _INDEX_END):
                 store.raw.delete(store_key)
             for packed, _, _ in store.rows() if self._is_ordered else ():
-                store.raw.put(_index_place(packed), packed)
+                store.raw.put(_index_key(packed), packed)
         if store.number(b"ttl", 0) != self._ttl:
             store.set_number(b"ttl", self._ttl)
             for packed, _, time in store.rows() if self._ttl else ():
@@ -108,7 +108,7 @@ class KeyedState(MutableMapping[Any, Any]):
 
     def _note_new(self, packed: bytes) -> None:
         if self._is_ordered:
-            self._store.raw.put(_index_place(packed), packed)
+            self._store.raw.put(_index_key(packed), packed)
         if self._ttl:
             self._timers.add_expiry(packed, self.time + self._ttl)
         if self._count is not None:
@@ -124,7 +124,7 @@ class KeyedState(MutableMapping[Any, Any]):
         self.lent.pop(packed, None)
         self._assigned.discard(packed)
         if self._is_ordered:
-            self._store.raw.delete(_index_place(packed))
+            self._store.raw.delete(_index_key(packed))
         if self._count is not None:
             self._count -= 1
 
@@ -196,5 +196,5 @@ class KeyedState(MutableMapping[Any, Any]):
             self._timers.add_expiry(packed, row[1] + self._ttl)
 
 
-def _index_place(packed: bytes) -> bytes:
+def _index_key(packed: bytes) -> bytes:
     return _INDEX + _sortable(unpack_key(packed)) + packed

@@ -64,9 +64,9 @@ class TaskAlignment:
         now_ms = now.mono // MS
         self._take_answer(now_ms)
         wanted: dict[TopicPartition, TaskId] = {}
-        for subtopology in {
-            merger.plan.id: merger.plan for merger in mergers.values() if merger.is_far_out
-        }.values():
+        # Only a subtopology with a task that is paused, or close to its limit, needs to be compared.
+        subtopologies = {merger.plan.id: merger.plan for merger in mergers.values() if merger.is_far_out}
+        for subtopology in subtopologies.values():
             local_mergers = {task: merger for task, merger in mergers.items() if task[0] == subtopology.id}
             tasks = [
                 (subtopology.id, number)

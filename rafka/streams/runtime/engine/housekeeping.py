@@ -72,7 +72,7 @@ class StreamsHousekeeping:
         offsets = yield from committed_offsets(self._group, processed, require_stable=False)
         if not offsets:
             return
-        # The deadline is checked here: the process may have been frozen with the answer unread.
+        # Yielding lets the script's deadline be checked, in case the process was frozen with this answer unread.
         yield Sleep(0)
         by_node: dict[int, dict[str, DeleteRecordsTopic]] = {}
         for input_partition, committed in offsets.items():
@@ -81,7 +81,7 @@ class StreamsHousekeeping:
             topics = by_node.setdefault(self._group.cluster.topology.leader(name, index), {})
             topic = topics.setdefault(name, DeleteRecordsTopic(name=name))
             topic.partitions.append(DeleteRecordsPartition(partition_index=index, offset=offset))
-        # No wait for followers: the connection is that of the commits.
+        # The timeout is 0, because waiting for followers would hold up the commits on the same connection.
         replies = yield [
             RequestStep(DeleteRecordsRequest(topics=list(topics.values()), timeout_ms=0), node)
             for node, topics in by_node.items()

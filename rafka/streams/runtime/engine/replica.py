@@ -290,7 +290,8 @@ class TaskReplica:
         is_beyond_offsets = checkpoint.offset > self._moved_ends.get(changelog, checkpoint.offset) + 1
         if not is_beyond_offsets and (kept := resumed_checkpoint(checkpoint, resumption, extent, wall_ms)):
             return kept
-        # A checkpoint's epoch may be too old, which looks like a cut. Being ahead of the commit as well proves one.
+        # A checkpoint's leader epoch may be outdated, which looks like a truncated log. So a loss is reported only
+        # if the copy is also ahead of the commit.
         if resumption is not None and resumption.lost and checkpoint.offset > goal:
             self._around.report_gap(
                 f"task {self.name}: the local copy of {changelog} has offsets {resumption.lost.start} to "
@@ -305,19 +306,16 @@ class TaskReplica:
         """Report the stores that already have the updates for input which the task will process again."""
         for restoration in self.restorations:
             changelog = restoration.feed.place
-            if (
-                committed_end := self._moved_ends.get(changelog, restoration.records_end)
-            ) < restoration.records_end:
+            committed_end = self._moved_ends.get(changelog, restoration.records_end)
+            if committed_end < restoration.records_end:
                 self._around.report_gap(
                     f"offsets {committed_end} to {restoration.records_end - 1} of {changelog} are newer than the "
                     f"input offsets that were copied before the failover: task {self.name} processes their input twice"
                 )
 
     def _has_state(self) -> bool:
-        storage, changelogs = (
-            self._around.storage,
-            (restoration.feed.place for restoration in self.restorations),
-        )
+        storage = self._around.storage
+        changelogs = (restoration.feed.place for restoration in self.restorations)
         return any(
             changelog in storage.checkpoints and storage.range(changelog, b"", b"\xff", 1)
             for changelog in changelogs
