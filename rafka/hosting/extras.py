@@ -46,7 +46,10 @@ def _has_pip(environment: Path) -> bool:
 
 
 def _from_origin(package: Distribution, extras: tuple[str, ...]) -> list[str]:
-    """The arguments that install the same source with extras. Empty if it is unknown, gone or compiled."""
+    """Return the installer's arguments for Rafka with these extras, from the source that it was installed from.
+
+    The result is empty if that source is unknown or gone, or if the installation is a compiled wheel.
+    """
     origin = json.loads(package.read_text("direct_url.json") or "{}")
     url, wanted = origin.get("url", ""), f"[{','.join(dict.fromkeys(extras))}]"
     if not url or "Root-Is-Purelib: false" in (package.read_text("WHEEL") or ""):

@@ -45,6 +45,8 @@ class HttpCall:
 
 @attrs.frozen
 class HttpReply:
+    """An HTTP response, as the handler returns it."""
+
     body: bytes
     content_type: str
     status: int = HTTPStatus.OK

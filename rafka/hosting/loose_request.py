@@ -18,9 +18,11 @@ import attrs
 
 HEAD_END: Final = re.compile(rb"\n\r?\n")
 FOLD: Final = re.compile(rb"\n[ \t]")
+"""Matches the start of a line that continues the previous header."""
 PLAIN_HEADER: Final = re.compile(
     rb"(?i)(?!content-length:|transfer-encoding:)[-!#$%&'*+.^`|~\w]+:[^\0\r\v\f]*"
 )
+"""Matches a well-formed header that does not announce a body."""
 
 
 @attrs.frozen

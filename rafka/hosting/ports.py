@@ -43,7 +43,7 @@ def steady_port(host: str = HOST) -> int:
 
 
 def steady_ports(count: int) -> list[int]:
-    """Return `count` different ports of that kind."""
+    """Reserve `count` different free ports below the ephemeral range."""
     ports: set[int] = set()
     while len(ports) < count:
         ports.add(steady_port())

@@ -68,7 +68,7 @@ class SupervisedChild(ABC, Generic[P]):
         process.kill()
 
     def stop(self, patience_s: float = math.inf) -> None:
-        """Ask the child to end for good, and kill it after a while. A further call asks again."""
+        """Ask the child to end for good, and kill it after `patience_s` seconds. A further call asks again."""
         self.is_stopping = True
         self._kill_at = min(self._kill_at, time.monotonic() + patience_s)
         if self.process is None:

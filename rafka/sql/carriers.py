@@ -44,6 +44,7 @@ def with_scalars(kind: DuckDBPyType, replace: Callable[[DuckDBPyType], str]) -> 
 
 
 def _text(kind: DuckDBPyType) -> str:
+    """Return the type in which a scalar is carried. Raises RafkaError for a type that text would not bring back."""
     if kind.id in ("tuple", "union", "variant"):
         raise RafkaError(f"a column cannot keep the type {kind}: cast it to a STRUCT, JSON or VARCHAR")
     return "VARCHAR"

@@ -12,6 +12,7 @@ FIELDS_MAX = 500
 NESTED_MAX = 1000
 """A column with more nested fields than this, at any depth, becomes JSON. DuckDB needs memory for each field."""
 DEPTH_MAX = 20
+"""A value that is nested this deeply becomes JSON."""
 _PLAIN = {str: "VARCHAR", bool: "BOOLEAN", float: "DOUBLE", date: "DATE", time: "TIME"}
 _NUMBERS = ("BIGINT", "HUGEINT", "DOUBLE")
 """The numeric types, from the narrowest to the widest."""
@@ -21,6 +22,7 @@ _DECLARED = {
     "boolean": "BOOLEAN", "float32": "DOUBLE", "float64": "DOUBLE", "string": "VARCHAR", "bytes": "BLOB",
     "date": "DATE", "struct": "STRUCT", "array": "LIST", **dict.fromkeys(INTEGER_BITS, "BIGINT"),
 }  # fmt: skip
+"""The SQL type for each kind of type that a schema can declare, where the kind alone decides."""
 
 
 class SpelledValue:
@@ -144,6 +146,9 @@ class ValueShape:
             self._digits = max(self._digits, value.adjusted() + 1)
 
     def _widen(self, kind: str) -> None:
+        """Change the type so that it also holds values of the type `kind`. If it is frozen, note the misfit
+        instead.
+        """
         if self.kind is None and self._depth < DEPTH_MAX:
             self.kind = kind
         elif self.kind in _NUMBERS and kind in _NUMBERS:
@@ -167,6 +172,7 @@ class ValueShape:
             shape.add(field)
 
     def _inner(self) -> "ValueShape":
+        """Return a new shape for a field or an element. A column that gets too many nested shapes becomes JSON."""
         if not self._depth:
             return ValueShape(1)
         self._column._nested += 1  # noqa: SLF001

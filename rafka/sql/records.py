@@ -1,5 +1,7 @@
-"""Decodes the keys and values of records, from JSON or by their schemas, into the values that SQL columns are made
-of.
+"""Decodes the keys and values of records, from JSON or by their schemas, into the values of SQL columns.
+
+The SQL type of a column is later inferred from the Python types of these values (see `columns.py`). A value that
+JSON cannot hold, such as bytes, NaN or a timestamp, becomes a SpelledValue: its SQL type and its text.
 """
 
 import json
@@ -51,6 +53,7 @@ OWN_TYPES = {
 encode = msgspec.json.Encoder(enc_hook=lambda value: value.text).encode
 _BOM = b"\xef\xbb\xbf"
 _MOMENT = re.compile(r"(\d{4}-\d\d-\d\dT?)?(\d\d:\d\d:\d\d(\.\d+)?(Z|[-+]\d\d:\d\d)?)?|-?infinity")
+"""Matches the ISO 8601 dates, times and timestamps that DuckDB can cast."""
 _read_plain = msgspec.json.Decoder().decode
 _read_exact = msgspec.json.Decoder(float_hook=Decimal).decode
 
@@ -68,6 +71,7 @@ def spelled(value: Any) -> str | None:
 
 
 def _blob(data: bytes) -> str:
+    """Return bytes as the text of a DuckDB BLOB, with each byte escaped."""
     return "\\x" + data.hex(" ").replace(" ", "\\x") if data else ""
 
 

@@ -21,6 +21,7 @@ PAGE_ROWS = 2048
 _EXACT = INTEGERS | {"decimal", "bignum"}
 _FORMULA_STARTS = ("=", "+", "-", "@")
 _STRING_OR_NOT_FINITE = re.compile(r'("(?:[^"\\]++|\\.)*+")|NaN|-?Infinity')
+"""Matches a JSON string (group 1), so that it can be skipped, or a NaN or an infinity outside any string."""
 _ISO = r"regexp_replace(strftime({}, '%Y-%m-%dT%H:%M:%S.%fZ'), '000Z$', 'Z')"
 
 TextRow = Sequence[str | None]
@@ -131,6 +132,7 @@ class QueryResult:
                 wait([running], 0.05)
 
     def _pages(self, spell: Callable[[str, str], str]) -> Iterator[Sequence[TextRow]]:
+        """Run the query, and yield its rows in pages. `spell` returns the SQL for a column's text, given its type."""
         columns = ", ".join(spell(f"#{position}", kind) for position, kind in enumerate(self._kinds, 1))
         # A relation would compute all rows before its first, whatever the limit of memory.
         cursor = self._run(lambda: self._database.execute(self._relation.project(columns).sql_query()))

@@ -1,4 +1,8 @@
-"""Runs one query: its DuckDB database, and a spool file for each topic. All files are in one temporary directory."""
+"""Runs one SQL query over topics, in a DuckDB database of its own.
+
+Each topic's records are first written to a "spool": a file of JSON lines, which DuckDB reads as the topic's table.
+Its columns are inferred from the records. All files are in one temporary directory.
+"""
 
 import os
 from collections.abc import Collection, Iterator, Mapping
@@ -130,6 +134,7 @@ class SqlSession:
         return self._bound(has_untyped_nulls=True)
 
     def _bound(self, *, has_untyped_nulls: bool) -> QueryResult:
+        """Define each table as a view of its spool, and bind the query to those views. Raises UnknownField."""
         for table, topic in self.tables.items():
             is_latest = bool(LATEST.fullmatch(table))
             select = self.spools[topic].select(has_untyped_nulls=has_untyped_nulls, is_latest=is_latest)

@@ -54,8 +54,11 @@ _LAST_OF_KEY = (
     " AND (line.v IS NOT NULL OR line.f IS NOT NULL)"
 )
 _BLOB = re.compile(r'("[^"]*")|BLOB')
+"""Matches a quoted field name (group 1), so that it can be skipped, or the type BLOB."""
 _NULL = '"NULL"'
+"""DuckDB's type of an untyped NULL."""
 _LATEST_TIME = 253_402_300_799_999
+"""The end of the year 9999 in ms. A later timestamp becomes NULL."""
 _LINE_BYTES_LEAST = 1 << 20
 _LOSSES = {
     "value": " with a schema id and no columns: give --registry, with the registry that has the schema",
@@ -114,6 +117,7 @@ class TopicSpool:
         losses = self._losses.copy()
         for row in rows:
             self._line(0, row)
+        # These records are not rows, so only their schemas that could not be read still count as losses.
         self._losses = losses | Counter(value=self._losses["value"])
 
     def add(self, partition: int, rows: Iterable[RecordRow]) -> None:
@@ -173,6 +177,7 @@ class TopicSpool:
         return value
 
     def _carried(self, value: dict[str, Any]) -> dict[str, Any]:
+        """Return the declared fields as text that DuckDB casts exactly. A field that does not fit is left out."""
         carried = {}
         for name, carry in self._carriers.items():
             try:
@@ -254,10 +259,12 @@ class TopicSpool:
 
 
 def _pointer(field: str) -> str:
+    """Return the JSON Pointer of a field, as an SQL literal."""
     return literal("/" + field.replace("~", "~0").replace("/", "~1"))
 
 
 def _extraction(pointer: str, kind: str, *, is_lenient: bool) -> str:
+    """Return the SQL that reads a field from a line as the type `kind`. With `is_lenient`, a misfit becomes NULL."""
     if kind == _NULL:
         return "NULL"
     if kind == "JSON":

@@ -160,6 +160,7 @@ class SqlStatement:
         ).fetchall()
         names = {name for name, definition in rows if definition is None}
         macros = [(name, set(_CALL.findall(definition))) for name, definition in rows if definition]
+        # Add the macros that call an aggregate, then those that call such a macro, and so on.
         while more := {name for name, calls in macros if calls & names} - names:
             names |= more
         return names

@@ -24,7 +24,9 @@ LOOK_S = 1.0
 STOP_S = 90
 """How long DROP waits for the instances to stop. It is longer than a dead instance stays in its group."""
 _STATES = {"empty": "stopped", "dead": "stopped", "notready": "waiting"}
+"""A query's state by that of its streams group, where it is not "running"."""
 _GAP = r"(?:\s|--[^\n]*+|/\*.*?\*/)"
+"""Matches one piece of white space or one comment. Each space in the patterns below stands for any number of them."""
 _NAME = r'(?P<name>"[^"]+"|[\w.-]+)'
 _END = rf"(?:{_GAP}|;)*+\Z"
 _FORMS = {
@@ -40,6 +42,7 @@ _OTHERS = {
     r"create (or replace )?view": "a view must be materialized: write CREATE MATERIALIZED VIEW",
     r"insert": "write INSERT INTO topic SELECT …, without a list of columns; for VALUES, use `rafka produce`",
 }
+"""The advice for statements that resemble one of `_FORMS`, but are not supported."""
 
 
 class ViewStatement(NamedTuple):

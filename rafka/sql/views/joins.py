@@ -1,5 +1,8 @@
 """Plans a FROM clause with several tables as one relation.
 
+A "relation" is a table in the middle of a plan: a flow of rows through the stream topology, with an SQL query that
+is yet to be applied to them. The nodes are those of DuckDB's syntax tree.
+
 A column name that occurs in more than one table also gets a hidden name, "table.column", by which qualified
 references find it after the join.
 """
@@ -19,6 +22,7 @@ from rafka.sql.views.relations import FROM, KEY, PlanBuilder, ViewRelation, stor
 from rafka.sql.views.syntax import SyntaxNode, conjuncts, has_class, reference, refuse, rewritten
 
 _EXPANDING = ("unnest", "range", "generate_series", "json_each")
+"""The table functions that may be joined. Each turns one row into several."""
 _RIGHT_KEY = f"{KEY}_right"
 
 
@@ -101,6 +105,7 @@ class JoinedTables:
         return self._by_keys(left, self._joined(table["right"]), table)
 
     def _text(self, table: SyntaxNode, left: SyntaxNode, right: SyntaxNode) -> str:
+        """Return the SQL of a join node, with other tables in place of its two sides."""
         select = self._plan.parsed("SELECT *") | {"from_table": table | {"left": left, "right": right}}
         return query_text(self._plan.database, select)
 
@@ -142,6 +147,8 @@ class JoinedTables:
         key = KEY if kind in ("SEMI", "ANTI") else f"coalesce({KEY}, {_RIGHT_KEY})"
         query = self._text(table, table_node("__0"), table_node("__1"))
         evaluate, columns = plan.keyed_rows(query, left_columns, right_columns, key=key)
+        # In these joins each left row's results are independent of the other left rows, so only changed rows need
+        # joining. Any other join is computed again for all rows of a changed key.
         if table["ref_type"] == "REGULAR" and kind in ("INNER", "LEFT", "SEMI", "ANTI"):
             build = partial(steps.join, evaluate, kind == "INNER")
         else:
@@ -158,6 +165,7 @@ class JoinedTables:
         self, left: ViewRelation, right: ViewRelation, table: SyntaxNode
     ) -> Iterator[tuple[tuple[str, str], DuckDBPyType]]:
         """Yield the pairs of expressions that must be equal, each with the type in which they are compared."""
+        # The last column in the USING of an ASOF join is its inequality.
         using = table["using_columns"][: -1 if table["ref_type"] == "ASOF" else None]
         pairs = [(quoted(name), quoted(name)) for name in using]
         for condition in conjuncts(table["condition"]):
@@ -167,6 +175,8 @@ class JoinedTables:
                 continue
             if has_class(condition["left"], "COLUMN_REF") and has_class(condition["right"], "COLUMN_REF"):
                 first, second = self._plan.text(condition["left"]), self._plan.text(condition["right"])
+                # Either expression may belong to the left side. The wrong order fails to bind below, and is
+                # skipped.
                 pairs += [(first, second), (second, first)]
         for pair in pairs:
             try:

@@ -2,6 +2,10 @@
 
 The query is cut wherever rows must be brought together by key: at a join, a GROUP BY, a window, a DISTINCT or a
 UNION ALL. Each piece becomes a step (see `steps.py`), in which DuckDB runs that part of the SQL.
+
+The planner walks DuckDB's syntax tree, and returns a "relation" for each part: a flow of rows, with a row-by-row
+query that is yet to be applied to them. A relation "can retract" if a row that it has added may later be removed.
+KEY is the hidden column by which rows are partitioned.
 """
 
 import secrets
@@ -86,6 +90,7 @@ class ViewPlanner:
         """Return the topology that keeps the view's topic up to date."""
         plan, result = self._plan, self._result
         shown = {name: kind for name, kind in result.columns.items() if view.is_view or name not in _PLACES}
+        # Choose how the output records get their keys. `steps.write` explains the four modes.
         key, rows = "NULL", result.query
         if not view.is_view and "_key" in result.columns and not result.can_retract:
             keys, key = "given", "_key::VARCHAR"
@@ -145,6 +150,7 @@ class ViewPlanner:
         return self._distinct(planned) if node["modifiers"] else planned
 
     def _named(self, relation: ViewRelation, query: str, columns: Sequence[str] | Columns) -> ViewRelation:
+        """Return a relation for a query over the same flow, with its columns renamed to `columns`."""
         return self._plan.on(relation, f"SELECT * FROM ({query}) AS t({listed(columns)})", hidden=frozenset())
 
     def _from(self, table: SyntaxNode) -> ViewRelation:
@@ -229,7 +235,10 @@ class ViewPlanner:
     def _recomputed(
         self, node: SyntaxNode, alias: str, rows: tuple[Flow, Columns], columns: Columns, key: str, **how: Any
     ) -> tuple[Flow, Columns]:
-        """Return the results of a SELECT that runs again for each key that changes."""
+        """Return the results of a SELECT that runs again for each key that changes.
+
+        `how` may have the arguments `merge` and `is_seeded` of `steps.recompute`.
+        """
         plan = self._plan
         items = [*node["select_list"], plan.expression(f"{key} AS {KEY}_out")]
         query = plan.select_text(node | {"select_list": items, "where_clause": None}, alias, f"FROM {ROWS}")
@@ -349,6 +358,7 @@ class ViewPlanner:
         the group again.
         """
         plan = self._plan
+        # `__n` counts a group's rows, so that a group disappears when all of them have been retracted.
         parts, merges, finishes = {"__n": "count(*)"}, {"__n": "sum(__n)"}, {}
         for text, aggregate in calls.items():
             names = [f"__p{len(parts) + index}" for index in range(len(aggregate.parts))]
@@ -364,11 +374,14 @@ class ViewPlanner:
             query = f"SELECT {shared}, {cells} FROM ({rows.query}) AS {quoted(alias)} GROUP BY {KEY}"
             return plan.keyed_rows(query, rows.stored)
 
-        coming, columns = summary("")
-        going = summary("-")[0] if rows.can_retract else coming
+        of_added_rows, columns = summary("")
+        of_retracted_rows = summary("-")[0] if rows.can_retract else of_added_rows
         cells = ", ".join(f"CAST({merge} AS {columns[name]}) AS {name}" for name, merge in merges.items())
         merged = f"SELECT {shared}, {cells} FROM {ROWS} AS t GROUP BY {KEY} HAVING sum(t.__n) > 0"
-        flow = plan.moved(plan.step(partial(steps.summarize, coming, going), rows.flow), is_whole=is_whole)
+        flow = plan.moved(
+            plan.step(partial(steps.summarize, of_added_rows, of_retracted_rows), rows.flow),
+            is_whole=is_whole,
+        )
         return (flow, columns), plan.keyed_rows(merged, columns)[0], finishes
 
 

@@ -1,4 +1,8 @@
-"""The planner's building blocks: a relation, which is a partly built plan, and a builder that adds steps to it."""
+"""The planner's building blocks: a relation, which is a partly built plan, and a builder that adds steps to it.
+
+A "flow" is the output of a step in the stream topology. Its rows travel "packed", as JSON objects of texts. An
+"evaluation" is a function that runs one query in DuckDB over batches of packed rows.
+"""
 
 import json
 from collections.abc import Callable, Sequence
@@ -23,6 +27,7 @@ KEY = "__key"
 ROWS = "__0"
 """The table name by which a relation's query refers to the rows of its flow."""
 FROM = "__from"
+"""The name by which a rewritten SELECT refers to the query that has replaced its FROM clause."""
 
 
 @attrs.frozen
@@ -52,6 +57,7 @@ def listed(columns: Sequence[str] | Columns) -> str:
 
 
 def _over(tables: Sequence[Columns], query: str, rows: Callable[[int], str]) -> str:
+    """Return a query with its tables __0, __1, … defined. `rows` returns the SQL for a table's packed rows."""
     parts = (f"__{index} AS ({unpacked(columns, rows(index))})" for index, columns in enumerate(tables))
     return f"WITH {', '.join(parts)} SELECT * FROM ({query})"
 
@@ -63,6 +69,7 @@ def _key_part(expression: str, kind: DuckDBPyType) -> str:
         return f"CASE {signless} ELSE ({expression})::VARCHAR END"
     if kind.id == "interval":
         return f"normalized_interval({expression})::VARCHAR"
+    # A nested type is refused if it has a float or an interval anywhere, which the "?" marks.
     if parts_of(kind) and "?" in with_scalars(
         kind, lambda scalar: "?" if scalar.id in {*FLOATING, "interval"} else ""
     ):

@@ -1,9 +1,9 @@
 """The operators of a continuous query.
 
-The records between them are changes: a packed row (see `carriers.py`) with a weight. A weight of n adds the row n
-times, and a negative weight retracts it.
+The records between them are changes: a row with a weight. A weight of n adds the row n times, and a negative weight
+retracts it. The row is "packed": a JSON object of texts, which DuckDB casts back to the columns' types.
 
-A step gathers the changes of one turn of the engine, and has DuckDB evaluate them all at once. Python never looks
+A step gathers the changes of one batch of input, and has DuckDB evaluate them all at once. Python never looks
 inside a row.
 
 Source: M. Budiu et al., DBSP: Automatic Incremental View Maintenance for Rich Query Languages (VLDB 2023).
@@ -77,9 +77,11 @@ def _digest(text: str) -> bytes:
 
 
 class StoredBags:
-    """A multiset of rows for each key, kept in a state store.
+    """A multiset ("bag") of rows for each key, kept in a state store.
 
-    Each distinct row is an entry of its own, so that a large multiset does not become a large changelog record.
+    Each distinct row is an entry of its own, so that a large multiset does not become a large changelog record. The
+    entry's key is the prefix, the digest of the key and the digest of the row. Its value is the row's count in 8
+    bytes, followed by the row.
     """
 
     def __init__(self, store: ByteStore, prefix: bytes) -> None:
@@ -183,6 +185,7 @@ def read(source: ViewSource, columns: Columns, schemas: SchemaReaders | None, wi
         for name in columns
         if name in source.fields
     ]
+    # A record is the tuple (key, value, headers, timestamp, offset).
     built_in: dict[str, Callable[[Any, Any], Any]] = {
         "_partition": lambda *_: str(context.partition),
         "_offset": lambda record, _: str(record[4]),
@@ -267,6 +270,7 @@ def _coming_and_going(changes: RowChanges) -> tuple[list[str], list[str]]:
 
 
 def _signed(changes: RowChanges) -> list[tuple[int, list[str]]]:
+    """Return the added rows with the sign 1, and then the retracted rows with the sign -1."""
     return list(zip((1, -1), _coming_and_going(changes), strict=True))
 
 
@@ -341,6 +345,7 @@ def recompute(
     def seed(wall_ms: int) -> None:
         if not store.number(b"seeded", 0):
             store.set_number(b"seeded", 1)
+            # A change of weight 0 adds no row, but makes the step compute the result for the one group.
             step.pushes[0](WHOLE, ("", 0), wall_ms)
 
     step = BatchStep(wiring, take, inputs)
@@ -423,6 +428,7 @@ def write(
         context.headers = ()
 
     def numbered(text: str, sign: int) -> str:
+        """Count a row in or out, and return the key of the copy that is added or removed."""
         name = _digest(text).hex() if keys == "content" else "row"
         count = int(store.raw.get(slot := b"c" + name.encode()) or 0)
         if count + sign > 0:

@@ -200,6 +200,7 @@ def lineage_of(
     It goes by names alone, and when in doubt includes too much.
     """
     nodes = list(nodes_of(root))
+    # For each name in the query, the names that its value is computed from.
     made_of: dict[str, set[str]] = {}
     for source in sources:
         for name, kind in source.columns.items():
@@ -223,6 +224,7 @@ def lineage_of(
         if name := (item["alias"] or item.get("column_names", [""])[-1]).casefold():
             unchanged = set() if item["alias"] else {name + _WHOLE}  # its fields keep their names
             made_of.setdefault(name, set()).update(_words(item) - unchanged)
+    # If columns can be renamed by position or in bulk, names prove nothing, and each column may come from any.
     renaming = ("column_name_alias", "setop_type", "replace_list", "rename_list", "columns", "function")
     is_renamed = any(node.get(part) for node in nodes for part in renaming) or calls_of(root, ["unnest"])
 
