@@ -44,7 +44,9 @@ def rewritten(received: bytes, *, is_at_end: bool) -> RewrittenRequest | None:
     line, _, block = head.partition(b"\n")
     words = line.split()
     is_get = words[:1] == [b"GET"]
-    if not (rest or (is_get and is_at_end)) or not (len(words) == 3 or (is_get and len(words) == 2)):
+    is_complete = bool(rest) or (is_get and is_at_end)
+    has_valid_line = len(words) == 3 or (is_get and len(words) == 2)
+    if not (is_complete and has_valid_line):
         return None
     method, target, version = words if len(words) == 3 else [*words, b"HTTP/1.0"]
     headers = [

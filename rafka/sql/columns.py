@@ -28,7 +28,7 @@ _DECLARED = {
 class SpelledValue:
     """A value that JSON cannot represent, given as its SQL type and the text from which a cast reads it."""
 
-    __slots__ = ("kind", "text")  # no class of records, which msgspec would write as an object
+    __slots__ = ("kind", "text")  # not an attrs class, which msgspec would write as a JSON object
 
     def __init__(self, kind: str, text: str) -> None:
         self.kind, self.text = kind, text

@@ -204,7 +204,7 @@ class TopicSpool:
                     f"values in {name} that are no {shape.sql()}: they are cast, or else NULL",
                 )
 
-    def _own(self) -> list[str]:
+    def _built_in_names(self) -> list[str]:
         """Return the names of the built-in columns that the table shows, such as `_offset`."""
         is_shown = {
             "_headers": self._wants_headers,
@@ -228,7 +228,7 @@ class TopicSpool:
         built_in = OWN_TYPES | {"_key": KEY_TYPES[self._form.key]}
         fields = self._fields()
         declared = self._form.types
-        columns = {name: built_in[name] for name in self._own()}
+        columns = {name: built_in[name] for name in self._built_in_names()}
         for name, field in fields.items():
             columns[name] = str(
                 declared[field] if field in declared else self._shape.fields[field].sql(has_maps=True)
@@ -242,7 +242,7 @@ class TopicSpool:
         `is_latest`, the table has only the last record of each key.
         """
         built_in = _OWN_COLUMNS | {"_key": f"CAST(line.k AS {KEY_TYPES[self._form.key]})"}
-        columns = {name: built_in[name] for name in self._own()}
+        columns = {name: built_in[name] for name in self._built_in_names()}
         for name, field in self._fields().items():
             if field in self._form.types:
                 columns[name] = uncarried(f"line.d -> {_pointer(field)}", self._form.types[field])
@@ -270,7 +270,8 @@ def _extraction(pointer: str, kind: str, *, is_lenient: bool) -> str:
     if kind == "JSON":
         return f"nullif(line.f -> {pointer}, 'null')"
     if kind.startswith("STRUCT") or kind.endswith("[]"):
-        as_read = _BLOB.sub(lambda match: match[1] or "VARCHAR", kind)  # the reader of JSON takes no escapes
+        # DuckDB's JSON reader does not resolve the escapes of a BLOB, so such fields are read as text, then cast.
+        as_read = _BLOB.sub(lambda match: match[1] or "VARCHAR", kind)
         return f"CAST(json_transform(line.f -> {pointer}, {literal(encode(as_read).decode())}) AS {kind})"
     cast = "TRY_CAST" if is_lenient else "CAST"
     return f"{cast}(line.f ->> {pointer} AS {kind})"

@@ -78,10 +78,13 @@ class SqlStatement:
         self.text = _without_end(text)
         self.root = tree["statements"][0]["node"]
         calls = [node for node in nodes_of(self.root) if node.get("type") == "TABLE_FUNCTION"]
-        for call in [node for node in calls if node["function"].get("function_name", "").lower() == "latest"]:
+        latest_calls = [
+            node for node in calls if node["function"].get("function_name", "").lower() == "latest"
+        ]
+        for call in latest_calls:
             _name_latest(call)
-            self.text = ""
-        self.text = self.text or query_text(database, self.root)
+        if latest_calls or not self.text:  # the tree has changed, so the text is made from it again
+            self.text = query_text(database, self.root)
         self._nodes = list(nodes_of(self.root))
         if any(node.get("show_type") == "SHOW_SPECIAL" for node in self._nodes):
             raise RafkaError("the tables are the topics, which `rafka topic list` shows")

@@ -36,7 +36,7 @@ _FORMS = {
     "stop": rf"drop insert into (?P<lenient>if exists )?{_NAME}{_END}",
     "show": rf"show (?:materialized )?views{_END}",
 }
-_OTHERS = {
+_ADVICE = {
     r"create or replace materialized": "CREATE OR REPLACE is not supported: DROP the view first",
     r"create materialized": "write CREATE MATERIALIZED VIEW [IF NOT EXISTS] name AS SELECT …; name columns with AS",
     r"create (or replace )?view": "a view must be materialized: write CREATE MATERIALIZED VIEW",
@@ -67,7 +67,7 @@ def view_statement(text: str) -> ViewStatement | None:
             parts = match.groupdict()
             name, query = parts.get("name", "").strip('"'), parts.get("query", "").strip()
             return ViewStatement(verb, name, query, bool(parts.get("lenient")))
-    for form, advice in _OTHERS.items():
+    for form, advice in _ADVICE.items():
         if head(form):
             raise RafkaError(advice)
     return None
@@ -99,9 +99,8 @@ class ViewCatalog:
         self._ensure(view.failed_topic, 1, "")
         topics = {source.topic for source in view.sources.values()} | ({view.name} if view.is_view else set())
         deadline = time.monotonic() + STOP_S
-        while len(histories := self._histories(topics)) < len(
-            topics
-        ):  # a broker may not know of the new one yet
+        # A broker may not know of the new topic yet.
+        while len(histories := self._histories(topics)) < len(topics):
             if time.monotonic() > deadline:
                 raise RafkaError(f"there is no topic {min(topics - histories.keys())}")
             time.sleep(0.2)

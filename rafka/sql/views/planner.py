@@ -47,7 +47,7 @@ from rafka.streams.errors import TopologyError
 
 NAME_CHARS_MAX = 150
 _CLAUSES = ("where_clause", "group_expressions", "having", "qualify")
-_PLACES = ("_partition", "_offset", "_time", "_key", "_headers")
+_METADATA_COLUMNS = ("_partition", "_offset", "_time", "_key", "_headers")
 """The columns that INSERT leaves out of values."""
 
 
@@ -89,7 +89,11 @@ class ViewPlanner:
     def topology(self, view: ViewDefinition) -> StreamTopology:
         """Return the topology that keeps the view's topic up to date."""
         plan, result = self._plan, self._result
-        shown = {name: kind for name, kind in result.columns.items() if view.is_view or name not in _PLACES}
+        shown = {
+            name: kind
+            for name, kind in result.columns.items()
+            if view.is_view or name not in _METADATA_COLUMNS
+        }
         # Choose how the output records get their keys. `steps.write` explains the four modes.
         key, rows = "NULL", result.query
         if not view.is_view and "_key" in result.columns and not result.can_retract:
@@ -97,7 +101,10 @@ class ViewPlanner:
         elif result.is_unique:
             keys, key, rows = "unique", KEY, f"FROM {ROWS}"
         else:
-            keys = "content" if result.can_retract else "serial" if view.is_view else "given"
+            if result.can_retract:
+                keys = "content"
+            else:
+                keys = "serial" if view.is_view else "given"
         if result.can_retract and "_key" in result.columns:
             shown["_key"] = result.columns["_key"]
         if not shown:
@@ -158,10 +165,15 @@ class ViewPlanner:
             planned = self._query(table["subquery"]["node"])
         elif table["type"] == "BASE_TABLE":
             source, columns = self._sources[name := table["table_name"].lower()], self._tables[name]
+            # A store is needed to retract rows: the previous one of a key, or those that have become too old.
+            if source.is_latest:
+                store = "latest"
+            else:
+                store = "recent" if source.keep_ms else ""
             flow = self._plan.step(
                 partial(steps.read, source, columns, self._schemas),
                 read("stream", source.topic, "bytes", "bytes", None, None),
-                store=(store := "latest" if source.is_latest else "recent" if source.keep_ms else ""),
+                store=store,
             )
             planned = stored_relation(flow, columns, can_retract=bool(store))
         else:
@@ -298,7 +310,9 @@ class ViewPlanner:
             plan.text(call): call
             for call in calls_of([node["select_list"], node["having"]], self._aggregates)
         }
-        candidates = {text: self._in_parts(call, node, keyed, alias) for text, call in calls.items()}
+        candidates = {
+            text: self._partial_aggregate_of(call, node, keyed, alias) for text, call in calls.items()
+        }
         partials = {text: aggregate for text, aggregate in candidates.items() if aggregate is not None}
         if len(partials) < len(candidates):
             rows, merge = plan.by_key(keyed, is_whole=not groups), None
@@ -321,7 +335,7 @@ class ViewPlanner:
         results = self._recomputed(node, alias, rows, columns, key, merge=merge, is_seeded=not groups)
         return stored_relation(*results, can_retract=True, is_unique=True)
 
-    def _in_parts(
+    def _partial_aggregate_of(
         self, call: SyntaxNode, node: SyntaxNode, rows: ViewRelation, alias: str
     ) -> PartialAggregate | None:
         """Return how to compute an aggregate call from partial results, or None if it needs all rows."""

@@ -44,7 +44,7 @@ class ViewRunner:
         topics.
         """
         self._retry_at: dict[str, float] = {}
-        self._said: dict[str, str] = {}
+        self._last_logged: dict[str, str] = {}
         """The last message logged about each subject, so that it is not repeated."""
         self._inputs: dict[str, tuple[str, ...]] = {}
         """The source topics of each query that this process has seen, by its application."""
@@ -63,7 +63,7 @@ class ViewRunner:
                 except NotAuthorized:
                     raise
                 except ClientError as error:
-                    self._say("the definitions", str(error))
+                    self._log_if_new("the definitions", str(error))
         finally:
             for name in list(self._running):
                 self._stop(name)
@@ -73,7 +73,7 @@ class ViewRunner:
         """Start and stop applications to match the definitions, and delete the local state of those that are gone."""
         broken = self._catalog.broken(definitions.values())
         for name, reason in broken.items():
-            self._say(name, f"broken: {reason}")
+            self._log_if_new(name, f"broken: {reason}")
         runnable = {view.application: view for view in definitions.values() if view.name not in broken}
         for name in self._running.keys() - runnable.keys():
             self._stop(name)
@@ -90,7 +90,7 @@ class ViewRunner:
                     self._keep_running(view)
                     self._idle_records.pop(name, None)
                 except Exception as error:  # noqa: BLE001 – anybody who may write the catalog can store a bad query
-                    self._say(view.name, f"failed, and starts again in {RETRY_S:g} s: {error}")
+                    self._log_if_new(view.name, f"failed, and starts again in {RETRY_S:g} s: {error}")
                     self._retry_at[name] = time.monotonic() + RETRY_S
                     with suppress(Exception):
                         self._running.pop(name).stop()
@@ -134,7 +134,7 @@ class ViewRunner:
         if status.trouble:
             with suppress(ClientError):  # another runner was first, or the trouble says what is missing
                 self._catalog.widen(self._followers[view.application])
-        self._say(view.name, status.sentence())
+        self._log_if_new(view.name, status.sentence())
 
     def _stop(self, name: str) -> None:
         del self._followers[name]
@@ -143,7 +143,7 @@ class ViewRunner:
         except Exception as error:  # noqa: BLE001 – the others must stop too
             LOG.warning("%s: %s", name, error)
 
-    def _say(self, about: str, text: str) -> None:
-        if self._said.get(about) != text:
-            self._said[about] = text
+    def _log_if_new(self, about: str, text: str) -> None:
+        if self._last_logged.get(about) != text:
+            self._last_logged[about] = text
             LOG.info("%s: %s", about, text)

@@ -16,7 +16,7 @@ from rafka.sql.carriers import parts_of
 from rafka.sql.statement import nodes_of
 
 SyntaxNode = dict[str, Any]
-_CHANGING = frozenset({
+_TIME_DEPENDENT = frozenset({
     "now", "today", "ago", "current_date", "current_time", "current_timestamp", "localtime", "localtimestamp",
     "current_localtime", "current_localtimestamp", "get_current_time", "get_current_timestamp",
     "transaction_timestamp", "txid_current", "pg_conf_load_time", "pg_postmaster_start_time",
@@ -81,8 +81,10 @@ def _check_call(node: SyntaxNode, volatile: Collection[str], columns: Collection
     word = ".".join(node.get("column_names", ())).lower()
     if name in _INSPECTING:
         refuse(f"{name}()", "it may read only its tables")
-    is_changing = name in _CHANGING or name in volatile or (name == "age" and len(node["arguments"]) == 1)
-    if is_changing or (word in _CHANGING and word not in columns):
+    is_changing = (
+        name in _TIME_DEPENDENT or name in volatile or (name == "age" and len(node["arguments"]) == 1)
+    )
+    if is_changing or (word in _TIME_DEPENDENT and word not in columns):
         refuse(f"{name or word}()", "its value would change without a record")
     if name in _ORDERED and node["class"] == "FUNCTION" and not node["order_bys"]["orders"]:
         refuse(f"{name}() without ORDER BY", f"write {name}(… ORDER BY _partition, _offset)")
