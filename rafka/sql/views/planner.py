@@ -100,11 +100,10 @@ class ViewPlanner:
             keys, key = "given", "_key::VARCHAR"
         elif result.is_unique:
             keys, key, rows = "unique", KEY, f"FROM {ROWS}"
+        elif result.can_retract:
+            keys = "content"
         else:
-            if result.can_retract:
-                keys = "content"
-            else:
-                keys = "serial" if view.is_view else "given"
+            keys = "serial" if view.is_view else "given"
         if result.can_retract and "_key" in result.columns:
             shown["_key"] = result.columns["_key"]
         if not shown:
@@ -166,10 +165,7 @@ class ViewPlanner:
         elif table["type"] == "BASE_TABLE":
             source, columns = self._sources[name := table["table_name"].lower()], self._tables[name]
             # A store is needed to retract rows: the previous one of a key, or those that have become too old.
-            if source.is_latest:
-                store = "latest"
-            else:
-                store = "recent" if source.keep_ms else ""
+            store = "latest" if source.is_latest else "recent" if source.keep_ms else ""
             flow = self._plan.step(
                 partial(steps.read, source, columns, self._schemas),
                 read("stream", source.topic, "bytes", "bytes", None, None),

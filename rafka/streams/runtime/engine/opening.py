@@ -125,7 +125,8 @@ def look_up_task(
     high_watermarks = yield from _offsets(cluster, inputs + changelogs, LATEST)
     for tp, (offset, *_) in committed.items():
         if offset > high_watermarks[tp]:  # a deposed leader says so only for a while
-            why = f"it ends at offset {high_watermarks[tp]}, before the committed {offset}: see `rafka group reset-offsets`"
+            high = high_watermarks[tp]
+            why = f"it ends at offset {high}, before the committed {offset}: see `rafka group reset-offsets`"
             raise BrokerError(ErrorCode.OFFSET_NOT_AVAILABLE, str(tp), why)
     starts = yield from _offsets(cluster, inputs + changelogs, EARLIEST)
     ends = high_watermarks | (yield from _offsets(cluster, inputs, LATEST, READ_COMMITTED))
