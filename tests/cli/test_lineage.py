@@ -80,6 +80,7 @@ def test_a_failed_application_is_named_by_health_erase_and_delete_until_it_is_fo
         "  whatever group audit has stored",
         "  topic daily, written by application rates",
     ]
+    assert cli("erase visits --key p-99").stderr.startswith("no record of visits")
     assert len(cli.json("erase visits --status")["not_reached"]) == 2
     deletion = cli("topic delete daily")
     assert (deletion.stdout, deletion.stderr) == (

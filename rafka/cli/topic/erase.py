@@ -173,6 +173,15 @@ def _report(
         click.echo(f"{topic} has no erasures")
     else:
         show_rows(rows, rare=["why"])
+    for key, is_found in keys:
+        if is_found is None:
+            why = "the search has not ended" if pending else "a leader epoch has changed meanwhile"
+            click.echo(f"it is not known whether a record of {topic} had the key {key!r}: {why}", err=True)
+        elif not is_found:
+            advice = "check its spelling, and use --base64 for a key that is not plain text"
+            click.echo(f"no record of {topic} had the key {key!r}: {advice}", err=True)
+    if not as_json:
+        # Scripts recognise the warning about a missing key at the start of standard error, so this list follows it.
         if derived:
             click.echo(f"the erasure does not reach these copies of records from {topic}:", err=True)
         for copy, part in derived:
@@ -183,13 +192,6 @@ def _report(
             )
             click.echo(f"  {printable(line)}", err=True)
         warn_of_failed_lookups(graph)
-    for key, is_found in keys:
-        if is_found is None:
-            why = "the search has not ended" if pending else "a leader epoch has changed meanwhile"
-            click.echo(f"it is not known whether a record of {topic} had the key {key!r}: {why}", err=True)
-        elif not is_found:
-            advice = "check its spelling, and use --base64 for a key that is not plain text"
-            click.echo(f"no record of {topic} had the key {key!r}: {advice}", err=True)
     if pending:
         later = f"`rafka erase {topic} --status` reports them later"
         click.echo(f"{pending} of {len(copies)} copies are pending: {later}", err=True)
