@@ -73,6 +73,7 @@ TOPIC: Final = 2
 BROKER: Final = 4
 GROUP: Final = 32
 SET, DELETE = 0, 1
+"""The operations of IncrementalAlterConfigs."""
 REQUEST_MS: Final = 30_000
 """The value of the `timeout_ms` field of requests."""
 GONE: Final = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.GROUP_ID_NOT_FOUND)
@@ -539,7 +540,7 @@ class AdminMachine(ClientMachine):
 
 
 def _deleted(once: Callable[[], Steps[None]]) -> Callable[[], Steps[None]]:
-    """Let a deletion whose answer was lost succeed when, repeated, it finds nothing left to delete."""
+    """Wrap a deletion for retries: after a lost response, it counts as success if nothing is left to delete."""
     is_in_doubt = False
 
     def again() -> Steps[None]:

@@ -171,6 +171,7 @@ def copies_of(topic: str, count: int, answers: ErasureAnswers) -> list[ErasedCop
 
 
 def _of_backup(count: int, answers: ErasureAnswers) -> str:
+    """Return why the backup's list is not up to date yet, or "" if it has the first `count` erasures."""
     if any(answer.backup_count >= count for answer in answers.values()):
         return ""
     problem = max(answer.backup_problem for answer in answers.values())
@@ -178,10 +179,12 @@ def _of_backup(count: int, answers: ErasureAnswers) -> str:
 
 
 def _layout(answer: DescribeErasuresResponse) -> object:
+    """Return the topic id and each partition's replicas and leader epoch, for comparing two responses."""
     return answer.topic_id, [(partition.replicas, partition.leader_epoch) for partition in answer.partitions]
 
 
 def _of_replica(node: int, count: int, views: Mapping[int, PartitionErasure]) -> str:
+    """Return why a replica may still hold erased records, or "" if it is done. `views` are by broker id."""
     replica = views[node]
     if replica.end_offset < 0:
         return "the replica is not open"
@@ -194,6 +197,7 @@ def _of_replica(node: int, count: int, views: Mapping[int, PartitionErasure]) ->
 
 
 def _of_store(state: PartitionErasure, count: int, views: Mapping[int, PartitionErasure]) -> str:
+    """Return why a partition's objects in the store may still hold erased records, or "" if they are done."""
     if any(view.store_count >= count for view in views.values()):
         return ""
     leader_view = views.get(state.leader_id)
@@ -203,6 +207,7 @@ def _of_store(state: PartitionErasure, count: int, views: Mapping[int, Partition
 
 
 def _of_broker(answer: DescribeErasuresResponse) -> Iterator[str]:
+    """Yield the reasons why a broker's other files may still hold erased records."""
     if answer.leftovers:
         yield f"remove these directories if they stay: {', '.join(answer.leftovers)}"
     if answer.is_journal_pending:

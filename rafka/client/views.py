@@ -27,6 +27,7 @@ LINEAGE_HEADER: Final = "rafka.sql.lineage"
 ANY_FIELD: Final = "*"
 FETCH_BYTES: Final = 1 << 20
 _COMMITTED: Final = 1
+"""The isolation level read_committed."""
 
 
 @attrs.frozen
@@ -128,6 +129,7 @@ class LatestRecords:
     topic: str
     bytes_max: int = 64 << 20
     rows: dict[tuple[int, bytes], RecordRow] = attrs.Factory(dict)
+    """The latest record, by partition index and key."""
     _positions: dict[TopicPartition, int] = attrs.Factory(dict)
     _topic_id: object = None
     _size_bytes: int = 0
@@ -170,6 +172,7 @@ class LatestRecords:
 
 
 def _weight(row: RecordRow | None) -> int:
+    """Estimate the memory of a row in bytes: its key, its value and a fixed overhead."""
     return 0 if row is None else 300 + len(row[0] or b"") + len(row[1] or b"")
 
 

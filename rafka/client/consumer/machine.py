@@ -221,6 +221,7 @@ class ConsumerMachine(ClientMachine):
         return records
 
     def _reading(self, state: AssignedPartition) -> AssignedPartition:
+        """Note that the current poll reads from a partition, and move the partition behind the others."""
         self._checkpoint.note_reading(state)
         self._assigned[state.place] = self._assigned.pop(state.place)  # rotate, for fairness
         return state
@@ -504,6 +505,7 @@ class ConsumerMachine(ClientMachine):
         self.listener.announce(notice)
 
     def _revoke(self, partitions: list[TopicPartition], now: Now) -> Pending[None]:
+        """Give up partitions, queue the notice for the listener, and commit their offsets a last time."""
         revoked = set(partitions)
         offsets = {
             partition: position

@@ -57,7 +57,7 @@ class ClientDriver(ABC):
             self._arm()
 
     def schedule_turn(self) -> None:
-        """Move the timer forward if the machine has an earlier deadline."""
+        """Set the timer to an earlier time if the machine's deadline has become earlier."""
         due = self.machine.deadline()
         if due is not None and due < self._armed:
             self._armed = due

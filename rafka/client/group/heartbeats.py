@@ -241,6 +241,8 @@ class HeartbeatMembership(CoordinatorClient):
 
     def commit(self, offsets: Mapping[TopicPartition, Position], *, is_final: bool = False) -> Steps[None]:
         """Commit offsets. A new member epoch alone is no failure: it changes while the member keeps its partitions."""
+        # A later commit also counts as a change. Retries stop then, so that they cannot overwrite its newer
+        # offsets.
         changes = self._changes = self._changes + 1
         for failures in range(1, STALE_COMMITS_MAX + 1):
             try:

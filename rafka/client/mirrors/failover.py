@@ -235,6 +235,7 @@ def _source_ends(
     if is_stable:
         ends_by_partition = yield from at(SOURCE, offsets_of, names, LATEST, READ_COMMITTED)
     else:
+        # Asking as a replica gives the log end offset, which includes the records above the high watermark.
         ends_by_partition = yield from at(SOURCE, offsets_of, names, replica_id=0)
     return {
         TopicPartition(prefix + partition.topic, partition.partition): end

@@ -368,6 +368,7 @@ def _rewind(
         return Rewinding({}, {}, [])
     names = [topic.name for topic in topics]
     while True:
+        # Asking as a replica gives the log end offsets, and asking as a consumer gives the high watermarks.
         ends = yield from at(TARGET, offsets_of, names, replica_id=0)
         committed = yield from at(TARGET, offsets_of, names)
         if all(committed[partition] == ends[partition] for partition in cuts):

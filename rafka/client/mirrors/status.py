@@ -62,6 +62,7 @@ class MirrorPartitionStatus:
     @property
     def aborted(self) -> dict[int, int]:
         """The first offset of each transaction that its failover has aborted, by producer id."""
+        # The fact holds the cut offset, followed by pairs of a producer id and a first offset.
         numbers = self.facts.get(MirrorFact.CUT, ())
         return dict(zip(numbers[1::2], numbers[2::2], strict=False))
 

@@ -27,7 +27,9 @@ class RunningScript(Generic[T]):
     due: MonoNs
     """The script's deadline."""
     wakes_at: MonoNs | None = None
+    """The end of the `Sleep` step that it is waiting for, if any."""
     until: Until | None = None
+    """The condition that it is waiting for, if any."""
     calls: list[InFlightRequest] = field(factory=list)
     missing: int = 0
     """The number of `calls` that have no outcome yet."""
@@ -35,7 +37,9 @@ class RunningScript(Generic[T]):
     """Whether the script yielded a list of requests, and so expects a list of outcomes."""
     last_error: ClientError | None = None
     asked_at: MonoNs = MonoNs(0)
+    """The time at which it last sent requests."""
     retrying_since: MonoNs = MonoNs(0)
+    """The time at which the first of its consecutive failed requests was sent."""
 
 
 ENDLESS: Final = MonoNs(1 << 62)
@@ -132,6 +136,7 @@ class ScriptRunner:
         self._begin(script, step, now)
 
     def _begin(self, script: RunningScript[Any], step: Step, now: Now) -> None:
+        """Start a step that a script has yielded. A backoff that may not be retried raises its error in the script."""
         if isinstance(step, Sleep):
             if step.error is not None:
                 script.last_error = step.error

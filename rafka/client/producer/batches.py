@@ -246,6 +246,7 @@ def columns_of(
     for name, column in (("keys", records.keys), ("headers", records.headers), ("timestamps", times)):
         if isinstance(column, Sequence) and len(column) != len(records):
             raise ValueError(f"{name} has {len(column)} item(s), but values has {len(records)}")
+    # If all timestamps are integers, it is enough to check the lowest and the highest.
     if not isinstance(times, int) and set(map(type, times)) == {int}:
         times = min(times), max(times)
     for time in [times] if isinstance(times, int) else times:

@@ -74,10 +74,12 @@ class ProducerBuffer:
             del self.waiters[pending]
 
     def _keep(self, reservation: Reservation, size_bytes: int) -> None:
+        """Set the space that a reservation keeps. 0 releases it."""
         self._reserved_bytes += size_bytes - reservation.kept_bytes
         reservation.kept_bytes = size_bytes
 
     def _fits(self, size_bytes: int) -> bool:
+        """Return whether records fit. Any size fits into an empty buffer, and nobody waits for a closed client."""
         used = self.held_bytes + self._reserved_bytes
         used += self._client.unsent_bytes() if self._counts_unsent else 0
         return self._client.is_closed or not used or used + size_bytes <= self._limit_bytes

@@ -114,6 +114,7 @@ class ProducerMachine(ClientMachine):
         self._closing: Pending[None] | None = None
         self._close_deadline: MonoNs | None = None
         self._next_work = MonoNs(0)
+        """The time at which the machine next needs a tick. 0 means at once."""
         self._next_expiry = MonoNs(0)
         self._transactions: TransactionManager | None = None
         if producing.transactional_id is not None:
@@ -221,6 +222,9 @@ class ProducerMachine(ClientMachine):
         now: Now,
         reservation: Reservation | None,
     ) -> None:
+        """Take buffer space for records and queue them. If that is interrupted, repair the batches and the
+        accounting.
+        """
         try:
             self._buffer.take(size, reservation)
             self.taken += len(record.records) if isinstance(record, SizedColumns) else 1
@@ -236,6 +240,7 @@ class ProducerMachine(ClientMachine):
     def _queue(
         self, record: Submitted, delivery: AnyDelivery, size: int, partition: int | None, now: Now
     ) -> None:
+        """Add records to their batches now, or set them aside until a later tick can choose their partitions."""
         topic = delivery.topic
         metadata = self.cluster.topology.topics.get(topic)
         leaders = {} if metadata is None or metadata.error else metadata.leaders
@@ -304,6 +309,7 @@ class ProducerMachine(ClientMachine):
         if partition is not None and partition not in topic.leaders:
             about = f"{topic.name}-{partition}"
             self._fail_unplaced(delivery, size, BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, about))
+        # Without sizes, the records go to one given partition and fit into one batch.
         elif isinstance(record, SizedColumns) and not record.sizes:
             assert isinstance(delivery, BatchDelivery)
             assert partition is not None
@@ -347,6 +353,7 @@ class ProducerMachine(ClientMachine):
     # ---- periodic work ---------------------------------------------------------------------------------
 
     def _tick(self, now: Now) -> None:
+        """Batch the records whose metadata has arrived, expire old batches, send the ready ones, and wake callers."""
         for entry, error in resolved(self._unplaced, self.cluster, now):
             if error is None:
                 self._place(entry.record, entry.delivery, entry.size_bytes, entry.partition, now)
@@ -494,6 +501,7 @@ class ProducerMachine(ClientMachine):
             queue.failures += 1
             queue.retry_at = MonoNs(now.mono + self.cluster.backoff_ns(queue.failures))
             return -1
+        # After a leader change, wait until the batches sent to the old leader are answered.
         return node if all(batch.sent_to == node for batch in queue.in_flight) else -1
 
     def _is_replaced(self, topic: str) -> bool:
@@ -552,6 +560,7 @@ class ProducerMachine(ClientMachine):
         code = known(result.error_code)
         about = f"{queue.topic}-{queue.partition}"
         batch.is_in_doubt |= code in MAYBE_WRITTEN
+        # The broker appends in order, so the acknowledgement of a later batch implies that this one was written.
         is_implied = code in GAP and batch.number < queue.acknowledged and batch.is_in_doubt
         if code == ErrorCode.NONE:
             queue.failures = 0

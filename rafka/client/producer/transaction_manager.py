@@ -95,6 +95,7 @@ class TransactionManager:
         self._waiters: list[tuple[Pending[None], MonoNs]] = []
         """The callers that wait in `ready`, with their deadlines."""
         self._outcome_due: MonoNs | None = None
+        """The time at which the caller of `commit` or `abort` stops waiting for the coordinator."""
         self._needs_tick = True
 
     # ---- the application -----------------------------------------------------------------------------
@@ -234,6 +235,7 @@ class TransactionManager:
         return min(deadlines, default=None)
 
     def _take_results(self) -> None:
+        """Handle the scripts that have ended. Once `_finishing` has succeeded, get ready for the next transaction."""
         if self._adding is not None and self._adding.is_done:
             error, self._adding = self._adding.error, None
             if error is not None:
@@ -345,6 +347,7 @@ class TransactionManager:
         yield from self._ask(commit, self._groups.setdefault(group_id, CoordinatorClient(cluster, group_id)))
 
     def _finish(self, transaction: ProducerTransaction) -> Steps[None]:
+        """Commit or abort, report the outcome, and get a new epoch if the module's rule for version 1 asks for one."""
         if transaction.state == "aborted":
             yield from self._abort()
         else:

@@ -103,6 +103,7 @@ class TransactionRequests:
             if (code := result.partition_error_code)
         ]
         if errors:
+            # Prefer the real cause. OPERATION_NOT_ATTEMPTED only says that another partition has failed.
             raise min(errors, key=lambda error: error.code == ErrorCode.OPERATION_NOT_ATTEMPTED)
 
     def add_group(self, group_id: str, node: int) -> Steps[None]:
@@ -163,6 +164,7 @@ class TransactionRequests:
             self.producer_id, self.epoch = response.producer_id, response.producer_epoch
 
     def _limit(self, last_of_version_1: int) -> int | None:
+        """Return the highest request version to use, or None for no limit."""
         return last_of_version_1 if self.version == 1 else None
 
     def _check(self, code: int) -> None:

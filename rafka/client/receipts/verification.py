@@ -22,6 +22,7 @@ from rafka.core.types import Uuid
 DOCUMENT_BYTES_MAX: Final = 512 << 20
 """Room for the largest record in base64."""
 _PATH_MAX: Final = 128
+"""The most hashes in a path of a proof."""
 
 
 class InvalidProof(ClientError):
@@ -60,6 +61,7 @@ def _is_header(content: object) -> bool:
 
 
 def _is_text(content: object) -> bool:
+    """Return whether this is a string without surrogates, which JSON allows but UTF-8 cannot encode."""
     return isinstance(content, str) and not re.search("[\ud800-\udfff]", content)
 
 
@@ -116,6 +118,7 @@ _FIELDS: Final[dict[str, dict[str, _Shape]]] = {
     "keys": {"cluster": _LINE, "keys": ("a list", lambda content: isinstance(content, list))},
     "key": {"broker": _NUMBER, "key": _HASH},
 }
+"""The required fields of each kind of object, with their shapes."""
 _TYPES: Final = ("head", "receipt", "consistency", "keys")
 
 
@@ -281,6 +284,7 @@ def _decoded(text: str | None) -> bytes | None:
 
 
 def _leads(leaf: str, index: int, size: int, path: list[str], root: str) -> bool:
+    """Return whether a path of hashes leads from leaf number `index` to the root of a tree of `size` leaves."""
     return is_included(bytes.fromhex(leaf), index, size, list(map(bytes.fromhex, path)), bytes.fromhex(root))
 
 

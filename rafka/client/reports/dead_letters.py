@@ -9,6 +9,7 @@ from typing import NamedTuple
 from rafka.core.record.reader import Headers
 
 QUEUE_NAME = re.compile(r"(?:^|[._-])(?:dlq|dlt|dead[._-]?letters?)(?:$|[._-])", re.IGNORECASE)
+"""Matches the names that dead-letter topics usually have."""
 TOPIC_NAME = re.compile(rb"(?!\.\.?$)[\w.-]{1,249}")
 REDRIVE_GROUP_PREFIX = "rafka-redrive."
 """With a dead-letter topic's name, it names the group whose offsets say which records the console has resent."""

@@ -7,6 +7,7 @@ from rafka.core.shape import value
 from rafka.core.types import Uuid
 
 DEFAULT_SOURCE = 5
+"""Kafka's number for a config that has its default value (DEFAULT_CONFIG)."""
 
 
 @value

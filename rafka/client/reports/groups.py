@@ -37,6 +37,9 @@ def is_share_group(node: int, group_id: str) -> Steps[bool]:
 
 
 def _if_found(steps: Steps[GroupDescription]) -> Steps[GroupDescription | None]:
+    """Run a script that describes one type of group. Return None if there is no such group, or the broker lacks the
+    type.
+    """
     try:
         group = yield from steps
     except Unsupported:

@@ -19,9 +19,10 @@ TRANSFORMS_TOPIC = "rafka-transforms"
 REPEAT_MS = 10_000
 """A status is repeated this often, even if it has not changed."""
 SILENT_MS = 6 * REPEAT_MS
+"""A connector that has not reported for this long counts as silent."""
 ENDED = ("finished", "stopped", "failed")
 OFFSETS_MAX = 20_000
-"""Compaction keeps the topic short. Where it has not, this many batches are read of its beginning and of its end."""
+"""The most batches that are read at each end of the status topic, in case compaction has not kept it short."""
 
 
 @attrs.define
@@ -86,6 +87,7 @@ def connector_statuses(topology: Topology, codecs: Codecs) -> Steps[list[Connect
     batches_left = OFFSETS_MAX
     while offset < end and (batches := (yield from fetch_batches(topology, partition, offset, 1 << 20))):
         for batch in batches:
+            # A row begins with the record's key and value.
             latest.update(row[:2] for row in batch.rows(codecs, offset, end))
         offset = max(offset, batches[-1].header.last_offset) + 1
         if (batches_left := batches_left - len(batches)) < 0:

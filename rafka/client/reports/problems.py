@@ -27,7 +27,9 @@ DOWN_REMEDY = (
     "start stopped brokers on their own disks; format a replacement disk with `--no-initial-controllers`, never with "
     "`--initial-controllers` or `--standalone`; `rafka unregister` brokers that are gone and hold no replicas"
 )
-"""Those two options would give an empty disk the old one's identity, and the cluster would count on its records."""
+"""The two options that it warns of would give an empty disk the old one's identity, and the cluster would count on
+records that are gone.
+"""
 
 
 def summary(found: ClusterHealth) -> str:
@@ -268,6 +270,7 @@ TROUBLES: dict[str, tuple[str, Callable[[Sequence[UnhealthyPartition], ClusterHe
     ),
     UNDER_REPLICATED: ("replicas that are not in sync", _catch_up),
 }
+"""By the problem of an `UnhealthyPartition`: its description, and the function that returns the remedy."""
 SPACE_REMEDY = (
     "enlarge the volume, or find large topics with `rafka broker disks --topics` and "
     "free space with `rafka topic delete` (at once) or `rafka topic trim` (within minutes)"
@@ -321,9 +324,11 @@ def _count(count: int, what: str) -> str:
 
 
 def _names(what: str, nodes: Collection[int]) -> str:
+    """Return a phrase such as "broker 1" or "brokers 1, 2"."""
     noun = what if len(nodes) == 1 else f"{what}s"
     return f"{noun} {_some(nodes)}"
 
 
 def _nodes(what: str, nodes: Collection[int]) -> str:
+    """Return a phrase such as "broker 1 is" or "brokers 1, 2 are"."""
     return f"{_names(what, nodes)} {'is' if len(nodes) == 1 else 'are'}"

@@ -56,6 +56,6 @@ def alter_quotas(
 
 
 def deciding(quotas: Sequence[ClientQuota], entities: Sequence[QuotaEntity], key: str) -> ClientQuota | None:
-    """Return the first of the entities that sets a key."""
+    """Return the quota that decides a key: that of the first of `entities` which sets it."""
     setting = {entity_of(quota.entity.items()): quota for quota in quotas if key in quota.values}
     return next((setting[entity] for entity in entities if entity in setting), None)

@@ -31,7 +31,7 @@ class ReceiptIncident:
 
     @property
     def is_past(self) -> bool:
-        """Whether it has left nothing to mend."""
+        """Whether the incident is over, so that nothing is left to repair."""
         return self.kind in ("unmatched", "broken", "may_be_broken")
 
 

@@ -312,6 +312,7 @@ def abort_hanging_transaction(topology: Topology, producer: ActiveProducer) -> S
 
 
 def _partitions(topology: Topology, names: Iterable[str] | None) -> Steps[list[TopicPartition]]:
+    """Fetch the metadata of some topics (None: all) into the topology, and return their partitions."""
     topics = (yield from fetch_metadata(names, topology)).topics
     for topic in topics:
         check_exists(topic.error_code, topic.name or "")

@@ -106,6 +106,7 @@ class ClientSecurity:
                 first, second, *_ = used.values()
                 raise ConfigError(first, HIDDEN, f"excludes {second}", "remove one")
             obsolete.update(name for way in ways if used and way not in used for name in way)
+        # Without a new protocol, nothing is dropped for it, because every setting applies to SASL_SSL.
         protocol = str(later.get(names.PROTOCOL, "SASL_SSL")).upper()
         kept = {
             name: setting
@@ -169,6 +170,7 @@ def _translated(source: Mapping[str, object]) -> dict[str, object]:
 
 
 def _applies(name: str, protocol: str) -> bool:
+    """Return whether a protocol uses a setting: `ssl.*` needs SSL in the protocol's name, and `sasl.*` needs SASL."""
     return name == names.PROTOCOL or name.partition(".")[0].upper() in protocol.strip().split("_")
 
 

@@ -44,6 +44,7 @@ class ShareConsumerMachine(ClientMachine):
         self._member = HeartbeatMembership(self.cluster, sharing, self.scripts)
         self._joining: Pending[MemberAssignment] | None = None
         self._refusals = 0
+        """The number of consecutive joins that have failed."""
         self._inbox = ShareInbox(self.out)
         self._sessions: dict[int, ShareSessionClient] = {}
         self._given: OrderedDict[tuple[str, int, int], LockedRecord] = OrderedDict()
@@ -159,6 +160,7 @@ class ShareConsumerMachine(ClientMachine):
             self._acknowledge(locked.record, AcknowledgeKind.ACCEPT, now)
 
     def _confirm(self) -> Steps[None]:
+        """Wait for the acknowledgements in progress, and raise the first failure since the last commit."""
         results = [result for session in self._sessions.values() if (result := session.last_result())]
         if results:
             yield Until(lambda: all(result.is_done for result in results))
@@ -270,6 +272,7 @@ class ShareConsumerMachine(ClientMachine):
         for key, partition in self._member.held.items():
             if partition.topic in self._topics:
                 by_node.setdefault(self.cluster.topology.leader(*partition), {})[key] = partition
+        # A leader of -1 means that the partition has none that is known.
         if by_node.pop(-1, None):
             self.cluster.refresh()
         for node in by_node:

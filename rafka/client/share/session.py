@@ -37,7 +37,9 @@ from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Uuid
 
 OPEN: Final = 0
+"""The session epoch that opens a session."""
 CLOSE: Final = -1
+"""The session epoch that closes a session."""
 EPOCH_MAX: Final = (1 << 31) - 1
 PATIENCE_MS: Final = 1_000
 """How long a request may exceed `fetch_max_wait_ms` before the consumer turns to other brokers."""
@@ -220,6 +222,7 @@ class ShareSessionClient:
             while self._sent:
                 self._settle(self._sent.pop(), call.error)
         elif isinstance(answer, ShareFetchResponse | ShareAcknowledgeResponse):
+            # The next epoch, which wraps around from EPOCH_MAX to 1.
             self._epoch = self._epoch % EPOCH_MAX + 1
             expires = MonoNs(now.mono + answer.acquisition_lock_timeout_ms * MS)
             if answer.error_code:
@@ -263,6 +266,7 @@ class ShareSessionClient:
             self._settle(acknowledgement, problem)
 
     def _settle(self, acknowledgement: QueuedAcknowledgement, problem: object) -> None:
+        """Complete an acknowledgement. `problem` is the reason why it has failed, or None."""
         if problem is None or acknowledgement.locked is None:
             self.inbox.out.settle(acknowledgement.result, None)
         else:
@@ -321,6 +325,7 @@ class ShareSessionClient:
             )  # unreadable, so not known to be empty
 
     def _skip(self, key: tuple[Uuid, int], first: int, last: int, kind: AcknowledgeKind) -> None:
+        """Queue the acknowledgement of offsets that the application never sees, unless the range is empty."""
         if first <= last:
             self._queued.append(QueuedAcknowledgement(key, first, last, kind))
 

@@ -45,6 +45,7 @@ TOPIC_FIELDS: Final = ("inputs", "dead_letters", "outputs", "internal")
 HIDDEN_TOPIC: Final = "(hidden or deleted topic)"
 _TAG_IN_TEXT: Final = re.compile(r"<topic ([\w-]{8})>")
 _QUOTED: Final = re.compile(r"""(?<!\w)(b?)(['"]).*?(?:(?<!\\)\2(?!\w)|$)""")
+"""Matches a quoted string or bytes literal in an error message, even if its closing quote is missing."""
 
 
 @attrs.frozen(kw_only=True)
@@ -148,6 +149,7 @@ def encode_record(stored: ProgramRecord) -> str:
         if len(text) <= RECORD_CHARS_MAX:
             return text
         longest = max(topics.values(), key=len)
+        # A tag takes 9 characters with its blank. Drop about half of the excess, and measure again.
         count = min(len(longest), 1 + (len(text) - RECORD_CHARS_MAX) // 18)
         del longest[-count:]
         fields["omitted"] += count
@@ -216,5 +218,6 @@ def register_program(
         topic.partitions[0].committed_metadata = text
     response = yield from call(commit, OffsetCommitResponse, node=node)
     codes = [partition.error_code for topic in response.topics for partition in topic.partitions]
+    # One stored copy is enough, so only a failure of all copies is an error.
     if codes and all(codes):
         check(codes[0], f"the offsets of group {group}", resource=group)

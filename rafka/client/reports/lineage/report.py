@@ -132,6 +132,7 @@ def _programs(survey: LineageSurvey) -> Iterator[tuple[str, ProgramRecord]]:
     catalogues = {VIEW: survey.views, TRANSFORM: survey.transforms}
     for group_id, record in records.items():
         kind, _ = _identity(group_id, record.kind)
+        # If the catalogue of this kind was readable and lacks the program, the program has been dropped.
         was_dropped = catalogues.get(kind) is not None
         if record.state != RETIRED and not was_dropped:
             yield group_id, record

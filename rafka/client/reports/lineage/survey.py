@@ -108,7 +108,9 @@ class LineageSurvey:
         self.forks: dict[str, str] = {}
         """The parent of each fork."""
         self.unchecked: dict[str, str] = {}
+        """Each thing that may be missing from the survey, with the reason."""
         self.failures: dict[str, str] = {}
+        """The entries of `unchecked` whose look-ups have failed, so that another attempt may find more."""
 
     def run(self, detail: LineageDetail) -> Steps[None]:
         """Ask the cluster. Raises ClientError only if the topics cannot be listed."""
@@ -196,6 +198,9 @@ class LineageSurvey:
                 yield from self._find_dead_letter_topics()
 
     def _fetch_offsets(self, node: int, group_ids: list[str]) -> Steps[None]:
+        """Fetch the offsets of some groups from their coordinator. A lineage group's offsets hold a program's
+        record.
+        """
         request = OffsetFetchRequest(
             groups=[OffsetFetchRequestGroup(group_id=group_id, topics=None) for group_id in group_ids]
         )

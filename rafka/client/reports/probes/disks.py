@@ -21,7 +21,9 @@ from rafka.core.errors import ErrorCode
 from rafka.core.shape import value
 
 FULL_BYTES = 2 << 20
-"""With less, a batch of the default largest size may not fit. A tiny volume is full with less than a tenth free."""
+"""A disk with less free space is full, since a batch of the default largest size may not fit. For a tiny volume,
+the limit is a tenth of its size.
+"""
 
 DirectoriesByBroker = Mapping[int, list[DescribeLogDirsResult]]
 

@@ -45,7 +45,7 @@ class BrokerProber:
 
 
 def impatient(script: Steps[T]) -> Steps[T]:
-    """Run a script, giving each of its requests to a given broker only the time of a probe."""
+    """Run a script, but limit each of its requests to a specific broker to PROBE_MS, since that broker may be down."""
     reply: Any = None
     while True:
         try:

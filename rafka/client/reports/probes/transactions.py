@@ -55,6 +55,7 @@ def hanging_below(prober: BrokerProber, ends: Mapping[TopicPartition, int]) -> S
     if prober.silent:
         prober.unchecked[HANGING] = "a broker that may be their coordinator does not answer"
         return []
+    # `what` and `right` follow the steps, so that a refusal names the check that failed and the missing ACL.
     what, right = "stuck and hanging transactions", "Describe on all transactional ids"
     try:
         yield from impatient(require_all_ids(prober.brokers[0]))

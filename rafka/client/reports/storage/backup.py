@@ -16,7 +16,7 @@ from rafka.core.metadata.features import versions_request
 from rafka.formats.units import size_text, time_text
 
 LATE_MS: Final = 60_000
-"""A restore point that is so long overdue is a problem."""
+"""A restore point that is overdue by more than this is a problem."""
 
 
 def describe_backup(topology: Topology) -> Steps[DescribeBackupResponse]:
@@ -47,7 +47,7 @@ def backup_notices(prober: BrokerProber, versions: Mapping[int, ApiVersionsRespo
 
 
 def is_late(found: DescribeBackupResponse) -> bool:
-    """Return whether a restore point is long overdue. A first full copy that goes well is not."""
+    """Return whether a restore point is long overdue. That is not so while the first full copy is going well."""
     is_beginning = found.point_ms < 0 and not found.problem
     return found.age_ms > found.interval_ms + LATE_MS and not is_beginning
 

@@ -105,7 +105,7 @@ class TopicUse:
         )
 
     def diskless(self) -> "TopicUse":
-        """Return the use that the topic would have diskless, with the default local retention."""
+        """Estimate the topic's use if it were diskless, with the default local retention."""
         local = self.tiered(CACHED_MS)
         stored_bytes = max(self.stored_bytes, self.led_bytes)
         return evolve(
@@ -114,7 +114,7 @@ class TopicUse:
 
     @property
     def puts(self) -> float:
-        """The objects that it puts in a month."""
+        """The number of objects that the topic uploads in a month."""
         if not self.is_tiered or not self.produced_bytes:
             return 0
         closed = self.produced_bytes / self.closed_bytes
@@ -126,6 +126,7 @@ class TopicUse:
 
     def cost(self, prices: StoragePrices, zones: int) -> MonthlyCost:
         """Return the cost in a cluster with so many racks."""
+        # The share of bytes that cross zones if clients are spread evenly.
         even = 1 - 1 / max(zones, 1)
         producers, consumers = (
             even if share is None else share
@@ -239,12 +240,13 @@ def _bundles(
     samples: tuple[StorageReport, StorageReport],
     scale: float,
 ) -> Mapping[str, float]:
-    """Share each broker's bundles of a month among topics, by the bytes that they have taken there."""
+    """Divide each broker's monthly bundles among the topics, by the bytes produced to each of them on that broker."""
     first, last = samples
     shares = defaultdict[str, float](float)
     for node in first.answers.keys() & last.answers.keys():
         answer = last.answers[node]
         risen = answer.bundle_puts - first.answers[node].bundle_puts
+        # A counter that has fallen was reset by a restart.
         measured = scale * (answer.bundle_puts if risen < 0 else risen)
         able = (name for name, topic_settings in settings.items() if _may_be_diskless(name, topic_settings))
         taken = {name: counts[name][node][0] for name in able if node in counts[name]}
@@ -254,12 +256,13 @@ def _bundles(
             if size and is_diskless(settings[name]):
                 shares[name] += measured * size / diskless_bytes
             elif size:
+                # The topic is not diskless: estimate its share of one bundle per commit interval.
                 shares[name] += MONTH_MS / answer.commit_interval_ms * size / all_bytes
     return shares
 
 
 def _counted(first: StorageReport, last: StorageReport) -> Mapping[str, dict[int, tuple[int, ...]]]:
-    """Return the bytes produced, the bytes fetched and the reads of the store, by topic and broker."""
+    """Return how much `_counters` have risen between two samples, by topic and broker."""
     counts = defaultdict[str, dict[int, tuple[int, ...]]](dict)
     for node in first.answers.keys() & last.answers.keys():
         earlier = {topic.topic_id: _counters(topic) for topic in first.answers[node].topics}

@@ -63,6 +63,8 @@ class StorageReport:
         uploaded = {topic.name: topic.stored_bytes - topic.inherited_bytes for topic in topics}
         inherited = sum(topic.inherited_bytes for topic in topics)
         whole = max((response.object_bytes for response in self.answers.values()), default=0)
+        # What the store holds beyond the topics' own uploads is kept only for forks, which share it by what they
+        # inherit.
         kept = min(max(whole - sum(uploaded.values()), 0), inherited)
         return {
             topic.name: uploaded[topic.name] + kept * topic.inherited_bytes // max(inherited, 1)

@@ -143,6 +143,7 @@ class _LetterSearch:
         return True
 
     def _partition(self, place: TopicPartition, offset: int, end: int) -> Steps[bool]:
+        """Search a range of offsets. Return False if the budget has run out before its end."""
         report = self.report
         while 0 <= offset < end and (
             batches := (yield from fetch_batches(self.topology, place, offset, 1 << 18))

@@ -63,6 +63,9 @@ def _add_response(report: RecordReport, node: int, response: DescribeProducersRe
 
 
 def _event(event: HistoryEvent, node: int) -> RecordEvent:
+    """Convert a broker's event. Its `number` is the delivery count, the follower or the acks, depending on its
+    kind.
+    """
     kind = _KINDS[event.kind]
     name = kind.name.lower()
     if event.group_id:
@@ -75,6 +78,7 @@ def _event(event: HistoryEvent, node: int) -> RecordEvent:
 
 
 def _add_gaps(report: RecordReport, limit: int) -> None:
+    """Explain the events that are missing. `limit` is the largest record.history.bytes of the replicas."""
     reasons = {NO_HISTORY: "these brokers do not record them", 0: "record.history.bytes is 0"}
     reason = reasons.get(limit, _FORGOTTEN)
     kinds = {event.kind for event in report.events}

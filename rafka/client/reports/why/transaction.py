@@ -18,6 +18,7 @@ SEARCHED_MIB: Final = 16
 
 def add_transaction(topology: Topology, report: RecordReport, header: Header, codecs: Codecs) -> Steps[None]:
     """Add the outcome, the marker and the transactional id to the report. `header` is that of the record's batch."""
+    # Isolation 1 is read_committed. Such a fetch returns nothing at or above the last stable offset.
     stable = yield from fetch_batches(topology, report.place, report.offset, 1, isolation=1)
     facts = report.transaction = TransactionFacts("unknown", bool(stable))
     if not stable:
