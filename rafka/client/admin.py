@@ -1,7 +1,8 @@
 """The admin's state machine: each operation is a script that ends with a plain value or one error.
 
-A request goes to any broker, a partition's leader or a group's coordinator. Retriable errors are retried until
-`operation_timeout_ms`. A missing topic or group fails at once.
+A script is a generator that yields requests and receives their responses (`script.py`). A request goes to any broker,
+a partition's leader or a group's coordinator. Retriable errors are retried until `operation_timeout_ms`. A missing
+topic or group fails at once.
 """
 
 from collections.abc import Callable, Iterable, Mapping

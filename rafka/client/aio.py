@@ -101,7 +101,10 @@ class Admin(asynchronous.Admin):
 
 
 class AsyncioDriver(ClientDriver):
-    """Drives a machine from transport callbacks and one timer. It has tasks only while it connects."""
+    """Does the I/O of a client's state machine, from asyncio's transport callbacks and one timer.
+
+    It has tasks only while it connects.
+    """
 
     def __init__(self, machine: DrivenMachine, clock: ClientClock = SYSTEM.now) -> None:
         super().__init__(machine, clock)

@@ -220,10 +220,8 @@ def _ask_all(
     """Return the answers of the brokers that give one; at least one."""
     yield from _need_erasures()
     yield from fetch_metadata([], topology)
-    nodes, request = (
-        sorted(topology.addresses),
-        DescribeErasuresRequest(topic=topic, matched_from=matched_from),
-    )
+    nodes = sorted(topology.addresses)
+    request = DescribeErasuresRequest(topic=topic, matched_from=matched_from)
     replies = yield [RequestStep(request, node, timeout_ms=PROBE_MS) for node in nodes]
     responses = {
         node: reply for node, reply in zip(nodes, replies, strict=True) if not isinstance(reply, ClientError)

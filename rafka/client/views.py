@@ -164,10 +164,12 @@ class LatestRecords:
                 )
 
     def _take(self, partition: int, row: RecordRow) -> None:
-        if row[0] is not None:
-            self._size_bytes -= _weight(self.rows.pop((partition, row[0]), None))
-            if row[1] is not None:
-                self.rows[partition, row[0]] = row
+        """Store a record as the latest of its key. A tombstone removes the key. Records without a key are ignored."""
+        key, value = row[0], row[1]
+        if key is not None:
+            self._size_bytes -= _weight(self.rows.pop((partition, key), None))
+            if value is not None:
+                self.rows[partition, key] = row
                 self._size_bytes += _weight(row)
 
 

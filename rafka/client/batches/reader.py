@@ -273,10 +273,9 @@ class BatchReader:
 
     def needs_validation(self, leader_epoch: int) -> bool:
         """Return whether the leader of this epoch may lack records that were fetched."""
-        return leader_epoch not in (self.validated_epoch, -1) and self._epochs[-1][1] not in (
-            leader_epoch,
-            -1,
-        )
+        _, fetched_epoch = self._epochs[-1]
+        # An epoch of -1 is unknown, and cannot be compared.
+        return leader_epoch not in (self.validated_epoch, -1) and fetched_epoch not in (leader_epoch, -1)
 
     def query(self, leader_epoch: int) -> EpochQuery:
         """Return the question for the leader of this epoch."""

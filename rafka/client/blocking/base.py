@@ -1,4 +1,7 @@
-"""What all blocking clients share: a driver, and how they close."""
+"""What all blocking clients share: a driver, and how they close.
+
+A client's logic is a state machine without I/O (`client/machine.py`). Its driver owns the sockets and the clock.
+"""
 
 from collections.abc import Callable
 from types import TracebackType

@@ -86,9 +86,8 @@ class PositionLookup:
             for partition, reported in listed.items()
             if reported.offset >= 0
         }
-        missing = [
-            partition for partition in listed if partition not in positions
-        ]  # no record of that time or later
+        # A partition without a record of that time or later starts at its end.
+        missing = [partition for partition in listed if partition not in positions]
         ends = yield from try_list_offsets(self._cluster, dict.fromkeys(missing, LATEST), self._isolation)
         return positions | {partition: Position(reported.offset) for partition, reported in ends.items()}
 

@@ -89,7 +89,8 @@ class ThreadDriver(ClientDriver):
         """Wake the thread if the machine has an earlier deadline."""
         try:
             super().schedule_turn()
-        except (KeyboardInterrupt, SystemExit):  # later calls would take the thread for awake
+        except (KeyboardInterrupt, SystemExit):
+            # The wake-up may have been cut short. Repeat it, or later calls would assume that the thread is awake.
             self._is_woken = False
             self._wake_thread()
             raise

@@ -46,10 +46,8 @@ def find_coordinator(topology: Topology, key: str, key_type: int = GROUP_KEY) ->
     request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
     (coordinator,) = (yield from call(request, FindCoordinatorResponse)).coordinators
     check(coordinator.error_code, f"the coordinator of {kind} {key}", coordinator.error_message, key)
-    topology.addresses[coordinator.node_id] = (
-        coordinator.host,
-        coordinator.port,
-    )  # the address may have changed
+    # Overwrite a known address too, because it may have changed.
+    topology.addresses[coordinator.node_id] = coordinator.host, coordinator.port
     return coordinator.node_id
 
 

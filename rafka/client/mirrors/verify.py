@@ -270,9 +270,8 @@ def _exact(target: _BatchCursor, source: _BatchCursor) -> MirrorProcedure[tuple[
         if target_batch is None and source_batch is None:
             return -1, ""
         if target_batch is None or source_batch is None or _base_of(target_batch) != _base_of(source_batch):
-            return min(_base_of(target_batch), _base_of(source_batch)), _ONLY[
-                TARGET if _base_of(target_batch) < _base_of(source_batch) else SOURCE
-            ]
+            first_side = TARGET if _base_of(target_batch) < _base_of(source_batch) else SOURCE
+            return min(_base_of(target_batch), _base_of(source_batch)), _ONLY[first_side]
         if bytes(target_batch.data) != bytes(source_batch.data):
             return _base_of(target_batch), "the batches differ"
         target.skip()

@@ -1,4 +1,8 @@
-"""Runs scripts (`client/script.py`) over the network client, each until its deadline."""
+"""Runs scripts over the network client, each until its deadline.
+
+A script is a generator that yields steps (requests, sleeps or conditions) and receives their outcomes. See
+`client/script.py`.
+"""
 
 from typing import Any, Final, Generic, TypeVar
 

@@ -110,10 +110,9 @@ class BatchDelivery(WriteResult[None]):
             self.acknowledged_count += len(part.indices)
         self._first_error = self._first_error or part.error
         if not self._unsettled:
+            # Break the reference cycle, so that `flush` sees at once when the application has dropped this delivery.
             for settled_part in self._parts:
-                del (
-                    settled_part.whole
-                )  # without this cycle, `flush` sees at once that the application has dropped it
+                del settled_part.whole
             if self._first_error is None:
                 out.settle(self, None)
             else:

@@ -479,8 +479,10 @@ class ProducerMachine(ClientMachine):
         head = queue.batches[0]
         if head.sequence < 0 and self.producing.enable_idempotence and not queue.may_sequence(self._identity):
             return -1
-        lingers = not (head.is_sealed or self._flushes or self._buffer.waiters or self._closing is not None)
-        lingers &= head.size_bytes < self.producing.batch_size and len(queue.batches) == 1
+        # A batch waits up to `linger_ms` for more records, unless it is full or somebody is waiting for it.
+        is_urgent = head.is_sealed or self._flushes or self._buffer.waiters or self._closing is not None
+        has_room = head.size_bytes < self.producing.batch_size and len(queue.batches) == 1
+        lingers = has_room and not is_urgent
         if lingers and head.created + self.producing.linger_ms * MS > now.mono:
             return -1
         return self._leader(queue, now)

@@ -161,9 +161,8 @@ class StickyPartitioner:
         """Return the partition for records without a key: one that has a leader, if any has."""
         partition, bytes_left = self._chosen.get(topic.name, (-1, 0))
         if bytes_left <= 0 or topic.leaders.get(partition, -1) < 0:
-            candidates = [index for index, leader in topic.leaders.items() if leader >= 0] or list(
-                topic.leaders
-            )
+            with_leader = [index for index, leader in topic.leaders.items() if leader >= 0]
+            candidates = with_leader or list(topic.leaders)
             if bytes_left <= 0 or partition not in candidates:
                 partition, bytes_left = candidates[self.entropy.below(len(candidates))], self.batch_bytes
         self._chosen[topic.name] = (partition, bytes_left - size_bytes)

@@ -3,8 +3,12 @@
 - Any failed record or offset aborts the transaction. The producer is fenced only if the coordinator refuses that too.
 - A commit that was requested is repeated until it is answered, even after its caller has stopped waiting. An abort
   never follows it before that, since the two could arrive in either order.
-- Version 1 keeps its epoch, so a delayed request could land in the next transaction. The manager therefore asks for a
-  new epoch after every abort and every request with an unknown result.
+- Transaction version 1 (before KIP-890) keeps the producer epoch from one transaction to the next, so a delayed
+  request could land in the next transaction. The manager therefore asks for a new epoch after every abort and every
+  request with an unknown result.
+
+Each exchange with a coordinator is a script: a generator that yields requests (`client/script.py`).
+
 Sources: KIP-98, KIP-360, KIP-890; Jepsen's analysis of Bufstream, for the delayed EndTxn.
 """
 

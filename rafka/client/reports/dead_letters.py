@@ -53,8 +53,9 @@ def origin_of(headers: Headers) -> LetterOrigin | None:
         if prefix == SPRING_PREFIX:  # it writes numbers in binary
             numbers = [b"%d" % int.from_bytes(number) if 0 < len(number) <= 8 else b"" for number in numbers]
         if TOPIC_NAME.fullmatch(topic) and all(number.isdigit() and len(number) < 19 for number in numbers):
-            texts = (text[:500].decode(errors="replace") for text in (topic, consumer, reason))
-            return LetterOrigin(
-                next(texts), int(numbers[0]), int(numbers[1]), next(texts), next(texts), prefix
+            topic_name, consumer_name, reason_text = (
+                text[:500].decode(errors="replace") for text in (topic, consumer, reason)
             )
+            partition, offset = map(int, numbers)
+            return LetterOrigin(topic_name, partition, offset, consumer_name, reason_text, prefix)
     return None

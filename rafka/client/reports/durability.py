@@ -68,9 +68,8 @@ def rack_rules(metadata: MetadataResponse) -> Steps[RackRules]:
     cluster = DescribeConfigsResource(
         resource_type=BROKER_RESOURCE, resource_name="", configuration_keys=[RACK_LIMIT, AUTO_LIMIT]
     )
-    (result,) = (
-        yield from call(DescribeConfigsRequest(resources=[cluster]), DescribeConfigsResponse)
-    ).results
+    response = yield from call(DescribeConfigsRequest(resources=[cluster]), DescribeConfigsResponse)
+    (result,) = response.results
     values = {config.name: config.value for config in result.configs}
     limit = values.get(RACK_LIMIT)
     return RackRules(

@@ -52,9 +52,8 @@ def _if_found(steps: Steps[GroupDescription]) -> Steps[GroupDescription | None]:
 
 
 def _classic(node: int, group_id: str) -> Steps[GroupDescription]:
-    (group,) = (
-        yield from call(DescribeGroupsRequest(groups=[group_id]), DescribeGroupsResponse, node=node)
-    ).groups
+    response = yield from call(DescribeGroupsRequest(groups=[group_id]), DescribeGroupsResponse, node=node)
+    (group,) = response.groups
     check(group.error_code, f"group {group_id}", group.error_message, group_id)
     return describe_group(group, is_consumers=group.protocol_type == PROTOCOL_TYPE)
 

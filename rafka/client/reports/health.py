@@ -112,6 +112,9 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         for broker in metadata.brokers
         if broker.node_id in prober.silent
     }
+    compares_logs = bool(versions) and all(
+        release_in(response) and not is_unfinalized(response, RELEASE_0_2) for response in versions.values()
+    )
     return ClusterHealth(
         cluster_id=metadata.cluster_id or "",
         has_controller=has_controller,
@@ -128,11 +131,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         faults=faults,
         unchecked=prober.unchecked,
         mirrors=mirrors,
-        compares_logs=bool(versions)
-        and all(
-            release_in(response) and not is_unfinalized(response, RELEASE_0_2)
-            for response in versions.values()
-        ),
+        compares_logs=compares_logs,
         racks=racks,
         store=[f"object store, {line}" for line in StorageReport(storage).problems()],
         failed_services=service_failures(storage),

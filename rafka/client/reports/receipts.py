@@ -72,7 +72,8 @@ def _with_unmatched(
 ) -> list[ReceiptIncident]:
     """Where all replicas have differed from a leader, replace `differs` and `changed` with `unmatched`.
 
-    They have taken that leader's leaf, and it is no replica any more. So no move brings back the batch of that leaf.
+    Their trees have adopted that leader's hash of the batch, and its broker is no longer a replica. So no
+    reassignment can bring back the batch that matches the hash.
     """
     differing = grouped(
         (_place(incident), incident.broker) for incident in incidents if incident.kind == "differs"

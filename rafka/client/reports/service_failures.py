@@ -24,9 +24,11 @@ class ServiceFailure:
     def __str__(self) -> str:
         scope = "" if self.topic is None else f" for {self.topic}-{self.partition}"
         times = "once" if self.failures == 1 else f"{self.failures} times"
-        state = (
-            "runs again" if self.retry_in_ms is None else f"is retried in {-(-self.retry_in_ms // 1000)} s"
-        )
+        if self.retry_in_ms is None:
+            state = "runs again"
+        else:
+            seconds = (self.retry_in_ms + 999) // 1000  # rounded up
+            state = f"is retried in {seconds} s"
         return (
             f"broker {self.broker}: the {self.service} service has failed {times}{scope}, and {state} "
             f"({self.error!r}): report this bug with the line `service failed` from the broker's log"

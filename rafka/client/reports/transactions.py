@@ -175,9 +175,11 @@ def abort_transaction(topology: Topology, transactional_id: str) -> Steps[Transa
     ends: Mapping[TopicPartition, int] = {}
     if transaction.state == "Ongoing":
         with suppress(ClientError):
-            partitions = sorted(
+            # One partition is enough to read the marker from. Prefer one that is not of an internal topic.
+            internal_last = sorted(
                 transaction.partitions, key=lambda partition: partition.topic.startswith("__")
-            )[:1]
+            )
+            partitions = internal_last[:1]
             yield from _partitions(topology, grouped(partitions))
             ends = yield from offsets_at(topology, partitions, LATEST)
     yield from TransactionRequests(transactional_id, transaction.timeout_ms).initialize(

@@ -84,10 +84,11 @@ def _common(security: ClientSecurity) -> dict[str, str]:
 
 
 def _trusts_pem(properties: Mapping[str, str]) -> bool:
-    is_pkcs12 = "ssl.truststore.password" in properties or properties.get(TRUST_STORE, "").lower().endswith(
-        (".p12", ".pfx")
-    )
-    return properties[TRUST_TYPE].upper() == "PEM" if TRUST_TYPE in properties else not is_pkcs12
+    """Return whether the trust store is PEM. If no type is set, a password or a .p12 or .pfx file means PKCS12."""
+    if TRUST_TYPE in properties:
+        return properties[TRUST_TYPE].upper() == "PEM"
+    has_pkcs12_name = properties.get(TRUST_STORE, "").lower().endswith((".p12", ".pfx"))
+    return "ssl.truststore.password" not in properties and not has_pkcs12_name
 
 
 def _checks_host(properties: Mapping[str, str]) -> bool:

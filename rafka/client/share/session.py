@@ -216,9 +216,8 @@ class ShareSessionClient:
         answer = call.answer
         if self._epoch == CLOSE:
             self.end("the session was closed")
-        elif (
-            isinstance(call.error, Unsupported) and self._sent
-        ):  # a renewal before Kafka 4.2; nothing was sent
+        elif isinstance(call.error, Unsupported) and self._sent:
+            # The broker is older than Kafka 4.2 and cannot renew locks. Nothing was sent, so the session goes on.
             while self._sent:
                 self._settle(self._sent.pop(), call.error)
         elif isinstance(answer, ShareFetchResponse | ShareAcknowledgeResponse):
@@ -320,9 +319,8 @@ class ShareSessionClient:
                 )
                 self.inbox.records.append(LockedRecord(record, key[0], self, self.incarnation, expires))
             self._skip(key, first, min(last, end - 1), AcknowledgeKind.GAP)
-            self._skip(
-                key, max(first, end), last, AcknowledgeKind.RELEASE
-            )  # unreadable, so not known to be empty
+            # The offsets from `end` on could not be read. They may hold records, so they are released.
+            self._skip(key, max(first, end), last, AcknowledgeKind.RELEASE)
 
     def _skip(self, key: tuple[Uuid, int], first: int, last: int, kind: AcknowledgeKind) -> None:
         """Queue the acknowledgement of offsets that the application never sees, unless the range is empty."""

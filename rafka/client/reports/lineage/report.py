@@ -101,6 +101,7 @@ def _programs(survey: LineageSurvey) -> Iterator[tuple[str, ProgramRecord]]:
     records = {group_id: with_names(stored, names) for group_id, stored in survey.records.items()}
 
     def defined(group_id: str, kind: str) -> ProgramRecord:
+        """Take the record of a program that a catalogue defines, or make one up from the state of its group."""
         record = records.pop(group_id, None)
         if record is not None and record.state != RETIRED:
             return attrs.evolve(record, kind=kind)

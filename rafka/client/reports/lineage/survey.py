@@ -1,5 +1,7 @@
 """Collects what a cluster knows about the readers and writers of its topics. `report.py` merges it into a graph.
 
+A catalogue is the compacted topic that holds the definitions of continuous queries, or those of transforms.
+
 Every request is made with the user's own permissions. A look-up that fails is noted, and the others go on, because
 callers such as `rafka topic delete` must work on a cluster that is partly down.
 """

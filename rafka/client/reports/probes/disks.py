@@ -60,7 +60,9 @@ def describe_directories(prober: BrokerProber, listed: set[str]) -> Steps[Direct
     if any(response.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED for response in responses.values()):
         prober.unchecked["disks"] = "this user lacks Describe on the cluster"
     elif not all(
-        any(map(_is_told, directories.get(node, ()))) for node in asked if node not in prober.silent
+        any(map(_has_free_space_figure, directories.get(node, ())))
+        for node in asked
+        if node not in prober.silent
     ):
         prober.unchecked["free space"] = "a tenant is not told it, and Apache Kafka tells it from 3.3 on"
     yield from _note_hidden_topics(prober, directories, listed)
@@ -114,7 +116,7 @@ def _replicas(
                 yield TopicPartition(topic.name, replica.partition_index), node, replica
 
 
-def _is_told(directory: DescribeLogDirsResult) -> bool:
+def _has_free_space_figure(directory: DescribeLogDirsResult) -> bool:
     """Whether the free space is known, or the directory has failed, which the metadata shows."""
     return bool(directory.error_code) or directory.usable_bytes >= 0
 

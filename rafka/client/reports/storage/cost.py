@@ -93,7 +93,11 @@ class TopicUse:
         return min(self.segment_bytes, self.produced_bytes / self.partitions * self.segment_ms / MONTH_MS)
 
     def tiered(self, local_ms: int) -> "TopicUse":
-        """Return the use that the topic would have tiered, if no consumer read what has left the disks."""
+        """Estimate the topic's use with tiered storage and a local retention of `local_ms`.
+
+        It assumes that no consumer reads what has left the disks.
+        """
+        # Active segments are not uploaded, and are half full on average.
         open_bytes = min(self.led_bytes, self.partitions * self.closed_bytes / 2)
         local_bytes = min(self.led_bytes, self.produced_bytes * local_ms / MONTH_MS + open_bytes)
         return evolve(
@@ -117,12 +121,13 @@ class TopicUse:
         """The number of objects that the topic uploads in a month."""
         if not self.is_tiered or not self.produced_bytes:
             return 0
-        closed = self.produced_bytes / self.closed_bytes
+        segments = self.produced_bytes / self.closed_bytes
         if not self.is_diskless:
-            return closed
-        by_time = self.partitions * MONTH_MS / self.upload_ms
-        early = self.produced_bytes / by_time // TAIL_BYTES
-        return self.bundles + closed + by_time * (1 + early)
+            return segments
+        # Each partition uploads an extent once per interval, and an extra one after every TAIL_BYTES.
+        intervals = self.partitions * MONTH_MS / self.upload_ms
+        extra_per_interval = self.produced_bytes / intervals // TAIL_BYTES
+        return self.bundles + segments + intervals * (1 + extra_per_interval)
 
     def cost(self, prices: StoragePrices, zones: int) -> MonthlyCost:
         """Return the cost in a cluster with so many racks."""
@@ -175,8 +180,10 @@ def use_of(
     """Return the use of the topics that have settings."""
     first, last = samples
     racks = {broker.node_id: broker.rack for broker in metadata.brokers if broker.rack}
-    sizes, counts = {storage.name: storage for storage in last.topics()}, _counted(first, last)
-    topics, scale, billed = [], MONTH_MS / apart_ms, last.billed_bytes()
+    sizes = {storage.name: storage for storage in last.topics()}
+    counts = _counted(first, last)  # (produced bytes, fetched bytes, store reads), by topic and broker
+    scale = MONTH_MS / apart_ms  # from the time between the samples to a month
+    topics, billed = [], last.billed_bytes()
     bundles = _bundles(settings, counts, samples, scale)
     upload_ms = min((response.upload_interval_ms for response in last.answers.values()), default=1)
     for topic in metadata.topics:

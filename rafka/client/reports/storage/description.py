@@ -1,4 +1,7 @@
-"""What each topic holds on the disks and in the object store, and the problems of that store, from DescribeStorage."""
+"""What each topic holds on the disks and in the object store, and the problems of that store, from DescribeStorage.
+
+A fork is a topic that shares the stored objects of its parent. The shared bytes are its `inherited_bytes`.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import Final

@@ -1,4 +1,8 @@
-"""The groups that read a record's partition, and the dead letters that name the record."""
+"""The groups that read a record's partition, and the dead letters that name the record.
+
+A dead letter (here also "letter") is the copy that a consumer writes of a record that it gives up on. A "queue" is a
+topic for dead letters.
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -93,9 +97,8 @@ def _share_queues(report: RecordReport) -> Steps[list[str]]:
     ]
     names: list[str] = []
     if resources:
-        for result in (
-            yield from call(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
-        ).results:
+        response = yield from call(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
+        for result in response.results:
             with report.optional("The dead-letter topic of a group"):
                 check(result.error_code, result.resource_name, result.error_message)
                 names += [
@@ -131,11 +134,8 @@ class _LetterSearch:
         ends = yield from offsets_at(self.topology, partitions, LATEST)
         times = [event.time_us // 1000 for event in report.events if event.kind == "appended"]
         times += [report.record.timestamp] if report.record else []
-        if times and (
-            long := [
-                partition for partition in partitions if ends[partition] - starts[partition] > SHORT_QUEUE
-            ]
-        ):
+        long = [partition for partition in partitions if ends[partition] - starts[partition] > SHORT_QUEUE]
+        if times and long:
             starts |= yield from offsets_at(self.topology, long, max(min(times) - CLOCK_SKEW_MS, 0))
         for partition in partitions:
             if not (yield from self._partition(partition, starts[partition], ends[partition])):
