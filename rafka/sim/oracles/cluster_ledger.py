@@ -9,7 +9,6 @@ the condition `when`.
 
 from collections.abc import Collection
 
-from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.sim.oracles.allowances import (
     COMPACTED_AFTER_LOSS,
     CORRUPT_BATCH,
@@ -28,8 +27,6 @@ class ClusterLedger(Ledger):
 
     replication: ReplicationOracle
     hosts: list[Host]
-    offsets_partitions = 1
-    """The number of partitions of the offsets topic."""
     compacted: Collection[str] = ()
     """The partitions of the compacted topic, which the replication oracle does not watch."""
     has_lost_files = False
@@ -44,7 +41,7 @@ class ClusterLedger(Ledger):
 
     def may_lose_commits(self, group: str) -> bool:
         """Return whether a group's partition of the offsets topic has lost records, or has no sound holder."""
-        key = f"{OFFSETS_TOPIC}-{partition_for(group, self.offsets_partitions)}"
+        key = self.offsets_key(group)
         partition = self.replication.partition(key)
         # The oracle learns of corruption only when a replica changes or stops, but a coordinator reads it at once.
         corrupt = self.corrupt_nodes(key)

@@ -30,7 +30,7 @@ from collections.abc import Iterable
 
 import attrs
 
-from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
+from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.segment import base_offset_of
 from rafka.core.record.batch import check
@@ -152,6 +152,8 @@ class Ledger:
     """Whether committed offsets expire within a run, once their group is empty."""
     regroups: bool = False
     """Whether empty groups are deleted within a run, which resets their generations."""
+    offsets_partitions: int = 1
+    """The number of partitions of the offsets topic."""
     counts: dict[str, int] = attrs.field(factory=dict)
     """The number of checked operations, by kind."""
     excused: dict[str, int] = attrs.field(factory=dict)
@@ -245,6 +247,10 @@ class Ledger:
     def may_be_unreadable(self, key: str) -> bool:
         """Return whether consumers can only be served from corrupt files, and so may never get to the end."""
         return self.may_be_damaged(key)
+
+    def offsets_key(self, group: str) -> str:
+        """Return the partition of the offsets topic that stores a group."""
+        return f"{OFFSETS_TOPIC}-{partition_for(group, self.offsets_partitions)}"
 
     def may_lose_commits(self, group: str) -> bool:
         """Return whether a fault may have taken a group's acknowledged commits."""
@@ -474,7 +480,7 @@ class Ledger:
         self.count("assignments")
         if self.regroups or generation > self._generations.get(group, -1):
             self._generations[group] = generation
-        has_lost = self._has_lost_commits or self._has_damage_in(f"{OFFSETS_TOPIC}-0/")
+        has_lost = self._has_lost_commits or self._has_damage_in(f"{self.offsets_key(group)}/")
         if self.allows(LOST_GROUP_STATE, when=has_lost) or self.allows(DELETED_GROUPS, when=self.regroups):
             return
         for (held_group, other_client), (held_generation, held_keys) in self._held.items():

@@ -167,6 +167,7 @@ class Run:
             lies=self.world.book.is_on("disk.lies"),
             expires=self.knobs.offsets_retention_minutes < SOON_MINUTES,
             regroups=self.knobs.offsets_check_ms < 60_000,
+            offsets_partitions=self.knobs.offsets_partitions,
         )
 
     def _client_factories(self) -> dict[str, ClientFactory]:

@@ -53,3 +53,16 @@ def test_a_damaged_index_of_the_offsets_topic_excuses_no_lost_commit() -> None:
     committed(ledger, 13)
     with pytest.raises(Violation, match="GR3"):
         ledger.fetched("g", "t-0", -1, ledger.instant())
+
+
+@pytest.mark.parametrize("damaged_index", range(3))
+def test_only_damage_to_its_own_offsets_partition_excuses_two_owners_in_a_group(damaged_index) -> None:
+    damaged = {f"__consumer_offsets-{damaged_index}/00000000000000000000.log": 1}
+    ledger = Ledger(SimDisk(), damaged, offsets_partitions=3)
+    ledger.assigned("g", 1, "first", ["t-0"])
+    if damaged_index == 1:  # the partition that stores the group "g"
+        ledger.assigned("g", 1, "second", ["t-0"])
+        assert list(ledger.allowances.counts) == ["lost-group-state"]
+    else:
+        with pytest.raises(Violation, match="GR1"):
+            ledger.assigned("g", 1, "second", ["t-0"])
