@@ -83,14 +83,6 @@ OPEN: dict[str, str] = {
     "J09": "a direct test finds it, but no seed yet: the power seldom fails right after a replay.",
     "J10": "a direct test finds it, but no seed yet: a follower seldom crashes soon after a truncation.",
     "J11": "a direct test finds it, but no seed yet: a broker seldom crashes while the new topic's segment exists.",
-    "T43": "a producer seldom retries the commit of a transaction that has timed out.",
-    "RE03": "the broker seldom crashes between the deletion and the saving of the leaves.",
-    "I06": "a follower seldom diverges while its partition keeps the same leader.",
-    "I13": "the pending replica is seldom elected while it lacks a committed record.",
-    "I20b": "an ISR change that adds two replicas is seldom retried.",
-    "I21": "an AlterPartition request seldom goes unanswered without a change of the leader.",
-    "I33": "a broker is seldom down while a topic is deleted and created again.",
-    "I03b": "a former leader's ISR change seldom arrives late enough.",
     "I03": "every fetch compares the logs, which catches nearly all that fencing prevents. 200 seeds miss it, "
     "as do 110 with brokers cut off from each other or from the metadata.",
     "I14b": "the checks of broker epoch and leader epoch reject nearly all such requests. 200 seeds with late "

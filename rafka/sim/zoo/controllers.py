@@ -153,10 +153,15 @@ def _empty_isr(plant: Plant) -> None:
     "IS1",
     "IS3",
     "IS5",
+    # The request is delayed while the leader changes, and names a replica that does not follow the new leader yet.
     profile="calm",
-    faults=("node.unanswered", "proc.pause"),
-    respite_ms=0,
+    faults=("node.unanswered", "node.deaf"),
+    topics=1,
+    producers=2,
+    think_ms=30,
+    readers=0,
     factor=2,
+    least_in_sync=1,
 )
 def _any_leader_epoch(plant: Plant) -> None:
     def outdated(original: Any, wanted: Any, before: Any, leader: int) -> Any:

@@ -35,6 +35,7 @@ BUSY = {"groups": 2, "members": 3, "has_admin": False}
     "KAFKA-13636",
     "offsets expire while their group rebalances",
     "GR4",
+    faults=("clock.step",),  # without a step of the clock, no commit becomes a minute old
     **BUSY,
     offsets_retention_minutes=1,
     offsets_check_ms=300,
@@ -43,10 +44,11 @@ def _expires_unstable(plant: Plant) -> None:
     def expired(original: Any, group: Any, offsets: Any, settings: Any, wall_ms: int) -> Any:
         if group.state in (GroupState.EMPTY, GroupState.STABLE):
             return original(group, offsets, settings, wall_ms)
+        retention_ms = settings.offsets_retention_minutes * 60_000
         due = [
             partition
             for partition, commit in offsets.of.get(group.group_id, {}).items()
-            if commit.commit_timestamp + 60 <= wall_ms
+            if commit.commit_timestamp + retention_ms <= wall_ms
         ]
         if due:
             plant.hit()

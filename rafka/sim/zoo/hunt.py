@@ -17,11 +17,13 @@ from typing import Any
 import attrs
 
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.sim import shrink
 from rafka.sim.faults import HEAVY
 from rafka.sim.profile import Profile, profile_of
 from rafka.sim.raft import run as packets
 from rafka.sim.raft.knobs import FAULTS
+from rafka.sim.receipts import workload as receipts_workload
 from rafka.sim.run import Outcome, run
 from rafka.sim.runs import cluster, multi_host, single_node
 from rafka.sim.runs.process_pool import spread
@@ -35,6 +37,8 @@ SETTLE_MS = 60_000
 """The limit of the settle phase in simulated time: about ten times what the correct code needs."""
 SETTLE_EVENTS = 300_000
 """The limit of the settle phase in events, with the same margin."""
+RECEIPT_WAIT_MS = 45_000
+"""The time that receipts get after the faults. It is below SETTLE_MS, or LV would be reported in place of RE4."""
 SEEDS = 200
 """The default number of seeds to try for one bug."""
 RECORD = Path(__file__).with_name("found.toml")
@@ -129,6 +133,7 @@ def _shorten_limits(plant: Plant) -> None:
     for module in (single_node, multi_host, cluster):
         plant.put(module, "SETTLE_MS", SETTLE_MS)
         plant.put(module, "SETTLE_EVENTS", SETTLE_EVENTS)
+    plant.put(receipts_workload, "_PATIENCE_NS", RECEIPT_WAIT_MS * MS)
 
 
 def failed_run(bug: Bug) -> tuple[Case, Outcome] | None:

@@ -14,7 +14,7 @@ from rafka.core.log.state import NEVER, LogState
 from rafka.core.node.receipts.keeper import TreeKeeper
 from rafka.core.node.receipts.prover import Prover
 from rafka.core.record.batch import Header
-from rafka.sim.zoo.registry import Plant, family
+from rafka.sim.zoo.registry import NO_OTHER_CLIENTS, Plant, family
 
 BUGS, bug = family("receipts", "receipts")
 
@@ -52,12 +52,11 @@ def _compacts_early(plant: Plant) -> None:
     "KIP-107",
     "records are deleted before their leaves are saved",
     "RE4",
-    faults=("proc.kill", "proc.power", "proc.boundary", "disk.full"),
-    journal_bytes=0,
-    segment_bytes=500,
-    file_delete_delay_ms=0,
-    flush_os=False,
-    think_ms=150,
+    # It takes a DeleteRecords and then a crash. Corrupt disks would excuse the missing receipts.
+    profile="calm",
+    faults=("proc.kill",),
+    provers=1,
+    **NO_OTHER_CLIENTS,
 )
 def _deletes_early(plant: Plant) -> None:
     plant.patch_property(

@@ -125,6 +125,8 @@ BUSY: Mapping[str, object] = {
     "has_admin": False,
 }
 """The knobs for cluster bugs: few partitions with heavy traffic, and no other clients."""
+NO_OTHER_CLIENTS: Mapping[str, Any] = {"producers": 0, "readers": 0, "groups": 0, "has_admin": False}
+"""The knobs that switch off the general clients, for a bug that only the clients of one workload expose."""
 UNANSWERED = ("proc.kill", "node.unanswered")
 """Faults that make AlterPartition requests fail. They are used alone: only a working cluster sends such requests."""
 

@@ -25,13 +25,22 @@ from rafka.core.replication.leader import LeaderState
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
 from rafka.core.types import Now
-from rafka.sim.zoo.registry import BUSY, UNANSWERED, Plant, family
+from rafka.sim.zoo.registry import BUSY, NO_OTHER_CLIENTS, UNANSWERED, Plant, family
 
 BUGS, bug = family("replication", "sound-disks", **BUSY)
 HIDDEN_LEADER = ("part.pair",)
 """Faults that hide a new leader from a follower, which keeps fetching from the old one."""
-LOST_ANSWERS = ("proc.trigger", "node.quorum-leader")
-"""Faults that keep the controller's responses from leaders."""
+LOST_EXPANSIONS: dict[str, Any] = {
+    "profile": "calm",
+    "faults": ("proc.shutdown", "node.unanswered"),
+    "moves": False,
+    "partitions": 3,
+    **NO_OTHER_CLIENTS,
+}
+"""Restarted brokers rejoin many ISRs, and some of these AlterPartition requests are lost.
+
+There are no reassignments, because any other change of a partition would settle the request that is stuck.
+"""
 TRIMMED: dict[str, Any] = {"has_admin": True, "deletes_records": True}
 """Knobs that move the log start beyond the log end of an absent replica."""
 
@@ -157,11 +166,17 @@ def _early_expansion(plant: Plant) -> None:
     "LV",
     "IS6",
     "IS3",
-    faults=(*HIDDEN_LEADER, "node.deaf", "disk.slow", "proc.power"),
-    factor=2,
-    copy_bytes=300,
-    least_in_sync=0,
-    flush_os=True,
+    # The follower must miss the epoch of a leader whose log was shorter. With acks=0 and fetches of one batch, the
+    # followers' logs differ in length most of the time.
+    profile="calm",
+    faults=("node.deaf", "disk.slow"),
+    topics=1,
+    producers=2,
+    readers=0,
+    silent_share=1.0,
+    copy_bytes=1,
+    copy_backoff_ms=20,
+    restarts_at_end=False,
 )
 def _same_leader(plant: Plant) -> None:
     blind: dict[Any, None] = {}
@@ -339,8 +354,15 @@ def _restarts_at_zero(plant: Plant) -> None:
     "IS3",
     "IS4",
     "IS5",
+    # A leader also waits for a replica that keeps up, so the new replica must reach the high watermark and yet lag.
     profile="calm",
-    faults=UNANSWERED,
+    faults=("net.lopsided", "net.tail", "node.unanswered"),
+    topics=1,
+    readers=0,
+    factor=2,
+    least_in_sync=1,
+    copy_backoff_ms=20,
+    copy_bytes=300,
 )
 def _committed_isr_only(plant: Plant) -> None:
     def maximal(original: Any, isr: Any) -> Any:
@@ -391,8 +413,7 @@ def _below_min_isr(plant: Plant) -> None:
     "IS3",
     "IS5",
     "LV",
-    profile="calm",
-    faults=UNANSWERED,
+    **LOST_EXPANSIONS,
 )
 def _other_retry(plant: Plant) -> None:
     def unanswered(original: Any, isr: Any, proposal: Any) -> None:
@@ -411,9 +432,7 @@ def _other_retry(plant: Plant) -> None:
     "KAFKA-14144",
     "an unanswered AlterPartition is not retried",
     "LV",
-    faults=(*LOST_ANSWERS, "part.one-way", "net.stall"),
-    factor=2,
-    least_in_sync=1,
+    **LOST_EXPANSIONS,
 )
 def _never_again(plant: Plant) -> None:
     def unanswered(original: Any, isr: Any, proposal: Any) -> None:
@@ -606,6 +625,10 @@ def _reads_ended_segments(plant: Plant) -> None:
     profile="calm",
     faults=("late.topic",),
     renews=True,
+    topics=1,
+    moves=False,
+    respite_ms=0,
+    **NO_OTHER_CLIENTS,
 )
 def _takes_old_files(plant: Plant) -> None:
     def belongs_to(original: Any, directory: Any, entries: Any, topic_id: Any) -> Any:

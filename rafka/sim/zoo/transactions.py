@@ -27,7 +27,7 @@ from rafka.core.node.validation import repeats
 from rafka.core.record.marker import ProducerIdAndEpoch
 from rafka.core.shape import evolve
 from rafka.core.stored.producer_ids_record import ProducerIdsRecord
-from rafka.sim.zoo.registry import Plant, family
+from rafka.sim.zoo.registry import NO_OTHER_CLIENTS, Plant, family
 
 BUGS, bug = family("transactions", "transactions")
 _BROKEN_TRANSACTION = ("TX3", "TX4", "TX6", "LV")
@@ -119,10 +119,11 @@ def _init_without_abort(plant: Plant) -> None:
     "the commit of a transaction that timed out passes for a retry",
     "TX2",
     *_BROKEN_TRANSACTION,
-    transactors=8,
-    faults=("client.zombie", "disk.stuck", "proc.kill", "disk.full"),
-    journal_bytes=0,
-    think_ms=500,
+    # A step of the clock times out all open transactions at once, and a slow network keeps many of them open.
+    profile="calm",
+    faults=("clock.step", "net.delay", "net.slow", "net.clog", "net.swizzle"),
+    transactors=20,
+    **NO_OTHER_CLIENTS,
 )
 def _confirms_any_outcome(plant: Plant) -> None:
     plant.replace_result(
