@@ -247,7 +247,9 @@ def test_what_would_lose_changes_or_hurt_the_application_is_refused(database):
     database.run(f"UPDATE {table} SET n = 1")
     wait_until(lambda: database.run("SELECT 1 FROM pg_replication_slots WHERE NOT active"))
     database.run("SELECT pg_replication_slot_advance('mine', pg_current_wal_lsn())")
-    with pytest.raises(FatalError, match="something else has read"):
+    with pytest.raises(
+        FatalError, match=r"something else has read .* a restore or a failover .* drop the slot"
+    ):
         harness.read(2)
     database.drop_slots()
     with pytest.raises(FatalError, match="is gone"):

@@ -124,7 +124,10 @@ class PostgresSource(SourceConnector):
             return lsn
         lsn = lsn_of(wal["lsn"]) if wal else slot.confirmed_lsn
         if lsn < slot.confirmed_lsn:
-            raise FatalError(f"something else has read from the slot {name}, and changes may be lost: {ANEW}")
+            raise FatalError(
+                f"something else has read from the slot {name}, or a restore or a failover of the Kafka cluster has"
+                f" set the pipeline's position back, and changes may be lost: drop the slot; {ANEW}"
+            )
         if failover and not slot.allows_failover:
             self._stream.allow_failover(name)
         self._follow(is_read=True)
