@@ -1,0 +1,175 @@
+"""The steps of the shop's life. Each step leaves all programs running against the site that takes the writes."""
+
+import shutil
+
+from tests.journey.checks import ERASED_NAME, topics_with_erased_name
+from tests.journey.deployment import Program
+from tests.journey.shop import COPIES, REPORT_TABLES, REWRITE_LOG, TABLES
+
+
+def opening(shop):
+    """Set everything up around a database that already has rows."""
+    shop.write(TABLES)
+    shop.write(f"""
+        INSERT INTO customers VALUES (1, 'Ada', 'Oslo'), (2, 'Zoë', 'Bern'), (3, '{ERASED_NAME}', 'Oslo');
+        INSERT INTO orders VALUES (1, 1, 2, 9.50), (2, 2, 1, 20.00), (3, 3, 5, 100.00), (4, 1, 1, 0.10);
+        INSERT INTO couriers VALUES (1, 'Post'), (2, 'Bike');
+        INSERT INTO parcels VALUES (1, 1, 500), (2, 2, 80);
+    """)
+    shop.write("CREATE DATABASE warehouse")
+    shop.warehouse(REPORT_TABLES)
+
+    east = shop.east
+    east.start()
+    east.add_shop_user()
+    east.admin("backup", "enable", "--every", "2s")
+    east.admin("topic", "create", "shop.customers", "shop.orders", "--config", "cleanup.policy=compact")
+    east.admin("topic", "create", "shop.couriers")
+    tiered = ("--config", "remote.storage.enable=true", "--config", "local.retention.ms=500")
+    east.admin("topic", "create", "shop.parcels", *tiered)
+
+    shop.start("capture", "copy")
+    for table in COPIES:  # A view takes its column types from the records that exist.
+        shop.wait_for_row(f"shop.{table}", "id = 1")
+    shop.warehouse(REWRITE_LOG)
+    shop.create_views()
+    shop.start("views", "report")
+
+
+def trading(shop):
+    """Rows are added, changed and deleted."""
+    shop.write("""
+        INSERT INTO customers VALUES (4, 'Dag', 'Bern');
+        INSERT INTO orders VALUES (5, 4, 3, 33.30), (6, 2, 1, 7.00);
+        INSERT INTO parcels VALUES (3, 1, 1200);
+    """)
+    shop.write("UPDATE orders SET items = 4, total = 19.00 WHERE id = 1")
+    shop.write("UPDATE customers SET city = 'Oslo' WHERE id = 4")
+    shop.write("DELETE FROM orders WHERE id = 4")
+
+
+def schema_change(shop):
+    """A column is added, and prices get two more decimal places."""
+    shop.write("ALTER TABLE customers ADD email text")
+    shop.write("UPDATE customers SET email = 'ada@example.com' WHERE id = 1")
+    # A sink never changes a column's type, so the warehouse goes first.
+    shop.warehouse('ALTER TABLE "shop.orders" ALTER total TYPE numeric(12, 4)')
+    shop.write("ALTER TABLE orders ALTER total TYPE numeric(12, 4)")
+    shop.write("INSERT INTO orders VALUES (7, 1, 1, 0.0049), (8, 1, 1, 0.0049)")
+
+
+def erasure(shop):
+    """A customer asks to be forgotten."""
+    assert topics_with_erased_name(shop.site, "shop.*") == ["shop.customers"]
+    shop.write("DELETE FROM orders WHERE customer = 3; DELETE FROM customers WHERE id = 3")
+    shop.settle()  # The erasure also removes the tombstone, so every consumer must have read it.
+    outcome = shop.site.admin_json("erase", "shop.customers", "--key", '{"id":3}')
+    assert outcome["found"] == [True]
+    assert "report_orders" in str(outcome["not_reached"])
+
+
+def crash(shop):
+    """The broker and all programs get SIGKILL while orders are flowing, and the database keeps taking orders."""
+    for number in range(100, 160):
+        shop.write(f"""
+            INSERT INTO orders VALUES ({number}, 2, {number}, 1.25);
+            INSERT INTO parcels VALUES ({number}, 2, {number});
+        """)
+        if number == 120:
+            shop.wait_for_row("shop.parcels", "id = 100")
+        if number == 140:
+            shop.east.kill()
+            shop.kill_programs()
+    shop.east.start()
+    shop.start()
+
+
+def restore(shop):
+    """The broker's disk is lost. The restore point lacks changes that the warehouse has already received."""
+    east = shop.east
+    restore_point = east.admin_json("backup", "status", "--wait", 60)["last_point"]
+    shop.write("""
+        INSERT INTO orders VALUES (9, 4, 2, 15.00);
+        UPDATE orders SET items = 9 WHERE id = 2;
+        DELETE FROM orders WHERE id = 6;
+        INSERT INTO parcels VALUES (4, 1, 300);
+    """)
+    shop.wait_for_slot()
+    east.kill()
+    shop.kill_programs()
+    shutil.rmtree(east.data_dir)
+
+    words = ("restore", "--store", east.store, "--at", restore_point, "--data-dir", east.data_dir)
+    restoring = Program(east.folder / "restore.log", *words)
+    assert restoring.wait() == 0, restoring.log
+    east.start()
+    east.admin("backup", "enable", "--every", "2s")
+
+    # PostgreSQL has discarded the changes since the restored position, so the capture must refuse to go on.
+    shop.start("capture")
+    refused = shop.programs.pop("capture")
+    assert refused.wait() == 1, refused.log
+    assert "a restore or a failover of the Kafka cluster" in refused.log
+    shop.database.drop_slots()
+    east.admin("lineage", "--forget", "capture")
+    shop.capture_name = "recapture"
+
+    # The new snapshot writes past the sinks' old offsets before the sinks start. They must not skip it.
+    shop.write("UPDATE orders SET items = 6 WHERE id = 5")
+    old_size = east.offset_counts()["shop.orders"]
+    ((order_count,),) = shop.database.run("SELECT count(*) FROM orders")
+    shop.start("capture")
+    shop.wait_for(lambda: east.offset_counts()["shop.orders"] >= old_size + order_count, "the new snapshot")
+    shop.start("copy", "views", "report")
+    shop.wait_for(lambda: "no longer exist" in shop.programs["copy"].log, "the sink to report the cut")
+
+
+def repair(shop):
+    """The operator writes the tombstone that was lost in the restore, as the manual says."""
+    shop.site.admin("produce", "shop.orders", "--key", '{"id":6}', "--null", "null", "null")
+
+
+def failover(shop):
+    """East is lost after west has caught up with it, and the programs move to west."""
+    east, west = shop.east, shop.west
+    west.start()
+    west.add_shop_user()
+    west.admin("mirror", "create", "east", "--from-config", east.admin_config)
+    shop.write("UPDATE orders SET items = 7 WHERE id = 9; INSERT INTO parcels VALUES (5, 2, 40)")
+    shop.settle()
+    groups = [node["group"] for node in east.admin_json("lineage")["nodes"] if node["group"]]
+    shop.stop_programs()
+    assert all(east.group_offsets(groups).values()), "every group has offsets to copy"
+    shop.wait_for(lambda: west.offset_counts() == east.offset_counts(), "the mirror to copy the records")
+    shop.wait_for(lambda: west.group_offsets(groups) == east.group_offsets(groups), "the groups to follow")
+    east.kill()
+
+    shop.write("DELETE FROM orders WHERE id = 100; INSERT INTO parcels VALUES (6, 1, 60)")
+    west.admin("mirror", "failover", "east")
+    shop.site = west
+    shop.start()
+
+
+def failback(shop):
+    """East returns, copies what it has missed, and takes the writes back."""
+    east, west = shop.east, shop.west
+    east.start()
+    east.admin(
+        "topic", "delete", "shop.parcels"
+    )  # `reverse` refuses a tiered topic, but copies a missing one.
+    east.admin("mirror", "reverse", "east", "--from-config", west.admin_config)
+    shop.write("UPDATE customers SET city = 'Bern' WHERE id = 4; INSERT INTO parcels VALUES (7, 2, 70)")
+    shop.settle()
+    shop.stop_programs()
+
+    shop.write("DELETE FROM orders WHERE id = 101; INSERT INTO parcels VALUES (8, 1, 80)")
+    east.admin("mirror", "promote", "east", "--from-config", west.admin_config)
+    west.admin("mirror", "reverse", "east", "--from-config", east.admin_config)
+    shop.site = east
+    shop.start()
+
+
+STEPS = {
+    step.__name__: step
+    for step in (opening, trading, schema_change, erasure, crash, restore, repair, failover, failback)
+}
