@@ -373,7 +373,7 @@ class Node:
         if self.brokers.is_busy:
             self.brokers.end_turn()
         effects, stages = self.out.drain(), self.router.stages
-        # An amendment is a change that a request stage, such as the quota's, makes to a response.
+        # An amendment is a change that a request stage makes to a response.
         if stages.amendments:
             effects = stages.amended(effects)
         if self.member is not None:
