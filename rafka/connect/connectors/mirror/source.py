@@ -5,8 +5,7 @@ The mirror writes the records itself (see `copies.py`). The positions that the w
 producer id, and a checkpoint for each partition. Both are committed before the first record that depends on them is
 written.
 
-A checkpoint has the topic ids of the original ("source") and of the copy ("copy"), the original's first offset that
-is not copied yet ("next"), and the copy's end offset ("end").
+`checkpoints.py` describes the fields of a checkpoint.
 """
 
 import time
@@ -30,6 +29,7 @@ from rafka.client.errors import (
     is_retriable,
 )
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.positions import Continuity, behind_message
 from rafka.connect import (
     ConnectorContext,
     ConnectRecord,
@@ -42,6 +42,7 @@ from rafka.connect import (
     UnexplainedError,
 )
 from rafka.connect.cluster import ConnectCluster
+from rafka.connect.connectors.mirror.checkpoints import checkpoint_position, look_up_checkpoints
 from rafka.connect.connectors.mirror.copies import CopyWriter, PartitionCopy
 from rafka.connect.connectors.mirror.settings import MirrorSettings, matches
 from rafka.connect.connectors.mirror.topics import MirroredTopic, conform, create_copy
@@ -238,6 +239,7 @@ class MirrorSource(SourceConnector):
             moved[_position_name(partition)] = self._positions[_position_name(partition)] | {
                 "next": copy.next,
                 "end": copy.end,
+                "epoch": [copy.next, self._consumer.leader_epoch_before(partition, copy.next)],
             }
         self._positions |= moved
         copies = frozenset(self.settings.prefix + partition.topic for partition in reads)
@@ -265,6 +267,7 @@ class MirrorSource(SourceConnector):
         if PRODUCER not in self._positions:
             claims[PRODUCER] = self._writer.producer_id
         self._read_topics()
+        unverified: list[TopicPartition] = []
         for name, original in self._topics.items():
             copy_name = self.settings.prefix + name
             created = create_copy(self._target, copy_name, original)
@@ -277,9 +280,51 @@ class MirrorSource(SourceConnector):
                     self._copies.pop(partition, None)
                     self._conformed.pop(name, None)
                     self._group_offsets.clear()
-                elif checkpoint["source"] != ids["source"]:
-                    raise FatalError(f"{name} was made anew in the source cluster: delete {copy_name} here")
-        return claims
+                elif checkpoint["source"] != ids["source"] or partition not in self._copies:
+                    unverified.append(partition)
+        return claims | self._verify(unverified)
+
+    def _verify(self, partitions: list[TopicPartition]) -> dict[str, Any]:
+        """Check that the originals still have the records that were copied, and return the checkpoints that change.
+
+        A copy cannot go on after a cut: it has other records than its original at the offsets behind the cut.
+        """
+        if not partitions:
+            return {}
+        positions = {
+            partition: checkpoint_position(self._positions[_position_name(partition)])
+            for partition in partitions
+        }
+        with _on_the_source():
+            histories, resumptions = self._source.perform(
+                lambda cluster: look_up_checkpoints(cluster.topology, positions),
+                "checking the copied positions",
+            )
+        changed = {}
+        for partition, resumption in resumptions.items():
+            name, position = partition.topic, positions[partition]
+            copy_name, history = self.settings.prefix + name, histories[name]
+            if resumption.continuity is Continuity.REPLACED:
+                raise FatalError(f"{name} was made anew in the source cluster: delete {copy_name} here")
+            if resumption.continuity is Continuity.BEHIND:
+                raise RetriableError(f"the source cluster: {behind_message(partition, position)}")
+            if lost := resumption.lost:
+                raise FatalError(
+                    f"the source cluster has lost offsets {lost.start} to {lost.stop - 1} of {partition}, which were"
+                    f" copied: delete {copy_name} here, or exclude it"
+                )
+            if resumption.has_moved:
+                self._copies.pop(partition, None)
+                if resumption.continuity is Continuity.UNVERIFIED and history.failover_epoch:
+                    self.context.report_gap(
+                        f"{partition} was copied up to offset {position.offset} without a leader epoch: if its"
+                        " failover has cut the log before that offset, new records are being skipped"
+                    )
+            checkpoint = self._positions[_position_name(partition)]
+            ids = {"source": history.topic_id.hex(), "history": history.history_id.hex()}
+            if checkpoint | ids != checkpoint:
+                changed[_position_name(partition)] = checkpoint | ids
+        return changed
 
     def _refresh(self) -> None:
         """Bring the schemas, the topic settings and the groups' offsets up to date, and start reading new
@@ -304,9 +349,9 @@ class MirrorSource(SourceConnector):
                 self._conformed[name] = shape
         self._consumer.assign(partitions)
         for partition in new:
-            self._consumer.seek(
-                partition, self._resume(partition, firsts[partition].offset, ends[partition].offset)
-            )
+            offset = self._resume(partition, firsts[partition].offset, ends[partition].offset)
+            position = checkpoint_position(self._positions[_position_name(partition)])
+            self._consumer.seek(partition, offset, position.leader_epoch if offset == position.offset else -1)
         self._copy_groups()
 
     def _check_unused(self, name: str) -> None:

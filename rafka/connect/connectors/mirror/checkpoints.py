@@ -1,0 +1,48 @@
+"""Reads the mirror's checkpoints as positions, so that a restore or a failover of the source cluster is noticed.
+
+The checkpoint of a partition is a JSON object:
+
+    source, copy   the topic ids of the original and of the copy
+    next, end      the original's first offset that is not copied yet, and the copy's end offset
+    history        the original's history id
+    epoch          `next` once more, and the leader epoch of the original's record before that offset
+
+Version 0.2.0 advances `next` without `epoch`. The repeated offset shows that such an epoch is out of date.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from rafka.client.errors import Unanswered
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import TopicPartition
+from rafka.client.positions import (
+    Resumption,
+    StoredPosition,
+    TopicAncestry,
+    look_up_histories,
+    look_up_resumptions,
+)
+from rafka.client.script import Steps
+
+
+def checkpoint_position(checkpoint: Mapping[str, Any]) -> StoredPosition:
+    """Return how far a checkpoint says that the original was read."""
+    offset, leader_epoch = checkpoint.get("epoch", (-1, -1))
+    return StoredPosition(
+        checkpoint["next"],
+        checkpoint["source"],
+        checkpoint.get("history"),
+        leader_epoch if offset == checkpoint["next"] else -1,
+    )
+
+
+def look_up_checkpoints(
+    topology: Topology, positions: Mapping[TopicPartition, StoredPosition]
+) -> Steps[tuple[dict[str, TopicAncestry], dict[TopicPartition, Resumption]]]:
+    """Return the history of each original, and where each position goes on. Raises ClientError."""
+    names = {partition.topic for partition in positions}
+    histories = yield from look_up_histories(topology, names)
+    if missing := names - histories.keys():
+        raise Unanswered(f"the topic {min(missing)} is not known")
+    return histories, (yield from look_up_resumptions(topology, histories, positions, bytes.hex))
