@@ -39,11 +39,17 @@ class TopicAncestry(NamedTuple):
     """Empty unless a mirror has written the topic. The first is the history id."""
     is_mirrored: bool = False
     """Whether a mirror is still writing the topic, so that missing records may yet arrive."""
+    failover_epoch: int = 0
+    """The first leader epoch after the topic's last failover in this cluster, or 0. A promotion does not count."""
 
     @property
     def history_id(self) -> bytes:
         """The id that all copies of the topic share."""
         return self.earlier_ids[0] if self.earlier_ids else self.topic_id
+
+    def has_failed_over_since(self, leader_epoch: int) -> bool:
+        """Return whether the topic has failed over to this cluster after a leader epoch; False for an unknown epoch."""
+        return 0 <= leader_epoch < self.failover_epoch
 
     def identities(self, shorten: Callable[[bytes], Identity]) -> set[Identity]:
         """Return all ids under which the topic's records are known, in a consumer's stored form."""
@@ -155,7 +161,10 @@ def histories_in(response: MetadataResponse) -> dict[str, TopicAncestry]:
     """Return the history of each existing topic in the response to a request with `with_history`."""
     return {
         topic.name: TopicAncestry(
-            bytes(topic.topic_id), tuple(map(bytes, topic.earlier_ids)), topic.is_mirrored
+            bytes(topic.topic_id),
+            tuple(map(bytes, topic.earlier_ids)),
+            topic.is_mirrored,
+            topic.failover_epoch,
         )
         for topic in response.topics
         if topic.name and not topic.error_code

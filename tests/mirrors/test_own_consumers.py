@@ -1,6 +1,7 @@
 """Pipelines, stream applications and views move between two real brokers."""
 
 import json
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from rafka.client import Admin
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.offsets import TopicPartition
+from rafka.connect import FatalError
 from rafka.connect.pipeline.file import parse_pipeline
 from rafka.sql.views.catalog import ViewCatalog
 from rafka.streams import Application, stream
@@ -17,7 +19,8 @@ from rafka.streams.runtime import maintenance
 from rafka.streams.runtime.engine.offsets import committed_offsets
 from tests.cli.command import in_process
 from tests.cli.process import until
-from tests.connect.support import await_markers, drain
+from tests.connect.bridges.servers import task_of
+from tests.connect.support import await_markers, committed, drain, running, values
 from tests.streams.runtime.test_application import QUICK, is_idle
 
 ORDERS = TopicPartition("orders", 0)
@@ -165,3 +168,73 @@ def test_all_go_on_exactly_once_after_a_promotion_and_a_failback(clusters):
             views = catalog.definitions()
             assert (list(views), catalog.broken(views.values())) == (["total"], {})
         clusters.mirror(follower, "reverse", "dr", "--from", leader.bootstrap)
+
+
+@pytest.mark.parametrize(
+    ("move", "gaps"), [("failover", 1), pytest.param("promote", 0, marks=pytest.mark.long)]
+)
+def test_pipelines_whose_positions_are_copied_apart_from_their_output_report_a_failover_once(
+    clusters, move, gaps
+):
+    east, west, folder = clusters.east, clusters.west, clusters.folder
+    (folder / "lines.jsonl").write_text('{"n": 0}\n')
+    tasks = [
+        task_of(
+            {"type": "file", "path": str(folder / "lines.jsonl")},
+            {"type": "topic", "topic": "orders"},
+            folder,
+        ),
+        task_of({"type": "topic", "topic": "orders"}, {"type": "topic", "topic": "counts"}, folder),
+    ]
+    assert [drain(east, task).gaps for task in tasks] == [0, 0]
+    clusters.follow()
+    until(lambda: west.committed(f"connect-{tasks[1].pipeline}"), "the offsets have followed")
+    until(lambda: committed(west, f"connect-{tasks[0].pipeline}-offsets"), "the positions have followed")
+    until(lambda: committed(west, "counts") and committed(west, "orders"), "the records have followed")
+    clusters.mirror(west, move, "dr")
+    assert [drain(west, task).gaps for task in tasks] == [gaps, gaps]
+    assert [drain(west, task).gaps for task in tasks] == [0, 0]
+    assert values(committed(west, "counts")) == [{"n": 0}]
+
+
+def copy_orders(clusters, source, target, count):
+    """Run the mirror connector until its copy has some records, or it fails. Return the numbers in the copy."""
+    text = (
+        f'source = {{ type = "mirror", bootstrap = "{source.bootstrap}", topics = "orders" }}\n'
+        'sink = { type = "topic" }\n'
+    )
+    (task,) = parse_pipeline(Path(clusters.folder, "copy.toml"), text).tasks
+    with running(target, task) as run:
+        until(
+            lambda: (
+                len(committed(target, "orders")) >= count
+                or run.progress.error
+                or run.progress.state == "failed"
+            ),
+            "it has copied",
+        )
+    assert not run.progress.gaps
+    return [value["n"] for value in values(committed(target, "orders"))]
+
+
+@pytest.mark.long
+def test_the_mirror_connector_follows_a_promotion_and_stops_at_a_cut(clusters):
+    east, west = clusters.east, clusters.west
+    with testing.broker(settings=QUICK) as target:
+        copy = partial(copy_orders, clusters, target=target)
+        clusters.send(east, 0)
+        assert copy(east, count=1) == [0]
+        clusters.follow()
+        clusters.mirror(west, "promote", "dr")
+        clusters.send(west, 1)
+        assert copy(west, count=2) == [0, 1]
+
+        clusters.mirror(east, "reverse", "dr", "--from", west.bootstrap)
+        until(lambda: len(committed(east, "orders")) == 2, "the records have followed")
+        clusters.mirror(east, "pause", "dr")
+        clusters.send(west, 2, 3)
+        assert copy(west, count=4) == [0, 1, 2, 3]
+        clusters.mirror(east, "failover", "dr")
+        clusters.send(east, 10, 11, 12)
+        with pytest.raises(FatalError, match="has lost offsets 3 to 4 of orders-0"):
+            copy(east, count=5)

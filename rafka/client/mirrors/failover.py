@@ -72,10 +72,17 @@ def chosen(status: MirrorStatus, names: Sequence[str], *states: str) -> list[Mir
     ]
 
 
-def fail_over(name: str, topics: Sequence[str] = ()) -> MirrorProcedure[list[MirrorTopicStatus]]:
-    """Stop following the source, and return the topics once they take writes. Without `topics`, all fail over."""
+def fail_over(
+    name: str, topics: Sequence[str] = (), *, is_promotion: bool = False
+) -> MirrorProcedure[list[MirrorTopicStatus]]:
+    """Stop following the source, and return the topics once they take writes. Without `topics`, all fail over.
+
+    `is_promotion` says that everything has been copied, so that pipelines need not report a possible loss.
+    """
     wanted = [AlteredMirrorTopic(name=topic) for topic in topics]
-    revision = yield from at(TARGET, alter_mirror, name, MirrorAction.FAILOVER, None, wanted)
+    revision = yield from at(
+        TARGET, alter_mirror, name, MirrorAction.FAILOVER, None, wanted, is_promotion=is_promotion
+    )
     while True:
         status = yield from status_of(name, revision=revision)
         stopping = chosen(status, topics, STOPPING)
@@ -156,7 +163,7 @@ def promote(
         if frozen:
             yield from _unfreeze(frozen, error)
         raise
-    promoted = yield from fail_over(name, topics)
+    promoted = yield from fail_over(name, topics, is_promotion=True)
     cuts = {
         TopicPartition(topic.name, partition.index): partition.cut_offset
         for topic in promoted

@@ -237,11 +237,14 @@ def alter_mirror(
     action: MirrorAction,
     settings: Mapping[str, str | None] | None = None,
     topics: Iterable[AlteredMirrorTopic] = (),
+    *,
+    is_promotion: bool = False,
 ) -> Steps[int]:
     """Send an AlterMirror, and return the mirror's new revision. A setting of None is removed."""
     yield from _need_mirrors()
     changes = [MirrorSettingChange(name=key, value=text) for key, text in (settings or {}).items()]
     request = AlterMirrorRequest(name=name, action=action, settings=changes, topics=list(topics))
+    request.is_promotion = is_promotion
     answer = yield from call(request, AlterMirrorResponse)
     check(answer.error_code, f"mirror {name}", answer.error_message)
     return answer.revision

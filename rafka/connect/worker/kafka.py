@@ -117,24 +117,35 @@ def _position_records(pipeline: str, positions: SourcePositions) -> list[Encoded
 
 def stored_positions(cluster: ConnectCluster, admin: Admin, context: ConnectorContext) -> SourcePositions:
     """Return a pipeline's committed positions. Their topic must exist."""
+    return _read_positions(cluster, admin, context)[0]
+
+
+def _read_positions(
+    cluster: ConnectCluster, admin: Admin, context: ConnectorContext
+) -> tuple[SourcePositions, int]:
+    """Return a pipeline's committed positions, and the leader epoch of the last one; -1 if there is none."""
     partition = _positions_partition(context.pipeline)
     # The high watermark, which is past the last stable offset if transaction markers are late.
     end = admin.list_offsets({partition: LATEST})[partition].offset
     stored: dict[bytes | None, bytes | None] = {}
+    leader_epoch = -1
     with cluster.consumer(auto_offset_reset="earliest", fetch_max_wait_ms=50) as consumer:
         consumer.assign([partition])
         while consumer.position(partition) < end:
             if context.stopping.is_set():
                 raise RetriableError("stopped while reading the positions")
-            stored.update((record.key, record.value) for record in consumer.poll(0.05))
+            if records := consumer.poll(0.05):
+                stored.update((record.key, record.value) for record in records)
+                leader_epoch = consumer.leader_epoch_before(partition, records[-1].offset + 1)
     try:
-        return {
+        positions = {
             json.loads(key)[1]["stream"]: json.loads(value) for key, value in stored.items() if key and value
         }
     except (ValueError, LookupError, TypeError) as error:
         raise FatalError(
             f"{partition.topic} has a record that is no position: write a tombstone for it"
         ) from error
+    return positions, leader_epoch
 
 
 class _TopicWriter:
@@ -215,10 +226,21 @@ class KafkaOutput:
 
     def take_over(self) -> SourcePositions:
         admin = self._writer.admin
-        ensure_state_topic(admin, _positions_partition(self._context.pipeline).topic, POSITIONS_TOPIC)
+        topic = _positions_partition(self._context.pipeline).topic
+        ensure_state_topic(admin, topic, POSITIONS_TOPIC)
         self._writer.widen_link()
         self._writer.fence()
-        return stored_positions(self._cluster, admin, self._context)
+        positions, leader_epoch = _read_positions(self._cluster, admin, self._context)
+        histories = admin.perform(
+            lambda cluster: look_up_histories(cluster.topology, [topic]), "describing the positions topic"
+        )
+        if positions and topic in histories and histories[topic].has_failed_over_since(leader_epoch):
+            self._context.report_gap(
+                "the source's positions are from before a failover, which copies positions and records separately:"
+                " records from just before the failover may be missing or be written twice"
+            )
+            self.commit([], positions)  # in the new epoch, so that the next start does not report it again
+        return positions
 
     def commit(self, records: Sequence[EncodedRecord], positions: SourcePositions) -> None:
         writer = self._writer
@@ -438,6 +460,30 @@ class KafkaInput:
                 )
                 offset, leader_epoch = firsts[partition], -1
             consumer.seek(partition, offset, leader_epoch)
+        if sink_offsets is None:
+            self._report_failover(consumer, group_positions)
+
+    def _report_failover(
+        self, consumer: Consumer, group_positions: Mapping[TopicPartition, StoredPosition]
+    ) -> None:
+        """Report group offsets from before a failover, because they need not match what the task has written."""
+        offsets = {
+            partition: consumer.position(partition)
+            for partition, position in sorted(group_positions.items())
+            if self._histories[partition.topic].has_failed_over_since(position.leader_epoch)
+        }
+        if not offsets:
+            return
+        topics = ", ".join(sorted({partition.topic for partition in offsets}))
+        risk = "be missing from the output or appear there twice" if self._task.writes else "be sent twice"
+        self._context.report_gap(
+            f"the group's offsets of {topics} are from before a failover,"
+            f" which copies offsets and records separately: records from just before the failover may {risk}"
+        )
+        # Committed with the failover's epoch, the offsets of idle partitions are not reported at every start.
+        for partition, offset in offsets.items():
+            consumer.seek(partition, offset, self._histories[partition.topic].failover_epoch)
+        consumer.commit(offsets)
 
     def _group_positions(self, partitions: list[TopicPartition]) -> dict[TopicPartition, StoredPosition]:
         """Return the group's offsets with their leader epochs. They need no topic id: they are deleted with a topic."""

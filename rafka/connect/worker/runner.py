@@ -59,7 +59,7 @@ def _live(run: TaskRun, instance: str) -> None:
     assert cluster is not None
     try:
         if task.reads is None:
-            with closing(KafkaOutput(cluster, task, run.context)) as output:
+            with closing(KafkaOutput(cluster, task, run.new_context())) as output:
                 run_source(run, output)
         else:
             with closing(KafkaInput(cluster, task, instance)) as topics:

@@ -59,7 +59,7 @@ class AlteredMirrorTopic(Message):
 
 
 class AlterMirrorRequest(Message):
-    __slots__ = ("name", "action", "settings", "topics")
+    __slots__ = ("name", "action", "settings", "topics", "is_promotion")
     API_KEY: ClassVar[int] = 10003
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -68,6 +68,7 @@ class AlterMirrorRequest(Message):
         ("action", "int8", None, "0+", "", "", 0, False),
         ("settings", "[]struct", MirrorSettingChange, "0+", "", "", (), False),
         ("topics", "[]struct", AlteredMirrorTopic, "0+", "", "", (), False),
+        ("is_promotion", "bool", None, "0+", "", "0:0+", False, False),
     )
 
     def __init__(
@@ -77,8 +78,10 @@ class AlterMirrorRequest(Message):
         action: int = 0,
         settings: list[MirrorSettingChange] | None = None,
         topics: list[AlteredMirrorTopic] | None = None,
+        is_promotion: bool = False,
     ) -> None:
         self.name: str = name
         self.action: int = action
         self.settings: list[MirrorSettingChange] = [] if settings is None else settings
         self.topics: list[AlteredMirrorTopic] = [] if topics is None else topics
+        self.is_promotion: bool = is_promotion

@@ -85,6 +85,7 @@ class MetadataResponseTopic(Message):
         "topic_authorized_operations",
         "earlier_ids",
         "is_mirrored",
+        "failover_epoch",
     )
     VERSIONS = range(0, 14)
     FLEXIBLE_FROM = 9
@@ -97,6 +98,7 @@ class MetadataResponseTopic(Message):
         ("topic_authorized_operations", "int32", None, "8+", "", "", -2147483648, False),
         ("earlier_ids", "[]uuid", None, "10+", "", "10000:10+", (), True),
         ("is_mirrored", "bool", None, "10+", "", "10001:10+", False, True),
+        ("failover_epoch", "int32", None, "10+", "", "10002:10+", 0, True),
     )
 
     def __init__(
@@ -110,6 +112,7 @@ class MetadataResponseTopic(Message):
         topic_authorized_operations: int = -2147483648,
         earlier_ids: list[Uuid] | None = None,
         is_mirrored: bool = False,
+        failover_epoch: int = 0,
     ) -> None:
         self.error_code: int = error_code
         self.name: str | None = name
@@ -119,6 +122,7 @@ class MetadataResponseTopic(Message):
         self.topic_authorized_operations: int = topic_authorized_operations
         self.earlier_ids: list[Uuid] = [] if earlier_ids is None else earlier_ids
         self.is_mirrored: bool = is_mirrored
+        self.failover_epoch: int = failover_epoch
 
 
 class MetadataResponse(Message):

@@ -55,7 +55,7 @@ from rafka.core.metadata.mirrors.model import (
     topics_of,
 )
 from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch, without_facts
-from rafka.core.metadata.topics.histories import earlier_ids, history_record
+from rafka.core.metadata.topics.histories import earlier_ids, failover_record, history_record
 from rafka.core.metadata.topics.kinds import refusal_of_operation
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
@@ -118,7 +118,11 @@ def _decide(request: AlterMirrorRequest, entry: dict[str, str], context: Control
             return _delete(request, context)
         case MirrorAction.FAILOVER:
             entry[STATE] = entry[STATE] if request.topics else STOPPED
-            return [record for topic in _failed_over(request, image) for record in _fail_over(topic, image)]
+            return [
+                record
+                for topic in _failed_over(request, image)
+                for record in _fail_over(topic, image, is_promotion=request.is_promotion)
+            ]
         case MirrorAction.REWIND:
             entry[STATE] = MIRRORING
             return [record for wanted in request.topics for record in _rewind(name, wanted, image)]
@@ -226,7 +230,7 @@ def _failed_over(request: AlterMirrorRequest, image: Image) -> list[TopicImage]:
     return [topic for topic in topics_of(image, request.name, MIRRORING) if not named or topic.name in named]
 
 
-def _fail_over(topic: TopicImage, image: Image) -> list[Message]:
+def _fail_over(topic: TopicImage, image: Image, *, is_promotion: bool) -> list[Message]:
     """Return the records that begin a topic's failover. Its leaders do the rest (`node/mirrors/handover.py`)."""
     if any(fact(image, topic.name, partition.index, MirrorFact.REWIND) for partition in topic.partitions):
         raise _Refused(f"The replicas of {topic.name} are still being truncated.")
@@ -234,6 +238,7 @@ def _fail_over(topic: TopicImage, image: Image) -> list[Message]:
     return [
         *config_changes(TOPIC, topic.name, {}, {MIRROR_STATE: STOPPING}),
         fact_record(topic.name, 0, MirrorFact.EPOCH, [epoch]),
+        *([] if is_promotion else [failover_record(topic.name, epoch)]),
         *(with_epoch(topic, partition, epoch) for partition in topic.partitions),
     ]
 

@@ -26,7 +26,7 @@ from rafka.core.metadata.nodes.addresses import addresses, controller_id, endpoi
 from rafka.core.metadata.nodes.directories import is_online
 from rafka.core.metadata.topics.auto_creation import absent, plan_automatic
 from rafka.core.metadata.topics.creation import PARTITIONS_MAX, TopicPlan, check_collision
-from rafka.core.metadata.topics.histories import earlier_ids
+from rafka.core.metadata.topics.histories import earlier_ids, failover_epoch
 from rafka.core.metadata.topics.names import is_internal
 from rafka.core.types import ZERO_UUID, Uuid
 
@@ -53,6 +53,7 @@ def metadata(request: MetadataRequest, context: ControllerContext) -> Controller
         for topic in topics:
             if topic.name and topic.error_code == ErrorCode.NONE:
                 topic.earlier_ids = earlier_ids(context.image, topic.name)
+                topic.failover_epoch = failover_epoch(context.image, topic.name)
                 topic.is_mirrored = context.image.own_config(topic.name).get(MIRROR_STATE, STOPPED) != STOPPED
     brokers = [
         MetadataResponseBroker(node_id=node.node_id, host=node.host, port=node.port, rack=node.rack)

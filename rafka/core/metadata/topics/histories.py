@@ -20,6 +20,8 @@ from rafka.core.types import Uuid
 EARLIER_IDS: Final = "rafka.history.ids"
 EARLIER_IDS_MAX: Final = 32
 """The most ids that a topic remembers: the history id, and the most recent of the others."""
+LAST_FAILOVER: Final = "rafka.history.failover"
+"""The name of a second record of that kind. It holds the leader epoch of the last failover that was no promotion."""
 
 
 def earlier_ids(image: Image, topic: str) -> list[Uuid]:
@@ -39,3 +41,15 @@ def history_record(topic: str, ids: Iterable[Uuid]) -> ConfigRecord:
     history_id, *others = dict.fromkeys(topic_id.hex() for topic_id in ids)
     text = ",".join([history_id, *others[1 - EARLIER_IDS_MAX :]])
     return ConfigRecord(resource_type=TOPIC, resource_name=topic, name=EARLIER_IDS, value=text)
+
+
+def failover_epoch(image: Image, topic: str) -> int:
+    """Return the first leader epoch after the topic's last failover in this cluster, or 0 if it has had none."""
+    record = image.carried.get(config_key(TOPIC, topic, LAST_FAILOVER))
+    text = record.value if isinstance(record, ConfigRecord) and record.value else ""
+    return int(text) if text.isdecimal() else 0
+
+
+def failover_record(topic: str, leader_epoch: int) -> ConfigRecord:
+    """Return the record that stores a topic's `failover_epoch`."""
+    return ConfigRecord(resource_type=TOPIC, resource_name=topic, name=LAST_FAILOVER, value=str(leader_epoch))
