@@ -49,7 +49,7 @@ from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.extents_home import home_of
 from rafka.core.metadata.topics.fork_origins import all_forks, fork_origin
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
-from rafka.core.metadata.topics.tiering_ends import first_tiering_epoch
+from rafka.core.metadata.topics.tiering_ends import first_tiering_epoch, has_parent_ended
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
 from rafka.core.shape import field, mutable
 from rafka.core.store.bundles import PIECE_BYTES, PIECES_MAX, BundleId, pieces_in
@@ -349,7 +349,7 @@ class ExtentShard:
             return ErrorCode.UNKNOWN_TOPIC_ID
         if key in self._pending or head.is_closed:
             return BUSY
-        if self._is_outdated(key, head) and not self._is_awaited(key):
+        if self._is_outdated(key, head):
             self._untidy[key] = None
             return BUSY
         first_epoch = self._first_epoch(key)
@@ -512,6 +512,10 @@ class ExtentShard:
         origin = None if topic is None else fork_origin(self.image, topic.name)
         return None if origin is None or key[1] >= origin.partitions else (origin.topic_id, key[1])
 
+    def _has_parent_ended(self, key: ListKey) -> bool:
+        fork = self.image.topic_by_id(Uuid(key[0]))
+        return fork is not None and has_parent_ended(self.image, fork.name)
+
     def _is_awaited(self, key: ListKey) -> bool:
         """Return whether a fork has yet to copy a list.
 
@@ -521,6 +525,8 @@ class ExtentShard:
             pairs = ((origin.topic_id, fork.topic_id) for fork, origin in all_forks(self.image))
             self._forks = self.image.offset, grouped(pairs)
         forks = [(topic_id, key[1]) for topic_id in self._forks[1].get(key[0], ())]
+        if self._is_outdated(key, self.lists[key].head):  # a later fork waits for the new list instead
+            forks = [fork_key for fork_key in forks if self._has_parent_ended(fork_key)]
         return any(
             self._parent_of(fork_key) == key
             and (fork_key not in self.lists or self.lists[fork_key].head.leader_epoch < 0)

@@ -15,10 +15,13 @@ from rafka.core.message import Message
 from rafka.core.metadata.image import TOPIC, Image
 from rafka.core.metadata.mirrors.records import with_epoch
 from rafka.core.metadata.opaque_records import config_key
+from rafka.core.metadata.topics.fork_origins import all_forks
 from rafka.core.stored.config_record import ConfigRecord
 
 TIERING_END: Final = "rafka.tiering.ended"
 """The record's name. Its value is the new leader epoch and the number of partitions, separated by a comma."""
+_PARENT_ENDED: Final = "rafka.fork.parent.ended"
+"""The name of a record on each fork that existed when its parent's tiering ended. Only those may copy the old list."""
 
 
 def tiering_end_records(name: str, overrides: Mapping[str, str], image: Image) -> list[Message]:
@@ -30,8 +33,18 @@ def tiering_end_records(name: str, overrides: Mapping[str, str], image: Image) -
     text = f"{epoch},{len(topic.partitions)}"
     return [
         ConfigRecord(resource_type=TOPIC, resource_name=name, name=TIERING_END, value=text),
+        *(
+            ConfigRecord(resource_type=TOPIC, resource_name=fork.name, name=_PARENT_ENDED, value="true")
+            for fork, origin in all_forks(image)
+            if origin.topic_id == topic.topic_id
+        ),
         *(with_epoch(topic, partition, epoch) for partition in topic.partitions),
     ]
+
+
+def has_parent_ended(image: Image, fork: str) -> bool:
+    """Return whether the tiering of a fork's parent has been switched off since the fork was created."""
+    return config_key(TOPIC, fork, _PARENT_ENDED) in image.carried
 
 
 def first_tiering_epoch(image: Image, name: str, index: int) -> int:

@@ -14,6 +14,7 @@ from rafka.core.config.setting import INT64_MAX
 from rafka.core.coordinator.extents.shard import ExtentOperation
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.metadata.topics.fork_origins import fork_origin
+from rafka.core.metadata.topics.tiering_ends import has_parent_ended
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.tiering.client import send_update
 from rafka.core.replication.partition import Partition
@@ -45,7 +46,11 @@ class TailWait:
             return
         origin = fork_origin(image, self.fork.topic)
         parent = None if origin is None else image.topic_by_id(origin.topic_id)
-        if parent is None or not is_tiered(image.own_config(parent.name)):
+        if (
+            parent is None
+            or not is_tiered(image.own_config(parent.name))
+            or has_parent_ended(image, self.fork.topic)
+        ):
             reason = "its parent was deleted or made local before its newest records were uploaded"
             self.brokers.out.note(
                 "warning", "fork may lack records", log=self.fork.log.directory, reason=reason

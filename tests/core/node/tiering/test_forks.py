@@ -339,3 +339,25 @@ def test_a_copy_is_the_parents_list_at_its_last_step_whatever_that_went_through(
                 break
     copied.drop_below(head.start_offset)
     assert (is_last, head, copied.rows(0, len(copied))) == (True, source, extents.rows(0, len(extents)))
+
+
+@pytest.mark.pure
+@pytest.mark.parametrize("is_forked_first", [True, False])
+def test_a_waiting_fork_does_not_revive_the_records_of_a_parent_whose_tiering_has_ended(
+    monkeypatch, is_forked_first
+):
+    world = Tiered().fill()
+    with monkeypatch.context() as unavailable:
+        unavailable.setattr(shard.ExtentShard, "_tidied", lambda *_: [])
+        unavailable.setattr(shard.ExtentShard, "_refusal", lambda *_: shard.BUSY)
+        if is_forked_first:
+            assert fork(world) is None
+        assert world.alter(remote_storage_enable="false", remote_log_delete_on_disable="true") is None
+        assert world.delete_before(10) == 10
+        assert world.alter(remote_storage_enable="true") is None
+        if not is_forked_first:
+            assert fork(world) is None
+    world.wait(20 * CHECK_MS)
+    assert (world.listed(EARLIEST), world.read(10)) == (10, VALUES[10:])
+    assert world.listed(EARLIEST, "copy") == (0 if is_forked_first else 10)
+    assert world.listed(LATEST, "copy") == (8 if is_forked_first else 12)  # 8 records had been uploaded
