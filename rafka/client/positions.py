@@ -57,7 +57,7 @@ class TopicAncestry(NamedTuple):
 
 
 class StoredPosition(NamedTuple):
-    """How far a consumer has processed a partition. Positions of earlier versions lack all but the first fields."""
+    """How far a consumer has processed a partition. Earlier versions stored no history id and no leader epoch."""
 
     offset: int
     """The next offset to read."""

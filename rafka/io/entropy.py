@@ -1,4 +1,4 @@
-"""Randomness from the operating system, passed to machines at construction."""
+"""Randomness from the operating system. State machines get it at construction, so that a simulation can replace it."""
 
 import os
 

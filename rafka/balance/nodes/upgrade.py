@@ -1,7 +1,7 @@
 """The state of a rolling upgrade between two releases, and the next step to complete it or to roll it back.
 
-Rafka numbers its releases with integers, and RELEASE is the number of this one. Nodes can go back to the previous
-release until the upgrade is "finalized", which raises the cluster's feature levels.
+Rafka numbers its releases with integers: FIRST_RELEASE (100) is version 0.1.0, and RELEASE is this one. Nodes can
+go back to the previous release until the upgrade is "finalized", which raises the cluster's feature levels.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -36,6 +36,9 @@ class UpgradeFacts:
     """One observation of a cluster that may be in the middle of an upgrade."""
 
     cluster: ClusterFacts
+    """The state of the cluster. The keys of its `racks` are all registered brokers, and `listed` has those that are
+    up.
+    """
     releases: Mapping[int, int]
     """The Rafka release that each node runs, by node id; 0 for Apache Kafka."""
     previous: int
@@ -52,7 +55,7 @@ class UpgradeFacts:
 
     @property
     def departed(self) -> list[int]:
-        """The registered controllers that are no brokers, have no vote and do not follow the quorum."""
+        """The registered nodes that are only controllers, have no vote and do not follow the quorum."""
         if (quorum := self.cluster.quorum) is None:
             return []
         present = [*quorum.voters, *(replica for replica in quorum.observers if not replica.is_silent)]
@@ -76,7 +79,8 @@ class UpgradeFacts:
     def next_back(self) -> list[int]:
         """The nodes that may be rolled back now.
 
-        Only an upgraded broker reports the releases of the controllers, so the last such broker waits for them.
+        Only an upgraded broker reports the releases of the controllers. So the last upgraded broker is not rolled
+        back until all controllers have been.
         """
         controllers = [node for node in self.upgraded if node not in self.cluster.racks]
         has_one_upgraded_broker = len(self.upgraded) == len(controllers) + 1
@@ -84,12 +88,16 @@ class UpgradeFacts:
 
     @property
     def final_levels(self) -> dict[str, int]:
-        """The feature levels that finalize the upgrade: with those that the previous release did not have."""
+        """The feature levels that finalize the upgrade.
+
+        The first release lacks the coordinators' features, such as transaction.version, so an upgrade from it
+        raises those too.
+        """
         return {RELEASE_FEATURE: RELEASE, **(COORDINATOR_LEVELS if self.previous == FIRST_RELEASE else {})}
 
     @property
     def former_levels(self) -> dict[str, int]:
-        """The feature levels to lower before the previous release can start."""
+        """The features to switch off before the previous release can start, each with the level 0."""
         unknown = COORDINATOR_LEVELS if self.previous == FIRST_RELEASE else ()
         return {name: 0 for name in unknown if self.cluster.levels.get(name)}
 
@@ -101,11 +109,12 @@ class UpgradeFacts:
             PlannedNode(node, is_broker=node in brokers, is_controller=False, is_outdated=node in restarting)
             for node in sorted({*self.releases, *brokers}, key=lambda node: (node in brokers, node))
         ]
+        # A partition or a quorum that is too small ever to spare a member must not block the upgrade for ever.
         return next_step(NodeGoal(nodes, may_interrupt=True), self.cluster)
 
 
 def _with_fresh_quorum(cluster: ClusterFacts) -> Steps[ClusterFacts]:
-    """Wait until each voter that is no broker has fetched again, or is silent.
+    """Wait until each voter that is only a controller has fetched again, or is silent.
 
     Nothing else shows that such a node has just stopped, and the quorum takes seconds to notice.
     """
@@ -141,6 +150,7 @@ def observe_upgrade(topology: Topology) -> Steps[UpgradeFacts]:
     if not versions or (upgrade_aware and not answers):
         raise Unanswered("no broker has told the state of the upgrade")
     if not answers:
+        # No broker knows about upgrades, so the oldest Rafka release among them counts as the previous one.
         return UpgradeFacts(cluster, running, min(filter(None, running.values()), default=0))
     # Only the newest release knows what the older ones lack.
     informant = max(answers, key=lambda node: (running[node], answers[node].metadata_offset))

@@ -47,6 +47,7 @@ def why(
         report = perform(
             cluster, explain_record, TopicPartition(topic, partition), offset, Compression(), queues
         )
+    # In place of a report, `explain_record` may return a sentence that says why there is none.
     if isinstance(report, str):
         raise RafkaError(report)
     if as_json:

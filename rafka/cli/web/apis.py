@@ -55,6 +55,7 @@ def registry(
 
     access = options.cluster_access(bootstrap)
     check_subject_acls(access, is_on=subject_acls)
+    # With `loads_first`, the topic of the schemas is read at start-up instead of at the first request.
     site = listener.site(
         registry_app(
             access, topic, allows_anonymous=anonymous, loads_first=True, has_subject_acls=subject_acls
@@ -97,6 +98,7 @@ def http(
     access = options.cluster_access(bootstrap)
     schemas = options.registry_client(registry_url, registry_ca)
     check_subject_acls(access, is_on=subject_acls)
+    # With `connects_first`, the server connects to the cluster at start-up instead of at the first request.
     site = listener.site(
         rest_app(
             access,

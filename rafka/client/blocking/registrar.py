@@ -1,4 +1,8 @@
-"""The thread that keeps the lineage records of a process's programs up to date. Its failures affect no program."""
+"""The thread that keeps the lineage records of a process's programs up to date. Its failures affect no program.
+
+A program is a pipeline or a stream application. Its lineage record tells `rafka lineage` its state and the topics
+that it reads and writes (`reports/lineage/record.py`).
+"""
 
 import threading
 from collections.abc import Callable, Mapping, Sequence
@@ -15,6 +19,7 @@ from rafka.client.reports.pipelines import ENDED, REPEAT_MS
 from rafka.core.time_units import MS
 
 LOOK_S: Final = 1.0
+"""The interval at which the thread looks for changed records."""
 LAST_REPORT_S: Final = 5.0
 """The longest that `close` waits for the final records, if the cluster has been taking records."""
 UNPROVEN_REPORT_S: Final = 2.0
@@ -72,8 +77,10 @@ class ProgramRegistrar:
         """Store the final records if the cluster takes them promptly, and end the thread."""
         self._closing.set()
         registrations = list(self._registrations.values())
-        is_proven = any(entry.stored is not None and entry.retry_ms is None for entry in registrations)
-        self._thread.join(LAST_REPORT_S if is_proven else UNPROVEN_REPORT_S)
+        has_stored_record = any(
+            entry.stored is not None and entry.retry_ms is None for entry in registrations
+        )
+        self._thread.join(LAST_REPORT_S if has_stored_record else UNPROVEN_REPORT_S)
         with self._admin_lock:
             self._is_closed = True
         if self._admin is not None:
@@ -100,10 +107,10 @@ class ProgramRegistrar:
             if self._is_closed:
                 return
             admin = self._admin = self._admin or self._connect()
-        dated = attrs.evolve(record, reported_ms=started.wall)
+        timestamped = attrs.evolve(record, reported_ms=started.wall)
         try:
             admin.perform(
-                lambda cluster: register_program(cluster.topology, group_id, dated, self._spare_topics),
+                lambda cluster: register_program(cluster.topology, group_id, timestamped, self._spare_topics),
                 "registering for lineage",
             )
         except Exception as error:  # noqa: BLE001 – the other programs of the process must still be registered

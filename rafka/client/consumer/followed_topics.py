@@ -21,7 +21,11 @@ class FollowedTopics:
         """The version of the cached metadata that `added` last examined."""
 
     def start(self, topics: Iterable[str], *, may_be_missing: bool) -> Steps[None]:
-        """Wait for the topics' metadata. Raises BrokerError."""
+        """Wait for the topics' metadata. Raises BrokerError.
+
+        `may_be_missing` is the user's option `wait_for_topics`: with it, a topic that does not exist yet is no
+        error.
+        """
         names = list(dict.fromkeys(topics))
         for name in names:
             try:

@@ -2,6 +2,9 @@
 
 As in Kafka's tools, a replica that a reassignment is adding does not count as missing. As on a leader,
 min.insync.replicas is capped at the number of replicas.
+
+A function that returns `Steps` does no I/O itself: it is a generator that yields requests and is sent the
+responses.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -73,17 +76,17 @@ def unhealthy_partitions(
     eligible = yield from eligible_leaders(names)
     unhealthy = []
     for partition, metadata, replicas, lacks_racks in suspects:
-        needed = min(configured.get(partition.topic, 1), len(replicas))
+        min_isr = min(configured.get(partition.topic, 1), len(replicas))
         unhealthy.append(
             UnhealthyPartition(
                 topic=partition.topic,
                 partition=partition.partition,
-                problem=_problem(metadata, needed, lacks_racks=lacks_racks),
+                problem=_problem(metadata, min_isr, lacks_racks=lacks_racks),
                 leader=metadata.leader_id,
                 replicas=replicas,
                 in_sync=tuple(metadata.isr_nodes),
                 eligible=eligible.get(partition, ()),
-                min_in_sync=needed,
+                min_in_sync=min_isr,
             )
         )
     return unhealthy
@@ -117,6 +120,7 @@ def eligible_leaders(topics: Collection[str]) -> Steps[dict[TopicPartition, tupl
     """Return the eligible leader replicas (KIP-966) of the partitions that have any; none on an older broker."""
     eligible: dict[TopicPartition, tuple[int, ...]] = {}
     cursor: Cursor | None = None
+    # Each round fetches one page of the response, for the topics from the cursor on.
     while topics:
         names = [TopicRequest(name=name) for name in topics]
         try:

@@ -1,4 +1,4 @@
-"""Describes a running pipeline as a lineage record."""
+"""Describes a running pipeline as a lineage record, which tells `rafka lineage` what the pipeline reads and writes."""
 
 import time
 from collections.abc import Sequence
@@ -30,6 +30,7 @@ def pipeline_record(connectors: Sequence[ConnectorProcess]) -> ProgramRecord:
     first, last = connectors[0], connectors[-1]
     name, reads, writes = first.pipeline.name, first.task.reads, last.task.writes
     worst = min(connectors, key=lambda connector: _STATES_WORST_FIRST.index(connector_state(connector)))
+    # With a placeholder in the topic's name, the records decide which topics are written.
     has_open_outputs = writes is not None and PLACEHOLDER in writes.topic
     outputs: tuple[str, ...] = ()
     if writes is not None:

@@ -33,14 +33,18 @@ TRANSACTION_S, TRANSACTION_BYTES = 0.5, 16 << 20
 READ_BYTES = 1 << 20
 """Batches are decoded together until they have this size."""
 TERMS_S = 10.0
-"""How long an output topic's partition count and limits are cached."""
+"""How long an output topic's "terms", which are its partition count and its limits on records, are cached."""
 NO_KEY = NO_TIME = -1
 """Stands for a missing key among the key hashes, and for a missing timestamp."""
 
 
 def run_batches(run: TaskRun, topics: KafkaInput, step: WasmStep) -> None:
-    """Transform from topics to topics, each poll in one transaction with its offsets."""
+    """Transform from topics to topics, each poll in one transaction with its offsets.
+
+    `run` is the state of the running task, `topics` is its Kafka client, and `step` has the module.
+    """
     targets = _Targets(run, topics, step.sandbox.settings.outputs)
+    # The offsets are those of the consumer group, so the function that looks up a sink's own offsets returns none.
     topics.join(lambda _: None, run.new_context())
     while not run.context.stopping.is_set():
         batches, transaction = topics.poll_batches(loops.POLL_S), _Transaction(run, step, targets)
@@ -59,6 +63,7 @@ def run_batches(run: TaskRun, topics: KafkaInput, step: WasmStep) -> None:
             sum(len(tail_run.tails) for tail_run in transaction.runs),
             len(transaction.letters),
         )
+        # The 0 says that no polled record is still waiting to be written.
         if loops.is_drained(run, topics, 0, has_read=bool(batches)):
             return
 
@@ -93,7 +98,9 @@ class _Transaction:
         self._due = time.monotonic() + TRANSACTION_S
         self._size_bytes = self.read = 0
         self.runs: list[TailRun] = []
+        """The results, as runs of tails that each go to one partition."""
         self.letters: list[EncodedRecord] = []
+        """The dead letters of the rejected input records."""
         self.rejection = ""
         """Where the last dead letter is from, and why."""
 
@@ -155,10 +162,13 @@ class _Transaction:
         refused: dict[int, str] = {}
         input_times, now_ms = records.times[start : start + results.taken], time.time_ns() // 1_000_000
         # Test the extreme size and timestamps first, to avoid checking every result in the usual case.
+        # Each entry has the size, the key hash and the timestamp of a worst case, as `_refusal` takes them.
         extremes = [
-            (max(sizes), NO_KEY if has_keyless else 0, extreme(input_times)) for extreme in (min, max)
+            (max(sizes), NO_KEY if has_keyless else 0, min_or_max(input_times)) for min_or_max in (min, max)
         ]
-        if any(_refusal(*target, *extreme, now_ms) for target in targets.values() for extreme in extremes):
+        if any(
+            _refusal(*target, *worst_case, now_ms) for target in targets.values() for worst_case in extremes
+        ):
             for source, size, output, key in zip(sources, sizes, outputs, hashes, strict=True):
                 if reason := _refusal(*targets[output], size, key, input_times[source], now_ms):
                     refused.setdefault(source, reason)
@@ -179,10 +189,10 @@ class _Transaction:
                     selector = topic_partition.partition if key == NO_KEY else key
                     indices_by_partition[topic, selector % count].append(index)
         times = list(map(input_times.__getitem__, sources))
-        for lane, indices in indices_by_partition.items():
-            lane_tails = EncodedTails(map(tails.__getitem__, indices))
+        for destination, indices in indices_by_partition.items():
+            partition_tails = EncodedTails(map(tails.__getitem__, indices))
             self.runs.append(
-                TailRun(TopicPartition(*lane), lane_tails, list(map(times.__getitem__, indices)))
+                TailRun(TopicPartition(*destination), partition_tails, list(map(times.__getitem__, indices)))
             )
 
 

@@ -260,6 +260,7 @@ def conflicts_of(
     present = {*with_implied(kinds), operation, state}
     if operation in SWITCHED_ON:
         present |= with_implied([SWITCHED_ON[operation]])
+    # An ordinary row applies if both of its members are present. A requirement applies if `first` is absent.
     return [
         conflict
         for conflict in CONFLICTS

@@ -31,6 +31,7 @@ TOPIC_RACK_ROWS: Final = (
         synonyms=(LEADER_RACK,),
     ),
 )
+"""The definitions of the topic settings. A synonym is the name of the broker setting that gives the default."""
 RACK_ROWS: Final = (
     Setting(
         RACK_LIMIT,
@@ -49,6 +50,7 @@ RACK_ROWS: Final = (
         dynamic=True,
     ),
 )
+"""The definitions of the settings that exist only for the cluster."""
 
 
 def limited(min_racks: int, cluster: Mapping[str, str]) -> int:

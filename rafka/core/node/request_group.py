@@ -1,6 +1,7 @@
 """Keeps track of several requests to other nodes that are in flight at the same time.
 
-The sender says what each request is about, and gets that subject back with the outcome. It never sees a token:
+An `Asker` is the object that is sent along with a request, and is called with its outcome. The sender says what
+each request is about, and gets that subject back with the outcome, so it need not match responses to requests:
 
     brokers.send(self._requests.expect(node_id, self._answered), node_id, request)
 

@@ -53,7 +53,9 @@ class RetriedRequest:
         return self.attempt in self.out.alarms
 
     def begin(self) -> Asker:
-        """Begin an attempt, and return the `Asker` with which the caller must now send it."""
+        """Begin an attempt. Return the `Asker`, the receiver of the outcome, with which the caller must now send
+        it.
+        """
         self.is_in_flight = True
         return self
 

@@ -66,7 +66,7 @@ class ServiceSupervisor:
 
     out: Outbox
     stages: RequestStages
-    """Has the time of the current turn."""
+    """Used only for the time of the current turn (`stages.now`)."""
     services: dict[str, Any] = field(factory=dict)
     """The node's services by name; None for one that is not built."""
     modules: dict[str, str] = field(factory=dict)

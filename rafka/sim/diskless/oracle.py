@@ -11,6 +11,8 @@ partition's records are uploaded again as extents, objects with one range of off
     DL6  A search by timestamp skips no record that is late enough.
     DL7  In the end no bundle is left, and the store has exactly the extents that the leaders list.
     DL8  In the end every partition takes writes and can be read, also on another broker.
+
+DL8 needs requests of its own, so `workload.py` checks it.
 """
 
 from collections.abc import Iterator
@@ -52,6 +54,8 @@ class DisklessOracle:
     def acknowledged(self, topic: str, batch: bytes, base_offset: int) -> None:
         """Check and remember a batch that was acknowledged."""
         if topic in KEPT:
+            # Compare only the bytes that the CRC covers: the broker sets the base offset and leader epoch before
+            # them.
             if not any(
                 batch[CRC_STARTS:] in content for content in reversed(self._world.store.objects.values())
             ):
@@ -117,12 +121,12 @@ class DisklessOracle:
         self._ledger.count("DL6")
 
     def started(self, topic: str, start: int) -> None:
-        """Check the offset at which a topic is said to start."""
+        """Check the log start offset that a broker has reported for a topic."""
         if topic in KEPT and start > 0:
             raise Violation("DL2", f"{topic} deletes nothing, and is said to start at offset {start}")
 
     def ended(self, topic: str, start: int, end: int) -> None:
-        """Check the offsets between which a topic could be read at last."""
+        """Check the log start offset and the end offset that a topic has at the end of the run."""
         if topic == TRIMMED and start < self.deleted_below:
             raise Violation("DL5", f"{topic} starts at {start}, and was cut at {self.deleted_below}")
         if (last := max(self.records[topic], default=-1)) >= end:
@@ -137,15 +141,18 @@ class DisklessOracle:
 
     def unsettled(self) -> Iterator[Violation]:
         """Yield a violation for each piece of cleanup that the brokers have yet to do."""
-        named: set[str] = set()
+        listed_objects: set[str] = set()
         for host in self._world.hosts:
             node = node_on(host)
+            # Diskless topics keep their extents in the same way as tiered topics, so the tiering service has them.
             service = None if node is None else services_of(node.context)["tiering"]
             if service is None:
                 continue
             for archiver in service.archivers.values():
                 extents = archiver.extents
-                named.update(extents.at(index).object_id.name for index in range(len(extents)))
+                listed_objects.update(extents.at(index).object_id.name for index in range(len(extents)))
+            # `shard` is the state of the extent coordinator, if this broker has that role. Its `lists` are the
+            # extent lists of the partitions, and its `tails` track the records that are still only in bundles.
             shard = service.collector.shard
             if shard is not None and (
                 shard.tails.bundles or shard.tails.producers.keys() - shard.lists.keys()
@@ -154,7 +161,10 @@ class DisklessOracle:
                     "DL7", f"{host.name} still lists bundles, or the producers of a deleted topic"
                 )
         store = self._world.store
-        for name in sorted(named.symmetric_difference(store.outside_backups())):
-            yield Violation("DL7", f"{name} is missing" if name in named else f"no list names {name}")
+        # A backup keeps its own objects in the same store, and no extent list names those.
+        for name in sorted(listed_objects.symmetric_difference(store.outside_backups())):
+            yield Violation(
+                "DL7", f"{name} is missing" if name in listed_objects else f"no list names {name}"
+            )
         if store.in_flight:
             yield Violation("DL7", "the store's requests do not end")

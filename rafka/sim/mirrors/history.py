@@ -1,7 +1,16 @@
 """What one cluster has committed in one partition, as the oracle of mirrors keeps it.
 
+A mirror is a cluster's copy of topics from another cluster, its source. The oracle (`oracle.py`) is the simulator's
+check that each copy agrees with its source. A "history" is the sequence of batches in a partition. Histories fork
+when a failover or a restore from a backup lets two clusters write different batches at the same offsets.
+
 A batch is one object for all clusters that have it, and points to the batch that it followed where it was first
-committed. So the histories of a partition form a tree, and two agree if one's newest batch descends from the other's.
+committed. So the histories of a partition form a tree, and two agree if one's newest batch descends from the
+other's.
+
+A mirror cannot always copy or compare everything. It must then report the affected offsets in its cluster's
+metadata, as a `MirrorFact`. `PartitionHistory` collects these reports, because the oracle accepts a difference
+between a copy and its source if a report explains the difference.
 """
 
 from collections.abc import Iterator
@@ -65,8 +74,9 @@ class StoredBatch:
 
 def stored_batches(log: Log, disk: SimDisk, start: int, end: int) -> Iterator[StoredBatch]:
     """Read the batches of a replica that end after `start`, and not after `end`."""
-    skipped = sum(segment.base_offset <= start for segment in log.segments[1:])
-    for segment in log.segments[skipped:]:
+    # Count the segments that lie wholly before `start`: those whose successor begins at or before it.
+    earlier_segments = sum(segment.base_offset <= start for segment in log.segments[1:])
+    for segment in log.segments[earlier_segments:]:
         # The disk has renamed a compacted segment before the log hears of it.
         inode = disk.files.get(segment.file) or disk.files.get(File(segment.file.removesuffix(".swap")))
         position = 0
@@ -76,6 +86,7 @@ def stored_batches(log: Log, disk: SimDisk, start: int, end: int) -> Iterator[St
             if header.last_offset >= end:
                 return
             if header.last_offset >= start:
+                # Advancing `start` makes the loop skip any later batch that repeats these offsets.
                 batch_bytes, start = data[position : position + header.size_bytes], header.last_offset + 1
                 records = [
                     StoredRecord(record.offset, record.key, record.value)
@@ -91,6 +102,7 @@ class PartitionHistory:
 
     cluster: str
     key: str
+    """The name of the partition, for messages. It is not a record's key."""
     is_compacted: bool
     newest: StoredBatch | None = None
     """The last committed batch."""
@@ -110,19 +122,37 @@ class PartitionHistory:
     lost: set[StoredRecord] = attrs.field(factory=set)
     """The visible records that were ever cut off, or whose commit marker was."""
     skipped: set[tuple[int, ...]] = attrs.field(factory=set)
-    """The ranges of offsets that the metadata has reported as missed."""
+    """The ranges (start, end) that the source deleted before the mirror had copied them (`MirrorFact.SKIPPED`).
+
+    The empty tuple stands for a check at which the metadata had no such report.
+    """
     revived: set[int] = attrs.field(factory=set)
-    """The offsets before which, as the metadata has reported, the source has records that are not here."""
+    """The end offsets of the ranges that the mirror has reported as `MirrorFact.REVIVED`.
+
+    The mirror had followed its source in deleting all records up to such an offset. The source then had records
+    there again, for example after a restore, but they lie before this log's start and cannot be copied.
+    """
     unproven: set[int] = attrs.field(factory=set)
-    """The offsets before which, as the metadata has reported, the source could not confirm the records."""
+    """The end offsets of the ranges that the mirror has reported as `MirrorFact.UNPROVEN`.
+
+    The mirror wanted to compare its last records with the source's, but the source had compacted or erased them. So
+    the mirror went on copying without knowing whether the histories had forked.
+    """
     unconfirmed: list[StoredBatch] = attrs.field(factory=list)
-    """The batches of a lost history that were kept here after such a report."""
+    """The batches that this compacted log has kept although the source's history no longer contains them.
+
+    The oracle adds them when the histories had in fact forked before an offset in `unproven`.
+    """
     diverged: set[int] = attrs.field(factory=set)
-    """The offsets from which, as the metadata has reported, the source had another history."""
+    """The offsets from which, as the mirror has reported, the source has other records (`MirrorFact.DIVERGED`)."""
     deleted: set[StoredBatch] = attrs.field(factory=set)
-    """The batches that a leader's log start offset has passed, since the last restore."""
+    """The batches that a leader's log start offset has passed. A restore of this cluster's disks empties the set."""
     parted_unseen: set[StoredBatch] = attrs.field(factory=set)
-    """The batches that were appended here to another history, where the source had deleted all before them."""
+    """The batches that were copied across a fork which the mirror could not see.
+
+    Suppose that this log ends with batch A. After a restore, the source writes B at the offsets of A, then writes
+    C, and deletes B. Nothing is left to compare with A, so the mirror appends C after A. This set then has C.
+    """
 
     def __str__(self) -> str:
         return f"{self.key} in the {self.cluster}"
@@ -144,11 +174,11 @@ class PartitionHistory:
 
     def cut(self, offset: int) -> None:
         """Drop the batches from an offset on."""
-        before = set(self.visible())
+        visible_before = set(self.visible())
         self.has_lost |= self.end > offset
         self.newest = next((batch for batch in self.batches()[::-1] if batch.end <= offset), None)
         self.offsets = {stored_offset for stored_offset in self.offsets if stored_offset < offset}
-        self.lost |= before.difference(self.visible())
+        self.lost |= visible_before.difference(self.visible())
 
     def visible(self) -> list[StoredRecord]:
         """Return the records that are in no open or aborted transaction, in the order of their offsets."""
@@ -157,6 +187,7 @@ class PartitionHistory:
         for batch in self.batches():
             header = batch.header
             if header.resets_producers:
+                # Rafka's own marker, which a failover writes: the log forgets all producers and open transactions.
                 pending.clear()
             elif header.is_control:
                 ended = pending.pop(header.producer_id, [])

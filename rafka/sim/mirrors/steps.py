@@ -4,6 +4,9 @@ The clusters are named east, west and north. The east and the west take the writ
 other meanwhile. The north always mirrors the same one, so it is the end of a chain or a second mirror. A command
 that fails is repeated, as a person would repeat it.
 
+Two topics are mirrored: JOURNAL, with the partitions BUSY and IDLE, and the compacted BALANCES, with one partition.
+PLACES lists all three partitions.
+
 A promotion makes a mirror writable after it has copied everything, and a failover does so without waiting. A
 reversal then makes the former source a mirror: it rewinds (truncates) its logs to where the histories part, and
 saves the records that it cuts off.
@@ -47,11 +50,13 @@ LIMIT_MS: Final = fetcher.TIMEOUT_MS + 20_000
 A link may be slower than the producers. So once they have stopped, the time begins anew while the backlog shrinks.
 """
 PAUSE_MS: Final = 250
+"""The pause between two attempts at a command."""
 PATIENCE_MS: Final = 6_000
+"""The timeout of one attempt at a procedure. LIMIT_MS bounds all attempts together."""
 
 
 class MirrorOperator:
-    """The simulated operator. Each name in `STEPS` is one of its methods.
+    """The simulated operator. Each name in `STEPS` of `knobs.py` is one of its methods.
 
     `writer` is the cluster that takes the writes, and `standby` the one of the east and the west that mirrors it.
     `is_thin` says that the producers can outrun the mirror between these two.
@@ -71,6 +76,8 @@ class MirrorOperator:
         self._world, self._oracle, self._chance, self._settings = self.writer.world, oracle, chance, settings
         self._retention_bytes = chance.one_of(-1, -1, -1, 1500)
         self._deleted: set[Uuid] = set()
+        # The workload replaces these hooks. They start and stop a cluster's producers, and say whether any still
+        # run.
         self.begin_writes: Callable[[OperatedCluster], None] = lambda _: None
         self.end_writes: Callable[[OperatedCluster], None] = lambda _: None
         self.has_writes: Callable[[], bool] = lambda: True
@@ -100,9 +107,11 @@ class MirrorOperator:
                 if not self.has_writes() and (backlog := self._backlog()) < least_backlog:
                     until_ns, least_backlog = self._world.time_ns + LIMIT_MS * MS, backlog
                 if self._world.time_ns > until_ns:
-                    name, _, reason = str(error).partition(": ")
-                    named = (name, reason) if name.startswith("MR") else ("LV", f"{what}: {error}")
-                    raise Violation(*named) from error
+                    # The text may begin with the code of a mirror's invariant, such as "MR1: " (see `wait`). Any
+                    # other timeout breaks LV, the invariant of liveness.
+                    code, _, reason = str(error).partition(": ")
+                    code_and_reason = (code, reason) if code.startswith("MR") else ("LV", f"{what}: {error}")
+                    raise Violation(*code_and_reason) from error
             self._world.pass_time(PAUSE_MS)
 
     def _backlog(self) -> int:
@@ -153,6 +162,7 @@ class MirrorOperator:
         self.insist(action.name.lower(), partial(cluster.script, alter_mirror, MIRROR, action, settings))
 
     def _lacks_topic(self) -> str:
+        """Return a reason to wait while a mirror's broker is down or lacks one of the topics, else ""."""
         for cluster in self.sources:
             nodes = cluster.nodes()
             if len(nodes) < len(cluster.hosts) or any(
@@ -243,7 +253,10 @@ class MirrorOperator:
         self.insist("deleting records", partial(self.writer.admin, "delete_records", ends))
 
     def outage(self) -> None:
-        """Pause a mirror while its source compacts and then loses power, and restart the mirror's brokers."""
+        """Pause a mirror, and meanwhile cut the power of its source twice and of its own brokers once.
+
+        The source is also restarted before the pause. Its cleaner keeps working, and may compact uncopied records.
+        """
         cluster = self._chance.one_of(*self.sources)
         self._restart(self.sources[cluster])
         self._linger()
@@ -273,6 +286,8 @@ class MirrorOperator:
         for host, files in zip(hosts, backups, strict=True):
             if host.process is not None:
                 host.crash(power=False)
+            # Replace the disk's content by the backup. The empty file RESTORED tells the broker that this is a
+            # copy.
             host.disk.hold({**files, RESTORED: b""})
         for history, end in zip(histories, ends, strict=True):
             history.cut(end)
@@ -295,7 +310,8 @@ class MirrorOperator:
         self.wait(self._has_old_topic)
 
     def _delete(self, cluster: OperatedCluster) -> None:
-        """Delete by id, so that a late request cannot strike the topic's successor."""
+        """Delete JOURNAL by its id, so that a late request cannot strike the topic's successor."""
+        # The oracle's histories are keyed by topic id and partition, and BUSY is a partition of JOURNAL.
         topic_id = next(
             key[0]
             for key, history in self._oracle.histories.items()
@@ -314,6 +330,7 @@ class MirrorOperator:
         return "" if is_told else f"the {cluster.name} does not report the new topic"
 
     def _has_old_topic(self) -> str:
+        """Return a reason to wait while a broker's metadata still has a deleted topic, else ""."""
         nodes = (node for cluster in (self.writer, *self.sources) for node in cluster.nodes())
         return (
             "a broker has the old topic"

@@ -55,7 +55,11 @@ MIXABLE: Final = (
 )
 """The workloads that can share a run."""
 _KEPT_APART: Final = ({"diskless", "encryption"},)
-"""The check of diskless topics searches the store for a batch's plain bytes. tests/combinations covers this pair."""
+"""The pairs of workloads that are never drawn together.
+
+The check of diskless topics searches the store for a batch's plain bytes, which encryption hides.
+tests/combinations covers that pair.
+"""
 PATIENCE_MS: Final = 60_000
 _BACKUP_SETTINGS: Final = {store.BACKUP_ENABLE: "true", store.BACKUP_INTERVAL: "500"}
 
@@ -68,6 +72,7 @@ def _draw_features(chance: RandomStream) -> Mapping[str, object]:
         drawn = chance.one_of(*candidates)
         candidates = [name for name in candidates if name != drawn and {name, drawn} not in _KEPT_APART]
         workload = workload_named(drawn)
+        # A workload's first knob is the one that switches it on.
         switch = workload.knobs[0].name
         knobs[switch] = workload.profile.knobs[switch]
     return knobs

@@ -1,6 +1,9 @@
-"""A simulated client that sends native commands without a valid session, as no SDK would.
+"""A simulated client that sends commands of Rafka's native text protocol without a valid session, as no SDK would.
 
-It uses the listener that needs a login, and checks that nothing is served (NP8).
+It uses the listener that needs a login, and checks that nothing is served. That is the invariant NP8.
+
+As in IMAP, each command begins with a tag that its response repeats. The login has the tag "in", and the command
+under test has "x". A method that returns `User` is a generator which acts as the simulated user.
 """
 
 from base64 import b64encode
@@ -21,7 +24,7 @@ _COMMANDS: Final = ('APPEND {}/0 "forged"', "FETCH {}/0 0:*", "IDLE {}/0 0 CREDI
 
 
 class NativeStranger:
-    """Sends a command without a login, behind a wrong one, or after its session has ended.
+    """A client that sends a command without a login, right after a wrong login, or after its session has ended.
 
     A fault can break a connection at any time, so getting no answer is never a violation.
     """
@@ -32,6 +35,7 @@ class NativeStranger:
         self._chance = chance
         self._terminal = LineTerminal(settings_of(name, shared))
         self.client = LibraryClient(name, self._terminal, self._run, world, chance)
+        # Faults strike a client under its `entity`, which must stay the same when the client is restarted.
         self.client.entity = name.partition(".")[0]
 
     def _run(self) -> User:
@@ -50,6 +54,7 @@ class NativeStranger:
         return self._try("behind a wrong password", _login("wrong"))
 
     def _too_late(self) -> User:
+        # USER is the valid pair of a name and a password.
         self._terminal.say(_login(USER[1]))
         answer = yield from self._terminal.hear("in ")
         if answer and not answer.startswith(f"in OK [LIFETIME {LIFETIME_MS}]"):

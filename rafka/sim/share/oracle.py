@@ -5,6 +5,8 @@
     SH3  a record is not delivered after its acceptance or rejection was confirmed
     SH4  every record is accepted in the end, or is in the dead-letter queue for a reason
 
+It also checks LO2 of `oracles/ledger.py`: an offset always holds the same record.
+
 A response constrains only the requests that are sent after its arrival, and only if their broker already knew the
 response's leader epoch: a deposed leader still delivers records, though it can confirm nothing.
 """
@@ -38,7 +40,10 @@ class ShareExchange:
     newest_epoch: int
     """The leader epoch that the broker knew at `received_ns`, or a huge one if it may have restarted."""
     term: tuple[int, int, int] | None
-    """The broker's host, process and leader epoch, or None if they did not stay the same throughout."""
+    """One unbroken leadership, unrelated to a Raft term: the broker's host, its process and the leader epoch.
+
+    None if these did not stay the same throughout the exchange.
+    """
 
 
 @attrs.define(eq=False)
@@ -57,13 +62,15 @@ class _QueuedRecord:
 class ShareOracle:
     """The checks of one share group. Its methods raise Violation.
 
-    If `starts_earliest` is false, the group need not receive a partition's records before its first delivery.
+    If `starts_earliest` is false, the group need not receive the offsets below the lowest one that it was
+    delivered.
     """
 
     def __init__(self, ledger: Ledger, delivery_count_limit: int, *, starts_earliest: bool) -> None:
         self.limit = delivery_count_limit
         self.starts_earliest = starts_earliest
         self.deleted_before: dict[int, int] = defaultdict(int)
+        """By partition, the offset below which records may have been deleted. The workload sets it."""
         self._ledger = ledger
         self._records: dict[QueuePlace, _QueuedRecord] = defaultdict(_QueuedRecord)
 

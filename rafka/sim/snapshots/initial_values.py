@@ -20,12 +20,12 @@ def initial_value(instance: Any, field: str) -> object:
     The constructor's expression may use constants, `self`, and each parameter that the object keeps in a field of
     the same name or that has a default. Raises: LookupError if there is no such expression.
     """
-    kind: type = type(instance)
-    if attrs.has(kind):
-        default: Any = getattr(attrs.fields_dict(kind).get(field), "default", None)
+    instance_type: type = type(instance)
+    if attrs.has(instance_type):
+        default: Any = getattr(attrs.fields_dict(instance_type).get(field), "default", None)
         if getattr(default, "takes_self", False):
             return default.factory(instance)
-    for constructor in _constructors(kind):
+    for constructor in _constructors(instance_type):
         if (expression := _assignments(constructor).get(field)) is not None:
             try:
                 return eval(expression, constructor.__globals__ | _arguments(constructor, instance))  # noqa: S307

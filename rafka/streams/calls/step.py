@@ -54,8 +54,9 @@ def _value_in(data: bytes) -> Any:
 class CallStep:
     """One `map_async` step in one task.
 
-    Unlike other operators, it is not thrown away when a failed record is undone, because its calls are under way.
-    `origin` returns the origin of the record that is being processed.
+    When a record fails, the task rolls its stores back to before that record ("undoes" it) and builds its operators
+    again. Unlike other operators, this one is kept then, because its calls are under way. `origin` returns the
+    origin of the record that is being processed.
     """
 
     _wiring: Wiring
@@ -66,7 +67,7 @@ class CallStep:
         self._call = partial(PendingCall, name, rule=rule, inbox=inbox)
         self._origin, self._room = origin, ROOM * rule.parallel
         self._clocks: OrderedDict[int, int] = OrderedDict()
-        """The `clock` of each waiting record, by its number."""
+        """The waiting records in the order of their numbers: the event time (`WaitingRecord.clock`) by number."""
         self._new: dict[int, PendingCall] = {}
 
     def __len__(self) -> int:
@@ -83,28 +84,34 @@ class CallStep:
         """
         is_first = not hasattr(self, "_wiring")
         self._wiring = wiring
-        store, clock, last_number = wiring.store, wiring.clock, SavedNumber(wiring, b"sequence")
+        store, step_clock, last_number = wiring.store, wiring.clock, SavedNumber(wiring, b"sequence")
         for store_key, data in entries(store.raw, WAITING, _WAITING_END) if is_first else ():
             self._note(int.from_bytes(store_key[1:]), WaitingRecord.unpacked(data), data)
         # A record whose number exceeds the stored counter was undone, so its call must not be made.
         while self._clocks and next(reversed(self._clocks)) > last_number.value:
             del self._new[self._clocks.popitem()[0]]
-        clock.reach = 1
-        clock.on_advance = lambda _: self.release()
+        # While the input is silent, event time may pass the newest record by `reach` ms so that windows close. This
+        # step has no windows, so 1 ms is enough.
+        step_clock.reach = 1
+        step_clock.on_advance = lambda _: self.release()
 
         def push(key: Any, value: Any, time: int) -> None:
             origin, headers = self._origin(), wiring.context.headers
             data = store.pack(
-                [key, value, time, list(map(list, headers)), origin and list(origin), clock.time]
+                [key, value, time, list(map(list, headers)), origin and list(origin), step_clock.time]
             )
             last_number.value += 1
             store.raw.put(WAITING + stamp(last_number.value), data)
-            self._note(last_number.value, WaitingRecord(key, value, time, headers, origin, clock.time), data)
+            self._note(
+                last_number.value, WaitingRecord(key, value, time, headers, origin, step_clock.time), data
+            )
 
         return [push]
 
     def _note(self, number: int, record: WaitingRecord, data: bytes) -> None:
         key = None if record.key is None else pack_key(record.key)
+        # The function is not called for a tombstone. Each attempt at a call unpacks a new copy of the value, so
+        # that it does not see what an earlier attempt has changed.
         argument = None if record.value is None else partial(_value_in, data)
         self._clocks[number] = record.clock
         self._new[number] = self._call(number, key=key, argument=argument)

@@ -1,4 +1,4 @@
-"""Describes an instance of an application as a lineage record."""
+"""Describes an instance of an application as a lineage record, which tells `rafka lineage` its state and topics."""
 
 from rafka.client.reports.lineage.record import APPLICATION, ProgramRecord
 from rafka.streams.plan import TopologyPlan
@@ -16,14 +16,19 @@ def application_record(
         state = "waiting"
     elif state == "waiting":  # nothing is wrong, the instance is joining its group
         state = "starting"
-    parts = plan.subtopologies
-    inputs = {topic for part in parts for topic in part.source_topics} | plan.global_tables.keys()
+    subtopologies = plan.subtopologies
+    inputs = {
+        topic for subtopology in subtopologies for topic in subtopology.source_topics
+    } | plan.global_tables.keys()
     dead_letters = {
-        intake.dead_letters for part in parts for intake in part.dead_letters.values() if intake.dead_letters
+        intake.dead_letters
+        for subtopology in subtopologies
+        for intake in subtopology.dead_letters.values()
+        if intake.dead_letters
     }
     internal = {store.changelog_topic for store in plan.stores.values()}
-    internal |= {source.topic for part in parts for source in part.repartition_sources}
-    outputs = {topic for part in parts for topic in part.sink_topics} - dead_letters
+    internal |= {source.topic for subtopology in subtopologies for source in subtopology.repartition_sources}
+    outputs = {topic for subtopology in subtopologies for topic in subtopology.sink_topics} - dead_letters
     return ProgramRecord(
         kind=APPLICATION,
         state=state,

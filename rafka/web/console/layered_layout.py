@@ -29,7 +29,9 @@ class LayoutSlot:
     y: int = 0
     """The vertical centre."""
     before: list["LayoutSlot"] = attrs.Factory(list)
+    """The slots in the previous column from which an edge leads here."""
     after: list["LayoutSlot"] = attrs.Factory(list)
+    """The slots in the next column to which an edge leads from here."""
 
 
 class LayeredLayout(NamedTuple):

@@ -36,7 +36,10 @@ class RestCall:
 
     @classmethod
     async def begin(cls, request: Request, caller: Caller, registry: RegistryClient | None) -> "RestCall":
-        """Check the login, and the cluster and topic in the path."""
+        """Fetch the metadata with the caller's own client, and check the cluster and the topic in the path.
+
+        The broker checks the caller's login when that client connects, so a wrong login makes the fetch fail.
+        """
         name = request.path_params.get("topic_name")
 
         def once() -> Steps[MetadataResponse]:
@@ -45,6 +48,7 @@ class RestCall:
                 check_exists(topic.error_code, f"topic {name}")
             return response
 
+        # `persist` repeats the attempt after retriable errors.
         metadata = await caller.admin.run(persist(once), "fetching metadata")
         if request.path_params.get("cluster_id") not in (None, ANY_CLUSTER, metadata.cluster_id):
             raise HttpError(404, f"This is the cluster {metadata.cluster_id}: use that id, or {ANY_CLUSTER}.")
@@ -55,6 +59,7 @@ class RestCall:
         return describe_topic(self.metadata.topics[0])
 
     def name(self, parameter: str) -> str:
+        """Return a parameter of the request's path, such as "topic_name"."""
         return str(self.request.path_params[parameter])
 
     async def need_write(self) -> None:
@@ -63,6 +68,7 @@ class RestCall:
         if self.caller.login and not (await self.caller.rights.on_topic(topic, RECENT_S)).allows(
             AclOperation.WRITE
         ):
+            # As in REST Proxy, an error code of five digits is the HTTP status followed by two digits of detail.
             raise HttpError(40301, f"This needs Write on the topic {topic}.")
 
     def partition(self, text: str) -> int:

@@ -156,11 +156,11 @@ def encode_record(stored: ProgramRecord) -> str:
 
 
 def decode_record(text: str) -> ProgramRecord | None:
-    """Read a stored record, or return None if the text is none. Fields of later versions are ignored."""
-    model = attrs.asdict(ProgramRecord(kind="", state="")) | dict.fromkeys(TOPIC_FIELDS, "")
+    """Read a stored record, or return None if the text is not a record. Fields of later versions are ignored."""
+    defaults = attrs.asdict(ProgramRecord(kind="", state="")) | dict.fromkeys(TOPIC_FIELDS, "")
     with suppress(ValueError, TypeError, AttributeError, RecursionError):
-        fields = {name: content for name, content in json.loads(text).items() if name in model}
-        is_typed = all(type(content) is type(model[name]) for name, content in fields.items())
+        fields = {name: content for name, content in json.loads(text).items() if name in defaults}
+        is_typed = all(type(content) is type(defaults[name]) for name, content in fields.items())
         numbers = [content for content in fields.values() if type(content) is int]
         if is_typed and all(-1 <= number < 1 << 47 for number in numbers):
             for name in TOPIC_FIELDS:

@@ -1,4 +1,8 @@
-"""The lineage report: merges programs' records, catalogues, groups, mirrors and forks into one graph."""
+"""The lineage report: merges programs' records, catalogues, groups, mirrors and forks into one graph.
+
+A program is a pipeline, a transform, a continuous query or a stream application, and registers itself with a record
+(`record.py`). A catalogue is the topic with the definitions of the continuous queries, or of the transforms.
+"""
 
 import re
 from collections.abc import Collection, Iterator
@@ -49,7 +53,11 @@ _GROUP_NAMES: Final = (
     (PIPELINE, PIPELINE, re.compile(r"connect-(.+)")),
     (APPLICATION, VIEW, re.compile(rf"{APPLICATION_PREFIX}(.+)-[0-9a-f]{{8}}")),
 )
-"""The kind that a record claims, the kind of its node, and the form of such a program's group, with its name."""
+"""The rules by which a group's name identifies a program.
+
+Each has the kind that the program's record claims, the kind of its node in the graph, and a pattern for the group's
+name that captures the program's name.
+"""
 
 
 def describe_lineage(

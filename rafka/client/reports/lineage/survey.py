@@ -256,13 +256,13 @@ class LineageSurvey:
         versions = yield from prober.ask(
             dict.fromkeys(prober.brokers, versions_request()), ApiVersionsResponse
         )
-        capable = [node for node, response in versions.items() if knows_mirrors(response)]
-        if not capable:
+        brokers_with_mirrors = [node for node, response in versions.items() if knows_mirrors(response)]
+        if not brokers_with_mirrors:
             return
         request = DescribeClusterRequest(include_cluster_authorized_operations=True)
         operations = (yield from call(request, DescribeClusterResponse)).cluster_authorized_operations
         if is_allowed(AclOperation.DESCRIBE_CONFIGS, operations):
-            requests = dict.fromkeys(capable, DescribeMirrorsRequest())
+            requests = dict.fromkeys(brokers_with_mirrors, DescribeMirrorsRequest())
             replies = yield from prober.ask(requests, DescribeMirrorsResponse)
             answers = [answer for answer in replies.values() if not answer.error_code]
             self.mirrors = merged(answers) if answers else []
@@ -297,6 +297,7 @@ class LineageSurvey:
 def _transforms_in(catalogue: LatestRecords) -> Iterator[DeployedTransform]:
     """Yield the readable definitions. `connect/wasm/catalog.py` describes the catalogue's keys."""
     for (_, key), row in catalogue.rows.items():
+        # Only a key without a slash is the name of a transform.
         if b"/" in key:
             continue
         try:

@@ -1,4 +1,7 @@
-"""Words a lineage graph as trees and as sentences. Callers must escape the control characters of the lines."""
+"""Writes a lineage graph as trees and as sentences. Callers must escape the control characters of the lines.
+
+A "part" is a node that reads or writes topics, such as a group or a pipeline.
+"""
 
 from collections.abc import Iterable, Iterator
 from typing import Final

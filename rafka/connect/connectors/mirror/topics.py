@@ -18,13 +18,17 @@ LOCAL = re.compile(
     r"min\.insync\.replicas|unclean\..*|.*\.throttled\.replicas|message\.timestamp\..*|message\.format\..*"
     r"|remote\..*|diskless\..*|local\..*|confluent\..*|encryption\..*|mirror\..*|read\.only"
 )
-"""Settings that belong to a cluster rather than to its records. They are neither copied nor reset."""
+"""Settings that belong to a cluster rather than to its records. They are neither copied nor reset.
+
+Three of them get fixed values instead (KEEPING_TIMESTAMPS).
+"""
 ANY_TIME = str((1 << 63) - 1)
 KEEPING_TIMESTAMPS = {
     "message.timestamp.type": "CreateTime",
     "message.timestamp.before.max.ms": ANY_TIME,
     "message.timestamp.after.max.ms": ANY_TIME,
 }
+"""The settings with which a copy accepts and keeps the original timestamp of every record."""
 
 
 @attrs.frozen
@@ -36,7 +40,10 @@ class MirroredTopic:
 
     @property
     def can_be_padded(self) -> bool:
-        """Whether records without keys can be appended and deleted."""
+        """Whether a new copy can be "padded", so that its offsets begin where the original's do.
+
+        Padding appends records without keys and then deletes them, which a compacted topic does not allow.
+        """
         return self.configs["cleanup.policy"].value == "delete"
 
     @property
@@ -70,7 +77,7 @@ def conform(admin: Admin, name: str, original: MirroredTopic) -> None:
 
 
 def make_room(admin: Admin, name: str, size_bytes: int) -> dict[str, str]:
-    """Raise a copy's limits to take a batch of this size; return the changes."""
+    """Raise a copy's limits to take a batch of this size, with a quarter to spare. Return the changed settings."""
     configs, wanted = admin.describe_configs(name), size_bytes + size_bytes // 4
     limits = (
         key for key in ("max.message.bytes", "segment.bytes") if int(configs[key].value or 0) < size_bytes

@@ -1,11 +1,12 @@
 """Detects that the SQLite table that a source reads was recreated or refilled.
 
-A SQLite table has no id, and a recreated one may even reuse the old one's pages. So the position stores
-"witnesses": the last rows that were read and the table's first row, each with a digest of its content. If the
-schema or the file has changed, or the table no longer reaches the position, reading continues after the last
-witness that is unchanged.
+A row's "place" is where it stands in the reading order: its cursor value and its key. The connector's stored
+"position" is the place of the last row that was read, together with a `TableIdentity`.
 
-A row's "place" is its position in the reading order: its cursor value and its key.
+A SQLite table has no id, and a recreated one may even reuse the old one's pages. So the identity has "witnesses":
+the last rows that were read and the table's first row, each with a digest of its content. If the schema or the file
+has changed, or the table no longer reaches the position, reading continues after the most recently read witness
+that is unchanged. `OrderedTable.follow` lists the exceptions.
 """
 
 from collections.abc import Callable, Sequence
@@ -36,7 +37,10 @@ class TableIdentity(NamedTuple):
     """The file's inode and the schema's version. While both stay the same, the table has not been recreated."""
     columns: list[str]
     witnesses: list[list[Any]]
-    """Pairs of a row's place and its digest, the last row first."""
+    """Pairs of a row's place and its digest, the most recently read row first.
+
+    After WITNESSES_MAX such rows comes one more entry, for the table's first row.
+    """
 
 
 class OrderedTable:
@@ -60,16 +64,28 @@ class OrderedTable:
         )
 
     def identity(self, place: RowPlace) -> TableIdentity:
-        """Return the identity of a position."""
+        """Return the identity to store with a position whose last row is at `place`."""
         columns, witnesses = self._columns(), []
         if place:
             witnesses = self._digests(columns, "<=", place, WITNESSES_MAX, "DESC")
         if len(witnesses) == WITNESSES_MAX:
+            # An empty place selects all rows, so this adds the table's first row.
             witnesses += self._digests(columns, "", [], 1)
         return TableIdentity(self._epoch(), columns, witnesses)
 
     def follow(self, known: TableIdentity, place: RowPlace, report_gap: Callable[[str], None]) -> RowPlace:
-        """Return the place after which to continue reading, given that the table may have changed since `known`."""
+        """Return the place after which to continue reading, given that the table may have changed since `known`.
+
+        The first of these cases that applies decides. `report_gap` gets a warning if rows may be skipped or
+        repeated.
+
+            no row is left at or before `place`              start at the beginning
+            the digests' columns are no longer all there     stay at `place`, because nothing can be compared
+            same schema, and the table reaches `place`       stay at `place`
+            same schema, and only the first row is intact    continue at the table's end
+            a witness is unchanged                           continue after the most recently read such witness
+            no witness is unchanged                          start at the beginning
+        """
         is_same_schema, name = known.epoch == self._epoch(), f"the table {self._name}"
         if not self._exists("<=", place) or not place:
             if place and not is_same_schema:
@@ -93,12 +109,16 @@ class OrderedTable:
             return place
         # Only the first row, which is the last witness, is unchanged: the table's end was deleted.
         if is_same_schema and witness is not None and known.witnesses.index(witness) == WITNESSES_MAX:
+            # This is the place of the table's last row.
             end: RowPlace = self._digests(known.columns, "", [], 1, "DESC")[0][0]
             report_gap(f"{name} has lost its last rows: any that have taken their places since are skipped")
             return end
+        # `resumed` returns the witness's place. Without a witness it warns that the table was made anew, and
+        # returns None.
         resume_place: RowPlace | None = resumed(
             position_in(known, witness and witness[0]), lambda _: witness is not None, name, report_gap
         )
+        # Warn if there are rows between the witness and `place`, because they are read a second time.
         if resume_place and self._digests(known.columns, "<=", place, 1, "DESC")[0][0] != resume_place:
             report_gap(f"the last rows that were read of {name} have changed, and are read again")
         return resume_place or []

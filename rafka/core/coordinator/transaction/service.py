@@ -84,12 +84,18 @@ class TransactionCoordinatorService:
         return AddPartitionsToTxnResponse(results_by_transaction=results)
 
     def needs_stable_read(self, request: object) -> bool:
-        """Never: a shard parks a request behind the pending write of its own id."""
+        """Return whether a request must wait until the shard's pending writes are committed.
+
+        It never must, because a shard itself holds a request back behind the pending write of the same
+        transactional id.
+        """
         del request
         return False
 
     def reveals_pending_writes(self, response: object) -> bool:
-        """Never: a shard does not show uncommitted states."""
+        """Return whether a response may show uncommitted state. None does, because a shard shows only committed
+        states.
+        """
         del response
         return False
 
@@ -102,6 +108,7 @@ class TransactionCoordinatorService:
             return admin.describe_transactions(body.transactional_ids, {}, code)
         if not requests.is_from_broker(event):
             return requests.response_to(event, code)
+        # Split the request into its transactions. The shards do not matter here, so any partition count will do.
         parts = [
             Requested(event.conn, event.correlation, event.api_key, event.api_version, None, part)
             for _, part in self.split(event, 1)

@@ -31,7 +31,7 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import Buffer
 
 SKIPS_MARKERS_FROM: Final = 11
-"""The first version of Fetch that no known client uses without understanding markers."""
+"""The first version of Fetch from which all known clients skip markers instead of returning them as records."""
 READS_AHEAD_MAX: Final = 4
 """How many further reads one response may make to find the end of a run of fillers."""
 
@@ -50,9 +50,10 @@ class ConsumerView:
     _budget: CpuBudget = field(factory=CpuBudget)
 
     def build(self, loaded: Buffer, generation: int, bytes_max: int) -> Script[bytearray]:
-        """Return what the consumer gets in place of `loaded`: whole, plain batches from that generation of the log.
+        """Return what the consumer gets in place of `loaded`, which has whole, plain batches.
 
-        If they are all fillers, up to `bytes_max` bytes of the batches that follow them are returned.
+        `generation` is the log's generation when they were read. If they are all fillers, up to `bytes_max` bytes
+        of the batches that follow them are returned.
         """
         yield from self._run(self._sift(loaded, len(loaded)))
         for _ in range(READS_AHEAD_MAX):
@@ -67,9 +68,10 @@ class ConsumerView:
         return self._budget.run(steps, partial(batches.pause, self.log))
 
     def _sift(self, loaded: Buffer, bytes_max: int) -> CpuSteps[None]:
-        """Take the batches that are no fillers, as long as they fit."""
+        """Add the batches that are not fillers to the response, as long as they fit."""
         for batch, header in _batches_in(loaded):
             is_filler = not header.count or header.resets_producers
+            # A batch whose remaining records all lie before the fetch offset has nothing for this consumer either.
             if not is_filler and header.base_offset < self.fetch_offset:
                 is_filler = (yield from self._last_record_offset(batch, header)) < self.fetch_offset
             if is_filler:

@@ -26,7 +26,7 @@ from rafka.core.metadata.partitions.log_comparison import elect_by_logs
 from rafka.core.metadata.partitions.partition_change import ElectionType, PartitionChange
 
 AT_ONCE: Final = 100
-"""The most partitions in one periodic election, which a node applies in one turn. The next round follows at once."""
+"""The most partitions in one periodic election, which a node applies in one turn. The next round follows directly."""
 
 
 def elect_leaders(request: ElectLeadersRequest, context: ControllerContext) -> ControllerResult:
@@ -72,19 +72,19 @@ def _wanted(request: ElectLeadersRequest, context: ControllerContext) -> list[tu
 def _elected(
     name: str, index: int, election: ElectionType, draft: Draft, reports: LogReports
 ) -> Refusal | None:
-    """Add the change that elects a partition's leader, or return the error."""
+    """Add the change that elects a partition's leader to the draft. Return None on success, or else the error."""
     topic = draft.image.topic(name)
     if topic is None:
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such topic as {name}")
     if not 0 <= index < len(topic.partitions):
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such partition as {name}-{index}")
     partition = draft.partition(topic, index)
-    is_led = (
+    has_wanted_leader = (
         partition.leader == draft.preferred_leaders(topic, partition.replicas)[0]
         if election is ElectionType.PREFERRED
         else partition.leader != NO_LEADER
     )
-    if is_led:
+    if has_wanted_leader:
         return Refusal(ErrorCode.ELECTION_NOT_NEEDED)
     logs = reports.of(draft.image, topic.topic_id, partition) if election is ElectionType.UNCLEAN else {}
     if logs and elect_by_logs(draft, topic, partition, logs, is_forced=True):
@@ -102,7 +102,12 @@ def _elected(
 
 
 def _elect_empty_replica(draft: Draft, topic: TopicImage, partition: PartitionImage) -> bool:
-    """Elect a replica whose disk was replaced, since no replica with data is available."""
+    """Elect a replica whose disk was replaced, since no replica with data is available.
+
+    The ordinary unclean election has passed over every replica. If a replica's broker is active and the replica
+    names a real directory, the reason is that the broker no longer has that directory. So the replica is assigned
+    to the broker's present directory, where it starts empty.
+    """
     for node_id in partition.replicas:
         broker, directory = draft.broker(node_id), partition.directory_of(node_id)
         if broker is not None and broker.is_active and broker.directories and not is_reserved(directory):
@@ -132,7 +137,10 @@ def elect_uncleanly(draft: Draft) -> bool:
 
 
 def end_moves(draft: Draft) -> None:
-    """Complete reassignments that a lowered min.insync.replicas has unblocked."""
+    """Complete the reassignments that a lowered min.insync.replicas has unblocked.
+
+    `PartitionChange` completes a reassignment whenever its conditions hold, so no election needs to be asked for.
+    """
     for topic, partition in draft.partitions():
         if partition.leader != NO_LEADER and (partition.adding_replicas or partition.removing_replicas):
             PartitionChange(draft, topic, partition).decide()

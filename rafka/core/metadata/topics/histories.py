@@ -39,6 +39,7 @@ def earlier_ids(image: Image, topic: str) -> list[Uuid]:
 def history_record(topic: str, ids: Iterable[Uuid]) -> ConfigRecord:
     """Return the record that stores a topic's earlier ids, of which the first is the history id."""
     history_id, *others = dict.fromkeys(topic_id.hex() for topic_id in ids)
+    # Keep the history id, and as many of the most recent other ids as fit.
     text = ",".join([history_id, *others[1 - EARLIER_IDS_MAX :]])
     return ConfigRecord(resource_type=TOPIC, resource_name=topic, name=EARLIER_IDS, value=text)
 

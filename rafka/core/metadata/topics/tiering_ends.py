@@ -1,10 +1,12 @@
 """Remembers that a topic's tiering was switched off, also after it has been switched on again.
 
-The coordinator of `__remote_extents` removes the lists of a topic that is no longer tiered. But it may be unavailable
-for the whole time in which tiering is off. The old list would then be served again, with records that have been
-deleted since. So the controller begins a new leader epoch when tiering ends, and stores that epoch in a ConfigRecord
-whose name is no known setting, which every version preserves. A list that was last opened in an earlier epoch has
-ended.
+For each tiered partition, the coordinator of `__remote_extents` keeps a list of the objects that hold its records.
+It removes the lists of a topic that is no longer tiered. But it may be unavailable for the whole time in which
+tiering is off. The old list would then be served again, with records that have been deleted since.
+
+So the controller begins a new leader epoch when tiering ends, and stores that epoch in a ConfigRecord whose name is
+not a known setting, which every version preserves. A list that a leader last opened in an earlier epoch is
+obsolete.
 """
 
 from collections.abc import Mapping
@@ -48,7 +50,7 @@ def has_parent_ended(image: Image, fork: str) -> bool:
 
 
 def first_tiering_epoch(image: Image, name: str, index: int) -> int:
-    """Return the lowest leader epoch that belongs to a partition's present time as a tiered one."""
+    """Return the leader epoch in which a partition's tiering was last switched off, or 0 if it never was."""
     record = image.carried.get(config_key(TOPIC, name, TIERING_END))
     text = record.value if isinstance(record, ConfigRecord) else None
     epoch, _, partitions = (text or "").partition(",")

@@ -57,12 +57,14 @@ class ClusterMembership:
     settings: Settings
     quorum: RaftManager
     controller: Controller
+    """Exists on a pure broker too, where it has the node's id, its cluster id and its directory id."""
     controller_alarm: Alarm
     partitions: Partitions
     clients: dict[ConnId, ClientIdentity]
     incarnation: Uuid
     """Identifies this run of the node; random for each start."""
     barrier: Barrier = field(init=False)
+    """Holds the response to a forwarded write until this node's own metadata shows the write (`barrier.py`)."""
     forwarder: Forwarder = field(init=False)
     liveness: BrokerLiveness = field(init=False)
     assignments: DirectoryAssignments = field(init=False)
@@ -135,6 +137,7 @@ class ClusterMembership:
                     controller_listeners,
                     registered_features(self.settings),
                 ),
+                # A broker's heartbeats compare its clock, so only a pure controller checks it when it registers.
                 None if self.is_broker else self.clock,
             )
             self.registration.register(now)
@@ -210,15 +213,23 @@ class ClusterMembership:
             self.clock.dated(self.quorum.dated_ms)
 
     def compare_controller_clock(self, now: Now) -> None:
-        """Compare the active controller's clock with the brokers' clocks, once per heartbeat interval."""
+        """Compare the active controller's clock with the brokers' clocks, once per heartbeat interval.
+
+        A "reading" is the difference between a wall clock and this node's monotonic clock, so readings from
+        different moments can be compared. `clock.tell()` is the host's own wall time, and `now.wall` is that time
+        after any correction by the majority.
+        """
         if now.mono < self._judges_at:
             return
         self._judges_at = MonoNs(now.mono + self.settings.broker_heartbeat_interval_ms * MS)
         heartbeats, corrected_reading = self.controller.heartbeats, reading_of(now.wall, now)
         host_reading = reading_of(self.clock.tell(), now)
+        # The controller's host takes part in the vote like a broker. It has no broker epoch, hence the -1.
         heartbeats.read_clock((self.controller.node_id, -1), host_reading, corrected_reading)
         majority_reading = agreed(heartbeats.clocks(corrected_reading).values())
         if majority_reading is not None:
+            # Tell the clock how far the host is ahead. `agree` says that a majority of the nodes stands behind
+            # that.
             self.clock.compared(host_reading - majority_reading, agree=True)
 
     def logs_opened(self, now: Now) -> None:
@@ -256,6 +267,7 @@ class ClusterMembership:
         cordoned = [self.controller.directory] if image.is_cordoned(image.node_id) else []
         # Controllers before Kafka 4.3 only speak heartbeat versions without the field.
         active = image.controllers.get(self.quorum.leader_id)
+        # A controller's features are pairs of the lowest and the highest level that it supports.
         is_old = active is not None and active.features.get(METADATA_FEATURE, (0, 0))[1] < CORDONED_LEVEL
         sends_field = image.features.get(METADATA_FEATURE, 0) >= CORDONED_LEVEL or (cordoned and not is_old)
         self.lifecycle.cordon(cordoned if sends_field else None, now)

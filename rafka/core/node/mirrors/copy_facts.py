@@ -52,7 +52,7 @@ class CopyFacts:
     def is_loss_recorded(self, start: int, end: int) -> bool:
         """Report that the offsets from `start` to `end` were never copied.
 
-        Return whether the recorded fact has `start`.
+        Return whether the recorded range includes `start`.
         """
         recorded = self._recorded(MirrorFact.SKIPPED)
         is_recorded = bool(recorded) and recorded[0] <= start < recorded[1]

@@ -42,7 +42,10 @@ def differs_in_protections(topic: str, uncopied: Mapping[str, str], mirror: Mirr
 
 
 def notices_of_settings(uncopied: Mapping[str, Mapping[str, str]], mirror: Mirror, image: Image) -> list[str]:
-    """Return a notice for each setting that copies lack. `uncopied` has `uncopied_settings` by the source's names."""
+    """Return a notice for each setting that copies lack.
+
+    `uncopied` maps the name of each source topic to the result of `uncopied_settings`.
+    """
     topics_by_setting = grouped(
         (name, topic)
         for topic, settings in sorted(uncopied.items())

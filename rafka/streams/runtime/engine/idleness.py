@@ -5,7 +5,8 @@ before then have been processed. Fetch responses and the watermark records of up
 timeout never does. Flink solves the same problem with `WatermarkStrategy.withIdleness`.
 
 A "lane" is a group of inputs that are merged in event-time order. The main lane has the ordinary inputs, and each
-topic that the task's own output leads to has another.
+topic that the task's own output leads to has another. A lane's "position" is the event time that it has reached,
+and its "channels" are the ordered streams of records that it merges (`channels.py`).
 """
 
 from collections.abc import Sequence

@@ -12,6 +12,16 @@ heartbeats, and a commit that has already begun.
 
 The driver also runs the user's async functions. It takes the calls from `drain_calls` after each turn, and reports
 each outcome to `call_ended`.
+
+A commit is one Kafka transaction with the tasks' output records, their marks, the changes to their stores (as
+changelog records) and their input offsets. The terms of this module are:
+
+    replica       this instance's copy of a task, active or standby; `replica.task` has a running one's operators
+    feed          the buffer of fetched records of one input or changelog partition
+    restoration   the rebuilding of one store from its changelog
+    merger        the part of a running task that picks the next record from its feeds, in event-time order
+    alignment     pausing a task whose event time is far ahead of the other tasks of its subtopology
+    mark          a record in a repartition topic that carries a task's watermark to the tasks downstream
 """
 
 from collections import deque
@@ -134,15 +144,18 @@ class StreamsEngine(ClientMachine):
         )
         group = self.member.group
         self._parts = {subtopology.id: subtopology for subtopology in plan.subtopologies}
+        """The subtopologies by id."""
         self._drops = DropLog(self._note)
         self.global_copies = GlobalCopies(plan, group, self.scripts, storage, codecs, self._drops)
         self._around = TaskEnvironment(
             group, storage, codecs, new_task, self._note, streaming, self.global_copies, self._report_gap
         )
+        """What all tasks of this instance share."""
         self._alignment = TaskAlignment(group, self.scripts, streaming)
         self._internal = {
             source.topic for subtopology in plan.subtopologies for source in subtopology.repartition_sources
         }
+        """The names of the repartition topics."""
         self._writer = TransactionWriter(
             self.cluster, group, f"{plan.application}-{identity.id}", streaming, codecs, self._internal
         )
@@ -261,9 +274,9 @@ class StreamsEngine(ClientMachine):
         ):
             deadlines.append(self._punctuation_due)
         if any(
-            not copy.is_written
+            not restoration.is_written
             for replica in replicas
-            for copy in replica.restorations
+            for restoration in replica.restorations
             if not replica.is_active
         ):
             deadlines.append(self._standby_due)
@@ -272,6 +285,7 @@ class StreamsEngine(ClientMachine):
     # ---- failures ------------------------------------------------------------------------------------
 
     def _check_refusals(self) -> None:
+        """Raise the error, if any, that has ended the group membership or the fetching."""
         error = self.member.error or self._fetcher.error
         is_invalid = isinstance(error, BrokerError) and error.code == ErrorCode.INVALID_REQUEST
         if is_invalid and not self.member.epoch and "topology" in str(error).lower():
@@ -303,6 +317,7 @@ class StreamsEngine(ClientMachine):
 
         def renew(steps: Steps[LogEnds]) -> Steps[LogEnds]:
             if self._failures > 1:
+                # Without a fixed time, `Sleep` waits for the backoff that belongs to this number of failures.
                 yield Sleep(None, self._failures)
             return (yield from steps)
 
@@ -312,22 +327,23 @@ class StreamsEngine(ClientMachine):
             self._failures += 1
         if self._writing is not None:
             self.scripts.stop(self._writing, Closed(reason))
-        for task in [task for task, replica in self.replicas.items() if replica.is_active]:
-            self._close(task)
+        for task_id in [task_id for task_id, replica in self.replicas.items() if replica.is_active]:
+            self._close(task_id)
         self._recovery, self._sealed, self._has_let_go = None, [], False
         self._writing = self.scripts.run(renew(self._writer.restart()), now, "getting a producer epoch")
 
     def _wind_down(self, due: MonoNs, now: Now) -> None:
         """Leave the group once the last commit has ended, and stop when that is done or `due` has come."""
         is_settled = self._writing is None and self._recovery is None
+        # An instance that has no assignment and no commit in flight need not wait for a recovery to end.
         if self._leaving is None and (is_settled or (not self._sealed and not self.member.target)):
             self._leaving = self.scripts.run(self._leave(), now, "leaving the group")
         if due <= now.mono or (self._leaving is not None and self._leaving.is_done):
             self.abandon()
 
     def _leave(self) -> Steps[None]:
-        for task in list(self.replicas):
-            self._close(task)
+        for task_id in list(self.replicas):
+            self._close(task_id)
         if self.member.group.node is not None or self.member.epoch:
             yield from self.member.leave()
 
@@ -336,22 +352,24 @@ class StreamsEngine(ClientMachine):
     def _follow_assignment(self, now: Now) -> None:
         """Close the tasks that are no longer assigned, once their work is committed, and open the new ones."""
         target = self.member.target
-        for task, replica in list(self.replicas.items()):
-            is_wanted = task in target and (target[task] == ACTIVE) == replica.is_active
+        for task_id, replica in list(self.replicas.items()):
+            is_wanted = task_id in target and (target[task_id] == ACTIVE) == replica.is_active
             if (
                 not is_wanted
                 and not replica.is_dirty
                 and all(sealed.replica is not replica for sealed in self._sealed)
             ):
-                self._close(task)
+                self._close(task_id)
                 self.member.report_soon()
         # A script without sealed tasks is getting a new producer epoch, and active tasks must wait for that.
-        has_epoch = self._writing is None or bool(self._sealed)
-        for task, role in target.items() if self._stop_due is None else ():
-            if task not in self.replicas and (has_epoch or role != ACTIVE):
-                replica = TaskReplica(self._parts[task[0]], task[1], self._around, is_active=role == ACTIVE)
+        has_producer_epoch = self._writing is None or bool(self._sealed)
+        for task_id, role in target.items() if self._stop_due is None else ():
+            if task_id not in self.replicas and (has_producer_epoch or role != ACTIVE):
+                replica = TaskReplica(
+                    self._parts[task_id[0]], task_id[1], self._around, is_active=role == ACTIVE
+                )
                 replica.opening = self.scripts.run(replica.look_up(), now, f"opening task {replica.name}")
-                self.replicas[task] = replica
+                self.replicas[task_id] = replica
         for replica in self.replicas.values():
             if replica.opening is not None and replica.opening.is_done:
                 replica.open(replica.opening.result(), now.wall)
@@ -362,20 +380,24 @@ class StreamsEngine(ClientMachine):
             self.scripts.stop(replica.opening, Closed("the task was closed"))
         if replica.task is not None:
             self._cancelled += self.calls.drop(replica.task.inbox)
-        for copy in replica.restorations:
-            copy.write()
+        for restoration in replica.restorations:
+            restoration.write()
 
     def _kept_tasks(self) -> list[TaskId]:
         """Return the active tasks that the group must not give to another member yet."""
-        return [task for task, replica in self.replicas.items() if replica.is_active and not self._has_let_go]
+        return [
+            task_id
+            for task_id, replica in self.replicas.items()
+            if replica.is_active and not self._has_let_go
+        ]
 
     def _running(self) -> list[TaskReplica]:
         """Return the tasks that may take more records."""
         target = self.member.target
         return [
             replica
-            for task, replica in self.replicas.items()
-            if replica.task is not None and target.get(task) == ACTIVE
+            for task_id, replica in self.replicas.items()
+            if replica.task is not None and target.get(task_id) == ACTIVE
         ]
 
     def _stored_offsets(self) -> dict[TaskId, int]:
@@ -399,22 +421,27 @@ class StreamsEngine(ClientMachine):
         """
         replicas = list(self.replicas.values())
         ranks = {
-            copy: (not replica.is_active, -copy.size_bytes)
+            restoration: (not replica.is_active, -restoration.size_bytes)
             for replica in replicas
-            for copy in replica.restorations
+            for restoration in replica.restorations
         }
-        copies = sorted(ranks, key=ranks.__getitem__)
+        restorations = sorted(ranks, key=ranks.__getitem__)
         budget = RESTORE_RECORDS
-        for copy in copies:
-            budget -= copy.read(budget)
-        if sum(copy.size_bytes for copy in copies) > self.streaming.restore_bytes:
-            max(copies, key=lambda copy: copy.size_bytes).write()
-        standbys = [copy for replica in replicas for copy in replica.restorations if not replica.is_active]
+        for restoration in restorations:
+            budget -= restoration.read(budget)
+        if sum(restoration.size_bytes for restoration in restorations) > self.streaming.restore_bytes:
+            max(restorations, key=lambda restoration: restoration.size_bytes).write()
+        standbys = [
+            restoration
+            for replica in replicas
+            for restoration in replica.restorations
+            if not replica.is_active
+        ]
         if self._standby_due <= now.mono:
             self._standby_due = MonoNs(now.mono + STANDBY_WRITE_MS * MS)
-            for copy in standbys:
-                if not copy.is_written and copy.is_complete:
-                    copy.write()
+            for restoration in standbys:
+                if not restoration.is_written and restoration.is_complete:
+                    restoration.write()
         for replica in replicas:
             replica.run_if_restored()
         return RESTORE_RECORDS - budget
@@ -430,11 +457,11 @@ class StreamsEngine(ClientMachine):
         if self.global_copies.is_outdated():
             self.global_copies.close()
             self._request_recovery("the topic of a global table has changed")
-        for task, replica in list(self.replicas.items()):
+        for task_id, replica in list(self.replicas.items()):
             if reason := next((feed.break_reason for feed in replica.feeds if feed.break_reason), ""):
                 self._needs_tick = True
                 if replica.task is None:
-                    self._close(task)
+                    self._close(task_id)
                 else:
                     self._request_recovery(reason)
 
@@ -487,15 +514,18 @@ class StreamsEngine(ClientMachine):
     def _hand_out_work(self, now: Now) -> None:
         """Set `work` to the next piece of processing: either wall-clock punctuations or a number of records."""
         running = self._running()
+        # Alignment asks the group how far other instances are. It stops asking unless `align` is reached below.
         self._alignment.rest()
         if not running or self._recovery is not None or not self._may_process():
             return
+        # A refusal expires only after a commit has succeeded, because the recovery from it may still be going on.
         self._refused = [
             refusal for refusal in self._refused if now.wall < refusal.wall_ms + REFUSAL_MS or self._failures
         ]
         mergers = {
             (replica.plan.id, replica.partition): replica.merger for replica in running if replica.merger
         }
+        # Give each merger the current time, and then pause the tasks that are too far ahead in event time.
         for merger in mergers.values():
             merger.observe(now)
         self._alignment.align(mergers, now)
@@ -535,7 +565,7 @@ class StreamsEngine(ClientMachine):
                     replica.task.pause()
         target = self.member.target
         is_wanted_back = any(
-            replica.is_active and target.get(task) != ACTIVE for task, replica in self.replicas.items()
+            replica.is_active and target.get(task_id) != ACTIVE for task_id, replica in self.replicas.items()
         )
         if taken_ns >= LET_GO_MS * MS and is_wanted_back and (self._writing is None or self._writing.is_done):
             self._has_let_go, self._recovery = True, "a function has kept a task that has moved"
@@ -566,9 +596,9 @@ class StreamsEngine(ClientMachine):
                     self._writer.add(topic, partition, rows)
 
     def _is_commit_due(self, now: Now) -> bool:
-        dirty = [task for task, replica in self.replicas.items() if replica.is_dirty]
+        dirty = [task_id for task_id, replica in self.replicas.items() if replica.is_dirty]
         is_leaving = self._stop_due is not None or any(
-            self.member.target.get(task) != ACTIVE for task in dirty
+            self.member.target.get(task_id) != ACTIVE for task_id in dirty
         )
         return bool(dirty) and (self._commit_due <= now.mono or is_leaving or self._is_full())
 
@@ -576,10 +606,12 @@ class StreamsEngine(ClientMachine):
         """Seal the open transaction, and start the script that commits it."""
         self._commit_due = MonoNs(now.mono + self.streaming.commit_interval_ms * MS)
         dirty = [replica for replica in self.replicas.values() if replica.is_dirty]
+        # Each task's output ends with its marks, so that its watermark is committed with the records before it.
         for replica in dirty:
             for (topic, partition), rows in replica.take_marks(now).items():
                 self._writer.add(topic, partition, rows)
         shares = [_SealedTask(replica, *replica.seal(), now.wall) for replica in dirty]
+        # `seal` returns no offsets for a task that turns out to have nothing to commit.
         self._sealed = [share for share in shares if share.offsets]
         self._needs_tick = True
         if not self._sealed:
@@ -589,10 +621,12 @@ class StreamsEngine(ClientMachine):
                 self._writer.add(
                     topic, partition, [(key, value, (), now.wall) for key, value in changes.items()]
                 )
-        epoch = min(
+        # The group checks the offsets against a member epoch. For each task, `epochs` has the last member epoch in
+        # which the task was assigned here, and the commit must not name a later one than that for any of its tasks.
+        member_epoch = min(
             self.member.epochs[share.replica.plan.id, share.replica.partition] for share in self._sealed
         )
-        consumed = partial(self._consumed, self._sealed, epoch)
+        consumed = partial(self._consumed, self._sealed, member_epoch)
         limit_ms = self.streaming.transaction_timeout_ms + self.settings.request_timeout_ms
         self._writing = self.scripts.run(self._writer.commit(consumed), now, "the commit", limit_ms)
 
@@ -647,6 +681,7 @@ class StreamsEngine(ClientMachine):
         )
         for share in sealed:
             share.replica.committed = share.offsets
+            # Records that wait for an async call are past the committed offsets, but still count as the task's lag.
             share.replica.committed_calls = share.replica.sealed_calls
             for changelog in share.changes:
                 share.replica.stores[changelog].forget_sealed()

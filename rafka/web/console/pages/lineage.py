@@ -1,4 +1,8 @@
-"""The lineage page: draws each flow of records, which is a connected piece of the lineage graph, as an SVG."""
+"""The lineage page: draws each flow of records, which is a connected piece of the lineage graph, as an SVG.
+
+A "part" is a node that reads or writes topics, such as a group or a pipeline. An "end" is a node with only one
+edge, and its "hub" is the node at the other side of that edge.
+"""
 
 import time
 from collections.abc import Collection
@@ -94,8 +98,9 @@ async def graph(page: PageRequest) -> Response:
     shown = whole.around(*chosen_ids) if is_filtered else whole
 
     flows = sorted(shown.flows(), key=lambda flow: not any(part.is_troubled for part in flow.parts()))
-    number = min(page.number("page", 1, low=1), max(1, -(-len(flows) // FLOWS_PER_PAGE)))
-    start = (number - 1) * FLOWS_PER_PAGE
+    # The page number is capped at the number of pages, which is a division that rounds up.
+    page_number = min(page.number("page", 1, low=1), max(1, -(-len(flows) // FLOWS_PER_PAGE)))
+    start = (page_number - 1) * FLOWS_PER_PAGE
     rows = shown.parts() if focus else [part for part in troubled if part.id in shown.nodes]
     topics = [node for node in whole.nodes.values() if node.kind == TOPIC and not node.name.startswith("__")]
     return page.render(
@@ -106,7 +111,7 @@ async def graph(page: PageRequest) -> Response:
         wants_troubled=wants_troubled,
         drawings=[_drawing(flow, chosen_ids) for flow in flows[start : start + FLOWS_PER_PAGE]],
         start=start,
-        number=number,
+        number=page_number,
         flow_count=len(flows),
         boxes=[_box(part) for part in (rows if is_filtered else rows[:ROWS_MAX])],
         troubled_count=len(troubled),

@@ -1,7 +1,12 @@
 """Creates, resets and deletes the state of a group's partitions at the share coordinator.
 
 Each change is recorded in the group before it is sent and again after it has succeeded, so no state is ever left
-without a group that knows of it. A group has one change in progress at a time.
+without a group that knows of it. Only the replacement of lost state needs no record beforehand, because the group
+lists those partitions already. A group has one change in progress at a time.
+
+The parameter `update` collects what handling the current event produces, such as the records to write. A
+partition's `key` is its topic id and its index.
+
 Source: Kafka's `ShareGroupStatePartitionMetadata`.
 """
 
@@ -49,6 +54,7 @@ class StatePartitions:
         """
         if group.group_id in self.in_progress:
             return
+        # `is_state_checked` is not stored, so the check runs again whenever a coordinator has loaded the group.
         if group.initialized and not group.is_state_checked:
             self._replace_lost_state(group, update)
             return
@@ -62,6 +68,7 @@ class StatePartitions:
                     (topic.topic_id, index): 0 if initialized else NO_START_OFFSET for index in lacking
                 }
         if offsets:
+            # No administrator's request waits for this change, and nothing follows it.
             self.initialize(group, offsets, None, None, update)
 
     def initialize(
@@ -109,6 +116,7 @@ class StatePartitions:
     def forget_deleted_topics(self, group: ShareGroup, update: GroupUpdate) -> None:
         """Drop the topics that no longer exist. The share coordinator does the same by itself."""
         if not all(map(self.store.image.topic_by_id, group.topics_with_state())):
+            # `_write` leaves out the topics that the image lacks.
             self._write(group, group.initializing, group.initialized_partitions(), group.deleting, update)
 
     def _replace_lost_state(self, group: ShareGroup, update: GroupUpdate) -> None:
@@ -124,6 +132,7 @@ class StatePartitions:
         self._start(calls, None, bind(self._checked, group), update)
 
     def _checked(self, group: ShareGroup, operation: ShareOperation, _update: GroupUpdate) -> None:
+        """End the check for lost state, unless a partition has not answered. The check is then repeated later."""
         group.is_state_checked = not operation.calls.missing()
 
     def _start(
@@ -173,6 +182,7 @@ class StatePartitions:
         deleting: Iterable[Uuid],
         update: GroupUpdate,
     ) -> None:
+        """Write the group's record of which partitions have state, without the topics that no longer exist."""
         topics = filter(None, map(self.store.image.topic_by_id, sorted(deleting)))
         value = ShareGroupStatePartitionMetadataValue(
             initializing_topics=self._existing(initializing),
