@@ -13,7 +13,8 @@ class SystemEntropy:
         assert bound > 0
         bits = (bound - 1).bit_length()
         size = (bits + 7) // 8
-        while True:  # truncated to the bound's bit length, under half of the draws are rejected
+        # Draw as many bits as the bound needs, and reject a number that is too large. Fewer than half of them are.
+        while True:
             drawn = int.from_bytes(os.urandom(size)) >> (size * 8 - bits)
             if drawn < bound:
                 return drawn

@@ -157,7 +157,7 @@ def observe_upgrade(topology: Topology) -> Steps[UpgradeFacts]:
     newest = answers[informant]
     check(newest.error_code, "the upgrade", newest.error_message)
     releases = {node.node_id: node.release for node in newest.nodes}
-    # A broker that has just gone back may still be registered as upgraded.
+    # A broker that has just gone back may still be registered as upgraded, so take the lower of the two releases.
     releases |= {node: release for node, release in running.items() if release <= releases.get(node, release)}
     previous = newest.previous_release
     if not previous and running[informant] < RELEASE:

@@ -108,10 +108,10 @@ def reassignments(topic: MetadataResponseTopic | None = None) -> Steps[dict[Topi
     }
 
 
-def _problem(partition: MetadataResponsePartition, enough: int, *, lacks_racks: bool) -> str:
+def _problem(partition: MetadataResponsePartition, min_isr: int, *, lacks_racks: bool) -> str:
     if partition.leader_id < 0:
         return LEADERLESS
-    if len(partition.isr_nodes) < enough:
+    if len(partition.isr_nodes) < min_isr:
         return BELOW_MIN
     return BELOW_MIN_RACKS if lacks_racks else UNDER_REPLICATED
 

@@ -139,9 +139,8 @@ class ServiceSupervisor:
             return
         pause_ns = BACKOFF_NS.pause(work.failures)
         description = f"{type(error).__name__}: {error}"[:ERROR_CHARS_MAX]
-        work.error = description.encode(
-            "utf-8", "replace"
-        ).decode()  # a response cannot carry a lone surrogate
+        # A response cannot carry a lone surrogate.
+        work.error = description.encode("utf-8", "replace").decode()
         work.failures += 1
         work.retry_at = now.mono + pause_ns
         work.is_paused = True

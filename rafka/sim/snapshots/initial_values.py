@@ -57,8 +57,8 @@ def assigned_fields(statement: ast.stmt) -> Iterator[tuple[str, ast.expr]]:
                 pass
 
 
-def _constructors(kind: type) -> Iterator[FunctionType]:
-    for base in kind.__mro__:
+def _constructors(instance_type: type) -> Iterator[FunctionType]:
+    for base in instance_type.__mro__:
         for name in CONSTRUCTORS:
             constructor = vars(base).get(name)
             # A constructor that attrs has generated has no source file.

@@ -71,7 +71,9 @@ def conform(admin: Admin, name: str, original: MirroredTopic) -> None:
             changes[key] = None
     limit = present_configs["max.message.bytes"]
     if limit.source == SET_ON_TOPIC and int(limit.value or 0) > original.batch_bytes_max:
-        changes.pop(limit.name, None)  # older records, or one with the offset's header, may need the room
+        # Never lower the copy's own limit. It may have been raised for older records of the original, or for a
+        # record that has grown by the header with its original offset.
+        changes.pop(limit.name, None)
     if changes:
         admin.alter_configs(name, changes)
 

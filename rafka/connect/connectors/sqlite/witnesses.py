@@ -101,13 +101,13 @@ class OrderedTable:
         )
         witness = next(unchanged, None)
         # The table still reaches the position. Updated rows cannot be told from a refill, so only warn.
-        if is_same_schema and self._exists(">=", place):  # updates look the same as a refill
+        if is_same_schema and self._exists(">=", place):
             if witness is None and len(known.witnesses) > 1 and self._exists("=", place):
                 report_gap(
                     f"{name} has changed throughout: if it was emptied and filled, rows are being skipped"
                 )
             return place
-        # Only the first row, which is the last witness, is unchanged: the table's end was deleted.
+        # The only unchanged witness is the extra one for the table's first row: the table's end was deleted.
         if is_same_schema and witness is not None and known.witnesses.index(witness) == WITNESSES_MAX:
             # This is the place of the table's last row.
             end: RowPlace = self._digests(known.columns, "", [], 1, "DESC")[0][0]

@@ -374,8 +374,8 @@ class StreamsEngine(ClientMachine):
             if replica.opening is not None and replica.opening.is_done:
                 replica.open(replica.opening.result(), now.wall)
 
-    def _close(self, task: TaskId) -> None:
-        replica = self.replicas.pop(task)
+    def _close(self, task_id: TaskId) -> None:
+        replica = self.replicas.pop(task_id)
         if replica.opening is not None:
             self.scripts.stop(replica.opening, Closed("the task was closed"))
         if replica.task is not None:
@@ -630,7 +630,7 @@ class StreamsEngine(ClientMachine):
         limit_ms = self.streaming.transaction_timeout_ms + self.settings.request_timeout_ms
         self._writing = self.scripts.run(self._writer.commit(consumed), now, "the commit", limit_ms)
 
-    def _consumed(self, sealed: list[_SealedTask], epoch: int, ends: LogEnds) -> ConsumedOffsets:
+    def _consumed(self, sealed: list[_SealedTask], member_epoch: int, ends: LogEnds) -> ConsumedOffsets:
         """Return the input offsets to commit, with metadata that says where the transaction's changelog records
         end.
         """
@@ -641,7 +641,7 @@ class StreamsEngine(ClientMachine):
             partition: text for share in sealed for partition, text in share.replica.metadata(ends).items()
         }
         return ConsumedOffsets(
-            self.plan.application, offsets, epoch, self.member.member_id, metadata=metadata
+            self.plan.application, offsets, member_epoch, self.member.member_id, metadata=metadata
         )
 
     def _take_result(self, now: Now) -> None:

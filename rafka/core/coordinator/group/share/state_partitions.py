@@ -150,9 +150,9 @@ class StatePartitions:
         del self.in_progress[calls.group_id]
         group = self.groups.get(calls.group_id)
         if operation.event is None:
-            # The group itself has begun this, for its subscriptions. A fenced partition has state already. A topic
-            # counts only if all its partitions have succeeded: otherwise the rest would later be taken for added
-            # partitions, and be read from offset 0.
+            # The group itself has begun this, for its subscriptions. FENCED_STATE_EPOCH means that a partition has
+            # state already. A topic counts only if all its partitions have succeeded: otherwise the rest would later
+            # be taken for added partitions, and be read from offset 0.
             failed = {
                 key[0]
                 for key in calls.entries
