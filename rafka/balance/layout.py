@@ -36,7 +36,7 @@ class PlanPartition:
 class ReplicaLayout:
     """The planned replicas of each partition, and the load that they put on each broker.
 
-    Methods identify a partition by its `place`, which is its index in `partitions`.
+    Methods identify a partition by its number (the parameter `place`), which is its index in `partitions`.
     """
 
     def __init__(
@@ -58,13 +58,13 @@ class ReplicaLayout:
         """The total size of each broker's replicas."""
         self._of_topic: Counter[tuple[int, str]] = Counter()
         self._led_of_topic: Counter[tuple[int, str]] = Counter()
-        for place, replicas in enumerate(self.replicas):
+        for partition_number, replicas in enumerate(self.replicas):
             for node in replicas:
                 if node not in self._racks:  # an unregistered broker, whose rack is unknown
                     self._racks[node] = node
                     self.held[node], self.led[node] = {}, {}
-                self._count(place, node, 1)
-            self._count_leader(place, 1)
+                self._count(partition_number, node, 1)
+            self._count_leader(partition_number, 1)
         self._racks_of = [[self._racks[node] for node in replicas] for replicas in self.replicas]
 
     # ---- queries -----------------------------------------------------------------------------------

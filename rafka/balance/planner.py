@@ -124,17 +124,20 @@ def _drain(layout: ReplicaLayout, drained: Collection[int]) -> None:
     """Move every replica off the drained brokers, the largest first. Raises TooFewBrokers."""
     for source in sorted(drained):
         held = layout.held.get(source, {})
-        for place in sorted(held, key=lambda place: (-layout.partitions[place].size_bytes, place)):
-            target = _best_target(layout, place, source)
+        for partition_number in sorted(
+            held,
+            key=lambda partition_number: (-layout.partitions[partition_number].size_bytes, partition_number),
+        ):
+            target = _best_target(layout, partition_number, source)
             if target is None:
-                partition = layout.partitions[place]
+                partition = layout.partitions[partition_number]
                 raise TooFewBrokers(
                     f"{partition.topic}-{partition.index} has {len(partition.replicas)} replicas, "
                     "and without the drained brokers "
                     f"there are {len(layout.open)} brokers that may have one",
                     _drain_hint(layout),
                 )
-            layout.move(place, source, target)
+            layout.move(partition_number, source, target)
 
 
 def _drain_hint(layout: ReplicaLayout) -> str:
@@ -145,19 +148,19 @@ def _drain_hint(layout: ReplicaLayout) -> str:
 
 def fill_up(layout: ReplicaLayout, replicas_min: int, topics: Collection[str]) -> None:
     """Add replicas until each partition, of `topics` only if given, has `replicas_min`. Raises RafkaError."""
-    for place, replicas in enumerate(layout.replicas):
-        if topics and layout.partitions[place].topic not in topics:
+    for partition_number, replicas in enumerate(layout.replicas):
+        if topics and layout.partitions[partition_number].topic not in topics:
             continue
         while len(replicas) < replicas_min:
-            target = _best_target(layout, place)
+            target = _best_target(layout, partition_number)
             if target is None:
-                partition = layout.partitions[place]
+                partition = layout.partitions[partition_number]
                 raise RafkaError(
                     f"{partition.topic}-{partition.index} cannot have {replicas_min} replicas: "
                     f"there are {len(layout.open)} "
                     "brokers that may have one: add a broker first"
                 )
-            layout.add(place, target)
+            layout.add(partition_number, target)
 
 
 def _best_target(layout: ReplicaLayout, place: int, source: int | None = None) -> int | None:
@@ -179,19 +182,20 @@ def _best_target(layout: ReplicaLayout, place: int, source: int | None = None) -
 def _spread(layout: ReplicaLayout) -> None:
     """Move replicas to racks that hold fewer replicas of their partition."""
     open_brokers = frozenset(layout.open)
-    for place in range(len(layout.partitions)):
+    for partition_number in range(len(layout.partitions)):
         while True:
-            sources = [node for node in layout.replicas[place] if node in open_brokers]
+            sources = [node for node in layout.replicas[partition_number] if node in open_brokers]
             if not sources:
                 break
             source = max(
-                sources, key=lambda node: (layout.crowd(place, node, node), len(layout.held[node]), node)
+                sources,
+                key=lambda node: (layout.crowd(partition_number, node, node), len(layout.held[node]), node),
             )
-            crowd = layout.crowd(place, source, source)
-            target = _best_target(layout, place, source) if crowd else None
-            if target is None or layout.crowd(place, target, source) >= crowd:
+            crowd = layout.crowd(partition_number, source, source)
+            target = _best_target(layout, partition_number, source) if crowd else None
+            if target is None or layout.crowd(partition_number, target, source) >= crowd:
                 break
-            layout.move(place, source, target)
+            layout.move(partition_number, source, target)
 
 
 # ---- replicas ------------------------------------------------------------------------------------
@@ -239,11 +243,13 @@ def _shift(layout: ReplicaLayout, source: int, target: int) -> bool:
         # that adds less than a whole copy because it changes a move that is already planned.
         _, _, chosen = min(
             (
-                not layout.is_rarer(place, source, target),
-                abs(replica_bytes - ideal_bytes) + layout.copied_bytes(place, source, target) - replica_bytes,
-                (replica_bytes, index, place),
+                not layout.is_rarer(partition_number, source, target),
+                abs(replica_bytes - ideal_bytes)
+                + layout.copied_bytes(partition_number, source, target)
+                - replica_bytes,
+                (replica_bytes, index, partition_number),
             )
-            for replica_bytes, index, place in _near(movable, ideal_bytes)
+            for replica_bytes, index, partition_number in _near(movable, ideal_bytes)
         )
         movable.remove(chosen)
         layout.move(chosen[-1], source, target)
@@ -259,9 +265,16 @@ Sorting by the partition index before the place makes neighbours of equal size b
 
 def _movable(layout: ReplicaLayout, source: int, target: int) -> list[Sized]:
     """Return the partitions that may move from source to target, smallest first."""
-    places = (place for place in layout.held[source] if layout.may_go(place, source, target))
+    partition_numbers = (
+        partition_number
+        for partition_number in layout.held[source]
+        if layout.may_go(partition_number, source, target)
+    )
     partitions = layout.partitions
-    return sorted((partitions[place].size_bytes, partitions[place].index, place) for place in places)
+    return sorted(
+        (partitions[partition_number].size_bytes, partitions[partition_number].index, partition_number)
+        for partition_number in partition_numbers
+    )
 
 
 def _near(movable: Sequence[Sized], size_bytes: int) -> Sequence[Sized]:
@@ -306,22 +319,22 @@ def _exchange(layout: ReplicaLayout, source: int, target: int) -> bool:
     if len(layout.held[source]) > len(layout.held[target]):
         returnable.append(NO_PARTITION)
     best: tuple[int, int, int] | None = None
-    for back_bytes, _, back_place in returnable:
-        copied = layout.copied_bytes(back_place, target, source) if back_place >= 0 else 0
-        for size_bytes, _, place in _near(movable, back_bytes + gap // 2):
+    for back_bytes, _, back_number in returnable:
+        copied = layout.copied_bytes(back_number, target, source) if back_number >= 0 else 0
+        for size_bytes, _, partition_number in _near(movable, back_bytes + gap // 2):
             net_bytes = size_bytes - back_bytes
             # Skip a swap that gains too little balance for the bytes that it copies.
             if min(net_bytes, gap - net_bytes) * COPIED_MAX <= size_bytes + back_bytes:
                 continue
             # The cost is the bytes to copy, plus the difference in size that remains between the two brokers.
-            cost = copied + layout.copied_bytes(place, source, target) + abs(gap - 2 * net_bytes)
-            best = min(best or (cost, place, back_place), (cost, place, back_place))
+            cost = copied + layout.copied_bytes(partition_number, source, target) + abs(gap - 2 * net_bytes)
+            best = min(best or (cost, partition_number, back_number), (cost, partition_number, back_number))
     if best is None:
         return False
-    _, place, back_place = best
-    layout.move(place, source, target)
-    if back_place >= 0:
-        layout.move(back_place, target, source)
+    _, partition_number, back_number = best
+    layout.move(partition_number, source, target)
+    if back_number >= 0:
+        layout.move(back_number, target, source)
     return True
 
 
@@ -331,8 +344,8 @@ def _exchange(layout: ReplicaLayout, source: int, target: int) -> bool:
 def _even_leaders(layout: ReplicaLayout) -> None:
     """Shift preferred leaders along shortest augmenting paths, which ends at an optimal distribution."""
     while path := _leader_path(layout):
-        for place, node in path:
-            layout.lead(place, node)
+        for partition_number, node in path:
+            layout.lead(partition_number, node)
 
 
 def _leader_path(layout: ReplicaLayout) -> list[tuple[int, int]]:
@@ -366,10 +379,10 @@ def _leader_path(layout: ReplicaLayout) -> list[tuple[int, int]]:
 def _successors(layout: ReplicaLayout, node: int) -> dict[int, int]:
     """Return the brokers that could take over a leadership of `node`, each with a partition."""
     best_ranks: dict[int, tuple[bool, int]] = {}
-    for place in layout.led[node]:
-        for other in layout.replicas[place][1:]:
+    for partition_number in layout.led[node]:
+        for other in layout.replicas[partition_number][1:]:
             if other in layout.open:
-                rank = not layout.is_rarer_leader(place, node, other), place
+                rank = not layout.is_rarer_leader(partition_number, node, other), partition_number
                 best_ranks[other] = min(best_ranks.get(other, rank), rank)
     return {other: best_ranks[other][1] for other in sorted(best_ranks)}
 
@@ -378,7 +391,7 @@ def _trace_path(predecessors: dict[int, tuple[int, int]], node: int) -> list[tup
     """Return the path to `node`, from its end to its start."""
     path: list[tuple[int, int]] = []
     while predecessors[node][0] >= 0:
-        before, place = predecessors[node]
-        path.append((place, node))
+        before, partition_number = predecessors[node]
+        path.append((partition_number, node))
         node = before
     return path

@@ -83,27 +83,31 @@ def standing(cluster: NetworkClient) -> Steps[ClusterPlacement]:
     metadata = yield from described(cluster)
     sizes, cordoned = yield from disks([broker.node_id for broker in metadata.brokers], None)
     largest: dict[Place, int] = defaultdict(int)
-    for (place, _), size_bytes in sizes.items():
-        largest[place] = max(largest[place], size_bytes)
+    for (topic_partition, _), size_bytes in sizes.items():
+        largest[topic_partition] = max(largest[topic_partition], size_bytes)
     goals, before = yield from targets(metadata)
     goals |= _settled(goals, before, (yield from described(cluster)))
     moving = {
-        place: Move(*place, replicas, goals[place], largest[place]) for place, replicas in before.items()
+        topic_partition: Move(*topic_partition, replicas, goals[topic_partition], largest[topic_partition])
+        for topic_partition, replicas in before.items()
     }
     leaders: dict[Place, int] = {}
     in_sync: dict[Place, ReplicaIds] = {}
     misled = 0
     for topic in metadata.topics:
         for partition in topic.partitions:
-            place, preferred_leader = (
+            topic_partition, preferred_leader = (
                 (topic.name or "", partition.partition_index),
                 partition.replica_nodes[0],
             )
-            leaders[place], in_sync[place] = partition.leader_id, tuple(partition.isr_nodes)
+            leaders[topic_partition], in_sync[topic_partition] = (
+                partition.leader_id,
+                tuple(partition.isr_nodes),
+            )
             if (
                 partition.leader_id not in (-1, preferred_leader)
                 and preferred_leader in partition.isr_nodes
-                and place not in moving
+                and topic_partition not in moving
             ):
                 misled += 1
     return ClusterPlacement(
@@ -112,7 +116,10 @@ def standing(cluster: NetworkClient) -> Steps[ClusterPlacement]:
             for broker in metadata.brokers
         ],
         absent=(yield from absent({broker.node_id for broker in metadata.brokers})),
-        partitions=[PlanPartition(*place, replicas, largest[place]) for place, replicas in goals.items()],
+        partitions=[
+            PlanPartition(*topic_partition, replicas, largest[topic_partition])
+            for topic_partition, replicas in goals.items()
+        ],
         moving=moving,
         sizes=sizes,
         leaders=leaders,
@@ -130,11 +137,11 @@ def _settled(
     `goals` comes from a response that still listed both the old and the new replicas. `later` is newer metadata.
     """
     return {
-        place: tuple(partition.replica_nodes)
+        topic_partition: tuple(partition.replica_nodes)
         for topic in later.topics
         for partition in topic.partitions
-        if (place := (topic.name or "", partition.partition_index)) not in moving
-        and len(partition.replica_nodes) < len(goals.get(place, ()))
+        if (topic_partition := (topic.name or "", partition.partition_index)) not in moving
+        and len(partition.replica_nodes) < len(goals.get(topic_partition, ()))
     }
 
 
@@ -235,9 +242,13 @@ def targets(metadata: MetadataResponse) -> Steps[tuple[dict[Place, ReplicaIds], 
     check(answer.error_code, "the moves under way", answer.error_message)
     for moving_topic in answer.topics:
         for move in moving_topic.partitions:
-            place = moving_topic.name, move.partition_index
-            goals[place] = tuple(node for node in move.replicas if node not in move.removing_replicas)
-            moving[place] = tuple(node for node in move.replicas if node not in move.adding_replicas)
+            topic_partition = moving_topic.name, move.partition_index
+            goals[topic_partition] = tuple(
+                node for node in move.replicas if node not in move.removing_replicas
+            )
+            moving[topic_partition] = tuple(
+                node for node in move.replicas if node not in move.adding_replicas
+            )
     return goals, moving
 
 
@@ -309,19 +320,25 @@ def cancel_each(cluster: NetworkClient) -> Steps[Cancellation]:
         for partition in topic.partitions
     }
     under_replicated = [
-        place for place in moving if place in in_sync and not in_sync[place].issuperset(moving[place])
+        topic_partition
+        for topic_partition in moving
+        if topic_partition in in_sync and not in_sync[topic_partition].issuperset(moving[topic_partition])
     ]
     eligible = yield from eligible_leaders(sorted({topic for topic, _ in under_replicated}))
     errors = (yield from _alter(dict.fromkeys(moving))) if moving else {}
     weakened = [
-        place
-        for place in under_replicated
-        if place not in errors
-        and in_sync[place].union(eligible.get(TopicPartition(*place), ())).difference(moving[place])
+        topic_partition
+        for topic_partition in under_replicated
+        if topic_partition not in errors
+        and in_sync[topic_partition]
+        .union(eligible.get(TopicPartition(*topic_partition), ()))
+        .difference(moving[topic_partition])
     ]
     ended = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.NO_REASSIGNMENT_IN_PROGRESS
-    refused = {place: error for place, error in errors.items() if error.code not in ended}
-    return Cancellation([place for place in moving if place not in errors], weakened, refused)
+    refused = {topic_partition: error for topic_partition, error in errors.items() if error.code not in ended}
+    return Cancellation(
+        [topic_partition for topic_partition in moving if topic_partition not in errors], weakened, refused
+    )
 
 
 def elect() -> Steps[None]:

@@ -26,8 +26,11 @@ def trim(
     layout = ReplicaLayout(brokers, partitions, drained)
     up = {broker.node_id for broker in found.brokers}
     for number, partition in enumerate(partitions):
-        place = partition.topic, partition.index
-        in_sync, leader = found.in_sync.get(place, partition.replicas), found.leaders.get(place)
+        topic_partition = partition.topic, partition.index
+        in_sync, leader = (
+            found.in_sync.get(topic_partition, partition.replicas),
+            found.leaders.get(topic_partition),
+        )
         while len(replicas := layout.replicas[number]) > replicas_max:
             # The replica with the highest rank is removed. The module's docstring explains the order.
             ranks = {

@@ -302,10 +302,13 @@ def _moves(placement: ClusterPlacement, layout: ReplicaLayout, topic: str, facto
     """Return the moves that add or remove replicas of a topic, and move none. Raises RafkaError."""
     fill_up(layout, factor, [topic])
     before = [
-        (place, partition) for place, partition in enumerate(placement.partitions) if partition.topic == topic
+        (partition_number, partition)
+        for partition_number, partition in enumerate(placement.partitions)
+        if partition.topic == topic
     ]
     filled = [
-        PlanPartition(topic, partition.index, tuple(layout.replicas[place])) for place, partition in before
+        PlanPartition(topic, partition.index, tuple(layout.replicas[partition_number]))
+        for partition_number, partition in before
     ]
     after = trim([*placement.brokers, *placement.absent], filled, factor, (), placement)
     return [

@@ -182,8 +182,10 @@ class AsyncNativeClient:
         limit: int = 1000,
     ) -> list[int]:
         """Return the offsets from `start` on whose records have the key, and `since` ≤ time < `before`."""
-        place = TopicPartition(topic, partition)
-        return await self._calls.wait(lambda machine: machine.search(place, key, since, before, start, limit))
+        topic_partition = TopicPartition(topic, partition)
+        return await self._calls.wait(
+            lambda machine: machine.search(topic_partition, key, since, before, start, limit)
+        )
 
     def subscribe(
         self, topic: str, partition: int | None = None, *, start: ReadingStart = 0, credit: int = CREDIT
@@ -248,9 +250,9 @@ class AsyncNativeClient:
         self, topic: str, partition: int, offset: int, *, size: int | None = None, with_record: bool = False
     ) -> ProofDocument:
         """Return the verified receipt of a record. With `size`, it is for the earlier tree of that size."""
-        place = TopicPartition(topic, partition)
+        topic_partition = TopicPartition(topic, partition)
         return await self._calls.wait(
-            lambda machine: machine.prove(place, offset, size, with_record=with_record)
+            lambda machine: machine.prove(topic_partition, offset, size, with_record=with_record)
         )
 
     async def consist(self, earlier: ProofDocument) -> ProofDocument:
@@ -323,7 +325,10 @@ class Subscription(Reader[TopicSubscriber]):
     @property
     def positions(self) -> dict[int, Position]:
         """For each partition the position after the records taken: the `start` of a later subscription."""
-        return {place.partition: position for place, position in self._reader.positions.items()}
+        return {
+            topic_partition.partition: position
+            for topic_partition, position in self._reader.positions.items()
+        }
 
 
 class Member(Reader[GroupConsumer]):

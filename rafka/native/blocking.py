@@ -190,8 +190,10 @@ class Client:
         limit: int = 1000,
     ) -> list[int]:
         """Return the offsets from `start` on whose records have the key, and `since` ≤ time < `before`."""
-        place = TopicPartition(topic, partition)
-        return self._calls.wait(lambda machine: machine.search(place, key, since, before, start, limit))
+        topic_partition = TopicPartition(topic, partition)
+        return self._calls.wait(
+            lambda machine: machine.search(topic_partition, key, since, before, start, limit)
+        )
 
     def subscribe(
         self, topic: str, partition: int | None = None, *, start: ReadingStart = 0, credit: int = CREDIT
@@ -258,8 +260,10 @@ class Client:
         self, topic: str, partition: int, offset: int, *, size: int | None = None, with_record: bool = False
     ) -> ProofDocument:
         """Return the verified receipt of a record. With `size`, it is for the earlier tree of that size."""
-        place = TopicPartition(topic, partition)
-        return self._calls.wait(lambda machine: machine.prove(place, offset, size, with_record=with_record))
+        topic_partition = TopicPartition(topic, partition)
+        return self._calls.wait(
+            lambda machine: machine.prove(topic_partition, offset, size, with_record=with_record)
+        )
 
     def consist(self, earlier: ProofDocument) -> ProofDocument:
         """Return the verified proof that a partition's tree extends an earlier head. Raises InvalidProof."""
@@ -317,7 +321,10 @@ class Subscription(Reader[TopicSubscriber]):
     def positions(self) -> dict[int, Position]:
         """For each partition the position after the records taken: the `start` of a later subscription."""
         with self._calls.driver.lock:
-            return {place.partition: position for place, position in self._reader.positions.items()}
+            return {
+                topic_partition.partition: position
+                for topic_partition, position in self._reader.positions.items()
+            }
 
 
 class Member(Reader[GroupConsumer]):

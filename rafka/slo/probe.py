@@ -242,26 +242,26 @@ class ProbeMachine(ClientMachine):
 
     def _check(self, index: int, began: Now) -> Steps[float]:
         """Return the milliseconds from the first attempt to write until the record was read, to two digits."""
-        place, topology = TopicPartition(PROBE_TOPIC, index), self.cluster.topology
+        topic_partition, topology = TopicPartition(PROBE_TOPIC, index), self.cluster.topology
         mark = self.entropy.bytes(16)
 
         def tried_leader() -> int:
-            if (leader := topology.leader(*place)) < 0:
-                raise Unanswered(f"{place} has no leader")
+            if (leader := topology.leader(*topic_partition)) < 0:
+                raise Unanswered(f"{topic_partition} has no leader")
             self._tried[index] = leader
             return leader
 
         def write() -> Steps[int]:
             tried_leader()
-            return (yield from self._append(place, mark, began.wall))
+            return (yield from self._append(topic_partition, mark, began.wall))
 
         def read() -> Steps[None]:
-            position = FetchPosition(place, topology.topic_id(PROBE_TOPIC), offset)
+            position = FetchPosition(topic_partition, topology.topic_id(PROBE_TOPIC), offset)
             data = yield from fetch_partition(topology, position, 4096)
             batches = batches_in(data.records, offset) if data else []
             values = [row[1] for batch in batches for row in batch.rows(Compression(), offset, offset + 1)]
             if values != [mark]:
-                raise Unanswered(f"{place} does not give back the record at {offset}")
+                raise Unanswered(f"{topic_partition} does not give back the record at {offset}")
 
         def connect() -> Steps[None]:
             leader = tried_leader()
@@ -270,10 +270,10 @@ class ProbeMachine(ClientMachine):
             except Unanswered as error:
                 raise Unanswered(f"a new connection fails: {error}") from error
 
-        offset = yield from self._at_leader(place, write)
-        yield from self._at_leader(place, read)
+        offset = yield from self._at_leader(topic_partition, write)
+        yield from self._at_leader(topic_partition, read)
         latency_ms = float(f"{(self._now.mono - began.mono) / MS:.2g}")
-        yield from self._at_leader(place, connect)
+        yield from self._at_leader(topic_partition, connect)
         return latency_ms
 
     def _at_leader(self, place: TopicPartition, attempt: Callable[[], Steps[T]]) -> Steps[T]:
@@ -361,10 +361,12 @@ class ProbeMachine(ClientMachine):
 
     def _store(self) -> Steps[None]:
         """Produce the queued records in order. A retry may store a record twice, which a report ignores."""
-        place = TopicPartition(MEASUREMENTS_TOPIC, 0)
+        topic_partition = TopicPartition(MEASUREMENTS_TOPIC, 0)
         while self._unsent:
             end_ms, record = self._unsent[0]
-            yield from self._at_leader(place, partial(self._append, place, record, end_ms))
+            yield from self._at_leader(
+                topic_partition, partial(self._append, topic_partition, record, end_ms)
+            )
             self._unsent.popleft()
             self._unsent_size -= len(record)
             self.stored_ms = end_ms

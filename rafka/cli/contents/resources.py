@@ -98,31 +98,31 @@ class ResourceFiles:
             if (name := resource.at("metadata", "labels", label)) is not None
         }
         if len(places) > 1:
-            (name, place), (other, before), *_ = places.items()
+            (name, file_place), (other, before), *_ = places.items()
             why = f"this is for the cluster {name}, and {before} for {other}: give the files of one cluster"
-            raise RafkaError(printable(f"{place}: {why}"))
+            raise RafkaError(printable(f"{file_place}: {why}"))
 
     def _add_user(self, declared: Declarations, resource: _Resource) -> None:
         user = user_of(resource.content)
-        place = resource.place
+        file_place = resource.place
         declared.mention("user", "acl", "quota")
         if resource.is_unmanaged:
             declared.unmanaged |= {("user", user.name), ("acl", user.name), ("quota", user.name)}
-            warn(place, f"user {user.name} is left as it is, because of its annotations")
+            warn(file_place, f"user {user.name} is left as it is, because of its annotations")
             return
         name, key = user.password_key or (user.name, "password")
         password = self._password(resource, name, key) if user.uses_scram else None
         if password is None and user.password_key:
             declared.passwordless.add(user.name)
             warn(
-                place.within("spec", "authentication", "password"),
+                file_place.within("spec", "authentication", "password"),
                 f"no file has the key {key} of Secret {name}",
             )
-        declared.add("user", user.name, user.name, user.wanted(password), place)
+        declared.add("user", user.name, user.name, user.wanted(password), file_place)
         for acl in user.acls:
-            add_acl(declared, acl, place.within("spec", "authorization", "acls"))
+            add_acl(declared, acl, file_place.within("spec", "authorization", "acls"))
         for entity, quotas in user.quotas.items():
-            declared.add("quota", entity, entity_text(entity), quotas, place.within("spec", "quotas"))
+            declared.add("quota", entity, entity_text(entity), quotas, file_place.within("spec", "quotas"))
 
     def _password(self, user: _Resource, name: str, key: str) -> Secret | None:
         namespace = user.at("metadata", "namespace")
@@ -153,14 +153,14 @@ def _check_keys(resource: _Resource) -> None:
 
 def _add_topic(declared: Declarations, resource: _Resource) -> None:
     name, topic = topic_of(resource.content)
-    place = resource.place
+    file_place = resource.place
     declared.mention("topic")
     if resource.is_unmanaged:
         declared.unmanaged.add(("topic", name))
-        warn(place, f"topic {name} is left as it is, because of its annotations")
+        warn(file_place, f"topic {name} is left as it is, because of its annotations")
         return
-    declared.add("topic", name, name, topic, place)
-    declared.add_part("topic", name, "partitions", place.within("spec", "partitions"))
-    declared.add_part("topic", name, "replica", place.within("spec", "replicas"))
+    declared.add("topic", name, name, topic, file_place)
+    declared.add_part("topic", name, "partitions", file_place.within("spec", "partitions"))
+    declared.add_part("topic", name, "replica", file_place.within("spec", "replicas"))
     for key in topic.settings:
-        declared.add_part("topic", name, key, place.within("spec", "config", key))
+        declared.add_part("topic", name, key, file_place.within("spec", "config", key))

@@ -115,7 +115,7 @@ def zoo(  # noqa: PLR0913 – one parameter for each option
             Path(table).write_text(markdown(catches), "utf-8")
         except OSError as error:
             raise RafkaError(f"{table}: {error.strerror}") from error
-    expected = {name for name, found in earlier_catches.items() if recorded or found.seed <= seeds}
+    expected = {name for name, catch in earlier_catches.items() if recorded or catch.seed <= seeds}
     lost = [catch.bug for catch in catches if catch.bug in expected and not catch.is_found]
     if as_json:
         show_json(as_dict(catches, lost))
@@ -135,8 +135,8 @@ def _result_printer(total: int, *, quiet: bool) -> "Callable[[Catch], None]":
 
     def seen(catch: "Catch") -> None:
         if not quiet:
-            found = f"seed {catch.seed}" if catch.seed else "not found"
-            sys.stderr.write(f"{next(numbers)}/{total} {catch.bug}: {found}\n")
+            seed_text = f"seed {catch.seed}" if catch.seed else "not found"
+            sys.stderr.write(f"{next(numbers)}/{total} {catch.bug}: {seed_text}\n")
             sys.stderr.flush()
 
     return seen
@@ -156,11 +156,11 @@ def _show(bug: "Bug", out: str, *, shrinks_fully: bool) -> int:
         )
 
     click.echo(f"{bug.id} is planted: {bug.what} (first met: {bug.source}; adversary: {adversary(bug)})")
-    found = failed_run(bug)
-    if found is None:
+    failure = failed_run(bug)
+    if failure is None:
         click.echo("no seed found the bug")
         return LOST
-    case, outcome = found
+    case, outcome = failure
     click.echo(f"seed {case.seed}: VIOLATION {outcome.violation}")
     folder = Path(out) / f"rafka-zoo-{bug.id}"
     planted = PlantedBug(bug.what, f"rafka sim zoo --show {bug.id}{' --shrink' if shrinks_fully else ''}")

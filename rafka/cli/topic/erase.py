@@ -165,9 +165,9 @@ def _report(
     pending = sum(bool(copy.pending) for copy in copies)
     derived = graph.derived_copies(topic)
     if as_json:
-        found = {"found": [is_found for _, is_found in keys]} if keys else {}
+        found_field = {"found": [is_found for _, is_found in keys]} if keys else {}
         unreached = [{"kind": copy.kind, "name": copy.name, "through": part.title} for copy, part in derived]
-        report = {"topic": topic, "erasures": count, "done": not pending, "copies": rows, **found}
+        report = {"topic": topic, "erasures": count, "done": not pending, "copies": rows, **found_field}
         show_json(report | ({"not_reached": unreached} if unreached else {}))
     elif not rows:
         click.echo(f"{topic} has no erasures")

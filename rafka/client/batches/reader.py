@@ -188,8 +188,13 @@ class BatchReader:
 
     def wanted(self, topology: Topology) -> FetchPosition:
         """Return where to fetch next, once no validation is needed."""
-        place = self.place
-        return FetchPosition(place, topology.topic_id(place.topic), self.next_fetch, topology.epoch(*place))
+        topic_partition = self.place
+        return FetchPosition(
+            topic_partition,
+            topology.topic_id(topic_partition.topic),
+            self.next_fetch,
+            topology.epoch(*topic_partition),
+        )
 
     def add(self, data: PartitionData, leader_epoch: int = -1) -> None:
         """Buffer a leader's response to a fetch at `next_fetch`. Raises ClientError if it begins with damage."""

@@ -190,14 +190,14 @@ def _transaction_lines(health: ClusterHealth) -> Iterator[str]:
 def _unstick(health: ClusterHealth) -> str:
     """Return the remedy for stuck transactions. They are decided, so only their markers are missing."""
     faults = health.faults
-    places = {place for transaction in faults.stuck for place in transaction.partitions}
+    places = {topic_partition for transaction in faults.stuck for topic_partition in transaction.partitions}
     refusing = {(partition.topic, partition.partition) for partition in faults.unserved}
     refusing |= {
         (partition.topic, partition.partition)
         for partition in health.unhealthy
         if partition.problem != UNDER_REPLICATED
     }
-    if blocked := sorted(place for place in places if place in refusing):
+    if blocked := sorted(topic_partition for topic_partition in places if topic_partition in refusing):
         return f"restore {_some(blocked)}, and the markers follow"
     coordinators = _names("broker", sorted({transaction.coordinator for transaction in faults.stuck}))
     return (

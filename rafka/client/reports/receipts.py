@@ -85,7 +85,11 @@ def _with_unmatched(
         if topic.name in names
         for partition in topic.partitions
     }
-    unmatched = {place for place, brokers in differing.items() if replicas.get(place[:2]) == set(brokers)}
+    unmatched = {
+        incident_key
+        for incident_key, brokers in differing.items()
+        if replicas.get(incident_key[:2]) == set(brokers)
+    }
     return [
         evolve(incident, kind="unmatched")
         if incident.kind == "differs" and _place(incident) in unmatched

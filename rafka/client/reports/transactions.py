@@ -266,14 +266,18 @@ def hanging_among(topology: Topology, producers: list[ActiveProducer]) -> Steps[
     )
     ending = {transaction.producer_id for transaction in transactions if transaction.state in ENDING}
     covered = {
-        (transaction.producer_id, place) for transaction in transactions for place in transaction.partitions
+        (transaction.producer_id, topic_partition)
+        for transaction in transactions
+        for topic_partition in transaction.partitions
     }
     orphans = {
         (producer.place, producer.producer_id, producer.start_offset)
         for producer in suspects
         if producer.producer_id not in ending and (producer.producer_id, producer.place) not in covered
     }
-    still_open = yield from describe_producers(topology, sorted({place for place, _, _ in orphans}))
+    still_open = yield from describe_producers(
+        topology, sorted({topic_partition for topic_partition, _, _ in orphans})
+    )
     hanging = [
         producer
         for producer in still_open

@@ -195,9 +195,9 @@ class NativeMachine:
         """Return the verified proof that a partition's tree extends an earlier head of it."""
         if earlier.get("type") != "head":
             raise ValueError('the earlier document must be a head, such as receipt["head"]')
-        place = TopicPartition(earlier["topic"], earlier["partition"])
-        text = b"CONSIST %b %d" % (partition_atom(place), whole(earlier["size"], "the head's size"))
-        return self._run(self._proofs.consist(place, text, earlier))
+        topic_partition = TopicPartition(earlier["topic"], earlier["partition"])
+        text = b"CONSIST %b %d" % (partition_atom(topic_partition), whole(earlier["size"], "the head's size"))
+        return self._run(self._proofs.consist(topic_partition, text, earlier))
 
     # ---- readers -------------------------------------------------------------------------------------
 

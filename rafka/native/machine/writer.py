@@ -146,10 +146,12 @@ class NativeWriter:
         elif partition is None:
             topic.turn += 1
             partition = topic.turn % topic.partitions
-        place = TopicPartition(name, partition)
-        if place not in self._partitions:
-            self._partitions[place] = PartitionAppends(self._router, place, self._producers, self._on_end)
-        self._partitions[place].add(order)
+        topic_partition = TopicPartition(name, partition)
+        if topic_partition not in self._partitions:
+            self._partitions[topic_partition] = PartitionAppends(
+                self._router, topic_partition, self._producers, self._on_end
+            )
+        self._partitions[topic_partition].add(order)
 
     def _on_counted(self, name: str) -> None:
         topic = self._topics[name]
@@ -184,14 +186,14 @@ class NativeWriter:
                 if response.name == "UNPROVEN" and response.items
             ]
             raise Unproven(reasons[0] if reasons else "the broker sent none", stored.first, stored.last)
-        place = TopicPartition(stored.topic, stored.partition)
+        topic_partition = TopicPartition(stored.topic, stored.partition)
         try:
-            receipt = yield from self._proofs.receipt(data, place, stored.last, stored.hash)
+            receipt = yield from self._proofs.receipt(data, topic_partition, stored.last, stored.hash)
         except InvalidProof:
             raise
         except ClientError as error:
             raise Unproven(f"it cannot be checked: {error}", stored.first, stored.last) from None
-        return Appended(*place, stored.first, stored.last, stored.time, stored.hash, receipt)
+        return Appended(*topic_partition, stored.first, stored.last, stored.time, stored.hash, receipt)
 
     def _settle(self, order: AppendOrder, result: Appended | ClientError) -> None:
         out = self._scheduler.out

@@ -35,20 +35,20 @@ def judge(
     `isolation` is a name in `transactions.ISOLATIONS`. `allow` names anomalies that are no violation here. `budget`
     limits the states that the search for a linearization may visit.
     """
-    found = Findings(known(history.allow, line=1) | known(allow))
+    findings = Findings(known(history.allow, line=1) | known(allow))
     model = model or model_of(history)
     need_any(history, model)
-    found.stats["lines"] = history.lines
+    findings.stats["lines"] = history.lines
     if model == "log":
         if history.lists:
             raise HistoryError(0, "lists (append, r) are no logs: judge them as txn")
-        orders = check_log(history, found)
-        check_log_cycles(history, orders, found)
+        orders = check_log(history, findings)
+        check_log_cycles(history, orders, findings)
     elif model == "txn":
-        check_isolation(history, found, isolation)
+        check_isolation(history, findings, isolation)
     else:
-        check_objects(history, MODELS[model], found, budget)
-    return found
+        check_objects(history, MODELS[model], findings, budget)
+    return findings
 
 
 def need_any(history: History, model: str) -> None:

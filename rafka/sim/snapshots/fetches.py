@@ -22,7 +22,7 @@ def renew_fetches(converter: Converter, handler: FetchHandler) -> None:
             case DelayedFetch():
                 context = new.context
                 wanted: Any = context.own
-                context.own = [SessionEntry(key, one) for key, one in wanted.items()]
+                context.own = [SessionEntry(key, fetch_partition) for key, fetch_partition in wanted.items()]
                 context.ticket, context.is_follower = new.ticket, new.replica_id >= 0
                 context._waits_in = converter.convert(old.fields["waits_in"])
             case _:

@@ -282,7 +282,8 @@ def _carry_options(new: object, produces: dict[str, Any]) -> None:
             options = AppendOptions(conditions.get((new.conn, new.correlation)), compares_repeats=True)
             for topic in body.topic_data:
                 topic.partition_data = [
-                    options.append_of(one.index, one.records or b"") for one in topic.partition_data
+                    options.append_of(partition_data.index, partition_data.records or b"")
+                    for partition_data in topic.partition_data
                 ]
         case DelayedProduce() if new.correlation in repeats.get(new.conn, ()):
             results = new.response.responses[0].partition_responses
@@ -341,7 +342,7 @@ def _migrate_first(server: StandIn) -> Machine:
     converter = Converter(ADDED)
     old = server.fields["node"].fields
     machine, node = _converted(server, converter, "constitution")
-    if any(isinstance(one, StartedScript) for one in node.out.moved):
+    if any(isinstance(moved, StartedScript) for moved in node.out.moved):
         raise RecordingError("it was taken between the end of a disk script and the use of its result")
     for stand_in, new in converter.objects.items():
         _reshape(new, stand_in.fields, node)
@@ -363,7 +364,9 @@ def _reshape(new: object, old: dict[str, Any], node: Node) -> None:
             object.__setattr__(new, "host", old["peer"].rpartition(":")[0].strip("[]"))
         case KafkaSession():  # more APIs count as writes today
             unanswered = sum(slot.dialect.key in WRITES for slot in new._slots.values())
-            new.admission.writes = unanswered - sum(one.api_key in WRITES for one in new.admission.held)
+            new.admission.writes = unanswered - sum(
+                request.api_key in WRITES for request in new.admission.held
+            )
         case Cohort():
             new.owner = node.produces.fast_path
         case PartitionAppend():

@@ -51,5 +51,5 @@ def read_stand_ins(data: bytes | memoryview, entropy: Entropy) -> StandIn:
     unpickler = _StandInUnpickler(data, entropy)
     root: StandIn = unpickler.load()
     memo: dict[int, Any] = unpickler.memo.copy()
-    root.everything = [one for one in memo.values() if isinstance(one, StandIn)]
+    root.everything = [loaded for loaded in memo.values() if isinstance(loaded, StandIn)]
     return root

@@ -31,7 +31,11 @@ def _any_member(plant: Plant) -> None:
 @bug("Q02", "KIP-932", "the end of one share session releases the records of all members", "SH1")
 def _releases_all(plant: Plant) -> None:
     def release(original: Any, share: Any, member_id: str) -> None:
-        for holder in [one.member_id for one in share.in_flight.ranges if one.state == ACQUIRED]:
+        for holder in [
+            offset_range.member_id
+            for offset_range in share.in_flight.ranges
+            if offset_range.state == ACQUIRED
+        ]:
             if holder != member_id:
                 plant.hit()
             original(share, holder)
@@ -70,7 +74,7 @@ def _stores_too_much(plant: Plant) -> None:
 @bug("Q05", "KIP-932", "a new leader forgets the delivery counts", "SH1", "SH2", faults=_KILLS)
 def _forgets_counts(plant: Plant) -> None:
     def load(original: Any, share: Any, start_offset: int, stored: Any, rules: Any) -> None:
-        kept = [one for one in stored if one.delivery_state]
+        kept = [state_batch for state_batch in stored if state_batch.delivery_state]
         if kept != stored:
             plant.hit()
         original(share, start_offset, kept, rules)

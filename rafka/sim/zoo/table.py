@@ -24,8 +24,8 @@ def adversary(bug: Bug) -> str:
 
 def score(catches: Iterable[Catch]) -> tuple[int, int]:
     """Return how many bugs were found, and how many were looked for."""
-    found = [catch.is_found for catch in catches]
-    return sum(found), len(found)
+    found_flags = [catch.is_found for catch in catches]
+    return sum(found_flags), len(found_flags)
 
 
 def rows(catches: Iterable[Catch]) -> list[tuple[str, ...]]:
@@ -54,13 +54,17 @@ def lines(catches: Sequence[Catch]) -> list[str]:
     ]
     if len(catches) == 1 and catches[0].violation:
         text += ["", catches[0].violation]
-    found, total = score(catches)
-    return [*text, "", f"{found} of {total} bugs found: mutation score {100 * found / max(total, 1):.0f} %"]
+    found_count, total = score(catches)
+    return [
+        *text,
+        "",
+        f"{found_count} of {total} bugs found: mutation score {100 * found_count / max(total, 1):.0f} %",
+    ]
 
 
 def markdown(catches: Sequence[Catch]) -> str:
     """Return the documentation page. Bugs that no seed has found yet count against the score, even if not hunted."""
-    found, total = score(catches)
+    found_count, total = score(catches)
     hunted = {catch.bug for catch in catches}
     still_open = [
         (bug.id, bug.what, bug.source) for bug in map(BUGS.__getitem__, OPEN) if bug.id not in hunted
@@ -70,7 +74,7 @@ def markdown(catches: Sequence[Catch]) -> str:
         "# The bug zoo\n",
         f"`rafka sim zoo` plants each of these {total} bugs in the broker, one at a time. It then runs one seed of the",
         f"simulator after another, with faults for {TIME_MS / 1000:g} virtual seconds, until a checker fails.",
-        f"**{found} of {total} are found.**\n",
+        f"**{found_count} of {total} are found.**\n",
         "- *adversary*: the profile, with its fixed knobs and heavy faults; *packets* stands for",
         "  `rafka sim raft`, which simulates the quorum alone;",
         "- *caught by*: the invariant that was broken first (`rafka/sim/oracles`);",
@@ -93,7 +97,7 @@ def markdown(catches: Sequence[Catch]) -> str:
 
 def as_dict(catches: Sequence[Catch], lost: Sequence[str]) -> dict[str, object]:
     """Return the results as a JSON object. `lost` has the ids of recorded bugs that were not found again."""
-    found, total = score(catches)
+    found_count, total = score(catches)
     bugs = [
         {
             **attrs.asdict(catch),  # type: ignore[arg-type]  # a value is an attrs class
@@ -107,4 +111,4 @@ def as_dict(catches: Sequence[Catch], lost: Sequence[str]) -> dict[str, object]:
         }
         for catch in catches
     ]
-    return {"found": found, "bugs": total, "lost": list(lost), "catches": bugs}
+    return {"found": found_count, "bugs": total, "lost": list(lost), "catches": bugs}
