@@ -140,21 +140,21 @@ class ReplicaLayout:
         racks[0], racks[position] = racks[position], racks[0]
         self._count_leader(place, 1)
 
-    def _count(self, place: int, node: int, by: int) -> None:
+    def _count(self, partition_number: int, node: int, by: int) -> None:
         """Update a broker's totals after it has gained (`by` is 1) or lost (`by` is -1) a replica."""
-        partition = self.partitions[place]
+        partition = self.partitions[partition_number]
         if by > 0:
-            self.held[node][place] = None
+            self.held[node][partition_number] = None
         else:
-            del self.held[node][place]
+            del self.held[node][partition_number]
         self.size_bytes[node] += by * partition.size_bytes
         self._of_topic[node, partition.topic] += by
 
-    def _count_leader(self, place: int, by: int) -> None:
+    def _count_leader(self, partition_number: int, by: int) -> None:
         """Add a partition to the totals of its preferred leader (`by` is 1), or take it out of them (`by` is -1)."""
-        node = self.replicas[place][0]
+        node = self.replicas[partition_number][0]
         if by > 0:
-            self.led[node][place] = None
+            self.led[node][partition_number] = None
         else:
-            del self.led[node][place]
-        self._led_of_topic[node, self.partitions[place].topic] += by
+            del self.led[node][partition_number]
+        self._led_of_topic[node, self.partitions[partition_number].topic] += by

@@ -163,15 +163,15 @@ def fill_up(layout: ReplicaLayout, replicas_min: int, topics: Collection[str]) -
             layout.add(partition_number, target)
 
 
-def _best_target(layout: ReplicaLayout, place: int, source: int | None = None) -> int | None:
+def _best_target(layout: ReplicaLayout, partition_number: int, source: int | None = None) -> int | None:
     """Return the best broker for a replica that leaves `source`; None if every open broker has one."""
-    free = [node for node in layout.open if node not in layout.replicas[place]]
+    free = [node for node in layout.open if node not in layout.replicas[partition_number]]
     if not free:
         return None
     return min(
         free,
         key=lambda node: (
-            layout.crowd(place, node, source),
+            layout.crowd(partition_number, node, source),
             len(layout.held[node]),
             layout.size_bytes[node],
             node,

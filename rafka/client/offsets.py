@@ -87,12 +87,12 @@ def ask_leaders(
     return offsets, errors
 
 
-def _leader(topology: Topology, place: TopicPartition) -> int | BrokerError:
-    topic = topology.topics[place.topic]
-    leader = topic.leaders.get(place.partition)
+def _leader(topology: Topology, topic_partition: TopicPartition) -> int | BrokerError:
+    topic = topology.topics[topic_partition.topic]
+    leader = topic.leaders.get(topic_partition.partition)
     if leader is None:
-        return BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(place))
-    return leader if leader >= 0 else BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(place))
+        return BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(topic_partition))
+    return leader if leader >= 0 else BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(topic_partition))
 
 
 def offsets_request(

@@ -276,31 +276,31 @@ class ProbeMachine(ClientMachine):
         yield from self._at_leader(topic_partition, connect)
         return latency_ms
 
-    def _at_leader(self, place: TopicPartition, attempt: Callable[[], Steps[T]]) -> Steps[T]:
+    def _at_leader(self, topic_partition: TopicPartition, attempt: Callable[[], Steps[T]]) -> Steps[T]:
         """Retry a script, each time with fresh metadata."""
         is_first = True
 
         def once() -> Steps[T]:
             nonlocal is_first
             if not is_first:
-                yield from fetch_metadata([place.topic], self.cluster.topology)
+                yield from fetch_metadata([topic_partition.topic], self.cluster.topology)
             is_first = False
             return (yield from attempt())
 
         return persist(once)
 
-    def _append(self, place: TopicPartition, content: bytes, time_ms: int) -> Steps[int]:
+    def _append(self, topic_partition: TopicPartition, content: bytes, time_ms: int) -> Steps[int]:
         """Produce one record to the partition's leader, and return its offset."""
         topology, limit_ms = self.cluster.topology, self._timeout_ms
-        if (leader := topology.leader(*place)) < 0:
-            raise Unanswered(f"{place} has no leader")
+        if (leader := topology.leader(*topic_partition)) < 0:
+            raise Unanswered(f"{topic_partition} has no leader")
         batch = build_batch([content], timestamp=time_ms)
-        request = produce_request({place: batch}, topology.topic_id, timeout_ms=limit_ms)
+        request = produce_request({topic_partition: batch}, topology.topic_id, timeout_ms=limit_ms)
         response = yield from call(
-            request, ProduceResponse, node=leader, lane=place.topic, timeout_ms=limit_ms
+            request, ProduceResponse, node=leader, lane=topic_partition.topic, timeout_ms=limit_ms
         )
         (result,) = results_of(response, topology).values()
-        check(result.error_code, str(place), result.error_message)
+        check(result.error_code, str(topic_partition), result.error_message)
         return result.base_offset
 
     def _care(self, survey: ClusterSurvey, unchecked: set[int]) -> None:

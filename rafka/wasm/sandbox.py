@@ -122,7 +122,9 @@ class WasmSandbox:
             raise UnusableModule(f"the module fails before it asks for records: {failure}")
         return instance
 
-    def _turn(self, instance: WasmInstance, records: RecordTails, start: int, place: str) -> WasmResults:
+    def _turn(
+        self, instance: WasmInstance, records: RecordTails, start: int, partition_name: str
+    ) -> WasmResults:
         """Run one stride, and choose the length of the next. After a failure, `taken` excludes the failed record."""
         tails = records.tails[start : start + self._stride]
         sizes = list(map(len, tails))
@@ -131,7 +133,7 @@ class WasmSandbox:
             del sizes[fitting:]
             del tails[fitting:]
         count = len(tails)
-        instance.put(layout.COUNT, pack("<III", count, max(sizes), crc32(place.encode())))
+        instance.put(layout.COUNT, pack("<III", count, max(sizes), crc32(partition_name.encode())))
         instance.put(layout.IN_SIZES, pack(f"<{count}I", *sizes))
         instance.put(layout.IN_TIMES, pack(f"<{count}q", *records.times[start : start + count]))
         instance.put(layout.IN_OFFSETS, pack(f"<{count}q", *records.offsets[start : start + count]))

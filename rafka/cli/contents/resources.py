@@ -73,22 +73,24 @@ class ResourceFiles:
             except SettingError as error:
                 raise RafkaError(printable(f"{resource.place.within(*error.path)}: {error}")) from None
 
-    def _take(self, content: Any, place: FilePlace) -> None:
+    def _take(self, content: Any, file_place: FilePlace) -> None:
         match content:
             case {"kind": str(kind), "items": list(items)} if kind.endswith("List"):
                 for index, item in enumerate(items):
-                    self._take(item, place.within("items", index))
+                    self._take(item, file_place.within("items", index))
             case {"kind": str(kind)} if kind in (*TOPICS, *USERS):
-                self._resources.append(_Resource(content, place))
+                self._resources.append(_Resource(content, file_place))
             case {"kind": "Secret", "metadata": {"name": str(name)}}:
-                self._secrets.setdefault(name, []).append(_Resource(content, place))
+                self._secrets.setdefault(name, []).append(_Resource(content, file_place))
             case {"kind": str(kind)}:
                 hint = nearest(kind, (*TOPICS, *USERS))
                 if hint and kind not in CLUSTERS:
-                    raise RafkaError(printable(f"{place.within('kind')}: there is no kind {kind}: {hint}"))
-                warn(place.within("kind"), f"a {kind} is left out: only topics and users are applied")
+                    raise RafkaError(
+                        printable(f"{file_place.within('kind')}: there is no kind {kind}: {hint}")
+                    )
+                warn(file_place.within("kind"), f"a {kind} is left out: only topics and users are applied")
             case _:
-                raise RafkaError(f"{place}: expected a resource with a kind, such as KafkaTopic")
+                raise RafkaError(f"{file_place}: expected a resource with a kind, such as KafkaTopic")
 
     def _check_one_cluster(self) -> None:
         places = {

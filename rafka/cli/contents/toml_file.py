@@ -218,7 +218,7 @@ class _TomlFile:
                     with _within(f"{kind}s", key):
                         add(section, self._top.within(f"{kind}s", key))
 
-    def _read(self, kind: type[T], table: Mapping[str, Any], place: FilePlace) -> T:
+    def _read(self, kind: type[T], table: Mapping[str, Any], file_place: FilePlace) -> T:
         """Read a table into the attrs class `kind`. Raises SettingError, with advice for two common TOML mistakes.
 
         One is a top-level key written below a table header, which makes it part of that table. The other is an
@@ -227,20 +227,20 @@ class _TomlFile:
         try:
             return self._reader.read(kind, table)
         except SettingError as error:
-            key, name = str(error.path[0]), place.path[-1]
+            key, name = str(error.path[0]), file_place.path[-1]
             if len(error.path) > 1 or UNKNOWN not in error.problem:
                 raise
             if key in ("prefixes", "ignore") or (key in ("acls", "quotas") and table[key] == []):
                 raise SettingError(key, "this belongs above the first table") from None
             is_misspelt = nearest(key, inspect.signature(kind).parameters)
             if isinstance(table[key], dict) and isinstance(name, str) and not is_misspelt:
-                hint = f'write a name with dots in quotes, as in [{place.path[0]}."{name}.{key}"]'
+                hint = f'write a name with dots in quotes, as in [{file_place.path[0]}."{name}.{key}"]'
                 hint += ", and a setting within `settings`" if hasattr(kind, "settings") else ""
                 raise SettingError(key, f"{UNKNOWN}; {hint}") from None
             raise
 
     def _settings(
-        self, kind: ContentKind, name: str, table: Mapping[str, Any], place: FilePlace, *under: str
+        self, kind: ContentKind, name: str, table: Mapping[str, Any], file_place: FilePlace, *under: str
     ) -> dict[str, tuple[SettingPath, str]]:
         """Return the path and the text of each setting in `table`, by its dotted name, and record its place in the
         file.
@@ -253,7 +253,7 @@ class _TomlFile:
             if key in settings:
                 raise SettingError(path, "this setting is there twice")
             settings[key] = path, _with_units_resolved(key, setting_text(path, content))
-            self._declared.add_part(kind, name, key, place.within(*path))
+            self._declared.add_part(kind, name, key, file_place.within(*path))
         return settings
 
     def _add_cluster(self, table: Mapping[str, Any]) -> None:
@@ -263,26 +263,28 @@ class _TomlFile:
                 raise SettingError(path, "a secret cannot be compared, and does not belong in this file")
             self._declared.add("cluster", key, "", text, self._top.within(*path))
 
-    def _add_topic(self, table: Mapping[str, Any], place: FilePlace) -> None:
-        name = str(place.path[-1])
-        topic = self._read(_Topic, table, place)
+    def _add_topic(self, table: Mapping[str, Any], file_place: FilePlace) -> None:
+        name = str(file_place.path[-1])
+        topic = self._read(_Topic, table, file_place)
         check_topic_name((), name)
         check_count(("partitions",), topic.partitions)
         check_count(("replication_factor",), topic.replication_factor, bits=15)
-        with_paths = self._settings("topic", name, topic.settings, place, "settings")
+        with_paths = self._settings("topic", name, topic.settings, file_place, "settings")
         settings = {key: text for key, (_, text) in with_paths.items()}
         wanted = WantedTopic(topic.partitions, topic.replication_factor, settings)
-        self._declared.add("topic", name, name, wanted, place)
-        self._declared.add_part("topic", name, "partitions", place.within("partitions"))
-        self._declared.add_part("topic", name, "replica", place.within("replication_factor"))
+        self._declared.add("topic", name, name, wanted, file_place)
+        self._declared.add_part("topic", name, "partitions", file_place.within("partitions"))
+        self._declared.add_part("topic", name, "replica", file_place.within("replication_factor"))
 
-    def _add_tenant(self, table: Mapping[str, Any], place: FilePlace) -> None:
-        name = str(place.path[-1])
-        tenant = self._read(_Tenant, table, place)
+    def _add_tenant(self, table: Mapping[str, Any], file_place: FilePlace) -> None:
+        name = str(file_place.path[-1])
+        tenant = self._read(_Tenant, table, file_place)
         if why := wrong_with_tenant(name):
             raise SettingError((), why)
         settings = {}
-        for key, (path, text) in self._settings("tenant", name, tenant.settings, place, "settings").items():
+        for key, (path, text) in self._settings(
+            "tenant", name, tenant.settings, file_place, "settings"
+        ).items():
             if key not in TENANT_KEYS:
                 raise SettingError(path, f"{UNKNOWN}; {suggestion(key, TENANT_KEYS)}")
             settings[key] = text
@@ -292,20 +294,20 @@ class _TomlFile:
         users = [admin for admin in admins if admin != ANONYMOUS] if tenant.users is None else tenant.users
         if users or tenant.users is not None:
             settings["users"] = principals_text(dict.fromkeys(map(principal_of, users)))
-        self._declared.add("tenant", name, name, settings, place)
+        self._declared.add("tenant", name, name, settings, file_place)
 
-    def _add_user(self, table: Mapping[str, Any], place: FilePlace) -> None:
-        name = str(place.path[-1])
-        user = self._read(_User, table, place)
+    def _add_user(self, table: Mapping[str, Any], file_place: FilePlace) -> None:
+        name = str(file_place.path[-1])
+        user = self._read(_User, table, file_place)
         if not name or name != name.strip() or name.startswith("User:"):
             raise SettingError((), "a user's name has neither the prefix User: nor outer blanks")
         if user.password is not None and user.mechanisms == ():
             raise SettingError("password", "a user without mechanisms has no password")
-        password = None if user.password is None else self._password(name, user.password, place)
+        password = None if user.password is None else self._password(name, user.password, file_place)
         mechanisms = None if user.mechanisms is None else tuple(dict.fromkeys(user.mechanisms))
-        self._declared.add("user", name, name, WantedUser(password, mechanisms), place)
+        self._declared.add("user", name, name, WantedUser(password, mechanisms), file_place)
 
-    def _secret(self, what: str, reference: object, place: FilePlace, *path: str | int) -> Secret | None:
+    def _secret(self, what: str, reference: object, file_place: FilePlace, *path: str | int) -> Secret | None:
         """Resolve a reference to a secret. If its variable or file is missing, warn and return None.
 
         That is no error, since checking a cluster for drift needs no secrets.
@@ -315,40 +317,40 @@ class _TomlFile:
         except SettingError as error:
             if not error.problem.startswith(("the environment variable", "cannot read")):
                 raise SettingError(path, error.problem) from None
-            warn(place.within(*path), f"{what} cannot be set: {error.problem}")
+            warn(file_place.within(*path), f"{what} cannot be set: {error.problem}")
             return None
 
-    def _password(self, name: str, reference: object, place: FilePlace) -> Secret | None:
-        if (password := self._secret(f"the password of {name}", reference, place, "password")) is None:
+    def _password(self, name: str, reference: object, file_place: FilePlace) -> Secret | None:
+        if (password := self._secret(f"the password of {name}", reference, file_place, "password")) is None:
             self._declared.passwordless.add(name)
             return None
         if not (password.reveal() and password.reveal().isprintable()):
             raise SettingError("password", "a password is one line of printable characters, and not empty")
         return password
 
-    def _add_mirror(self, table: Mapping[str, Any], place: FilePlace) -> None:
-        name = str(place.path[-1])
-        mirror = self._read(_Mirror, table, place)
+    def _add_mirror(self, table: Mapping[str, Any], file_place: FilePlace) -> None:
+        name = str(file_place.path[-1])
+        mirror = self._read(_Mirror, table, file_place)
         paths: dict[str, SettingPath] = {}
         settings, secrets = {}, {}
         for path, content in _leaves(mirror.settings, ("settings",), MIRROR_SECRETS):
             if (key := ".".join(map(str, path[1:]))) in paths:
                 raise SettingError(path, "this setting is there twice")
             paths[key] = path
-            self._declared.add_part("mirror", name, key, place.within(*path))
+            self._declared.add_part("mirror", name, key, file_place.within(*path))
             if key in MIRROR_SECRETS:
-                secrets[key] = self._secret(f"{key} of {name}", content, place, *path)
+                secrets[key] = self._secret(f"{key} of {name}", content, file_place, *path)
             else:
                 settings[key] = _with_units_resolved(key, setting_text(path, content))
         try:
             self._declared.add(
-                "mirror", name, name, checked_mirror(name, settings, secrets, mirror.paused), place
+                "mirror", name, name, checked_mirror(name, settings, secrets, mirror.paused), file_place
             )
         except SettingError as error:
             raise SettingError(paths[str(error.path[1])] if error.path else (), error.problem) from None
 
-    def _add_rule(self, table: Mapping[str, Any], place: FilePlace) -> None:
-        rule = self._read(_Rule, table, place)
+    def _add_rule(self, table: Mapping[str, Any], file_place: FilePlace) -> None:
+        rule = self._read(_Rule, table, file_place)
         if not (rule.operations and rule.resources):
             raise SettingError("resources" if rule.operations else "operations", "give at least one")
         # The following calls check one field each, so that an error names that field's line.
@@ -372,9 +374,9 @@ class _TomlFile:
             ]
             needs_registry = resource.lower().startswith("subject:") and not rule.deny
             for acl in arguments.with_registries(acls) if needs_registry else acls:
-                add_acl(self._declared, acl, place)
+                add_acl(self._declared, acl, file_place)
 
-    def _add_quotas(self, table: Mapping[str, Any], place: FilePlace) -> None:
+    def _add_quotas(self, table: Mapping[str, Any], file_place: FilePlace) -> None:
         names = {}
         for key, kind in ENTITY_KEYS.items():
             if not isinstance(name := table.get(key, ""), str):
@@ -396,11 +398,11 @@ class _TomlFile:
             except ValueError:
                 raise SettingError(key, 'expected a number, or a byte rate such as "10MB"') from None
             check_quota((key,), key, quotas[key], entity.keys_of(quota_entity))
-        self._declared.add("quota", quota_entity, entity.entity_text(quota_entity), quotas, place)
+        self._declared.add("quota", quota_entity, entity.entity_text(quota_entity), quotas, file_place)
 
-    def _add_schema(self, table: Mapping[str, Any], place: FilePlace) -> None:
-        name = str(place.path[-1])
-        schema = self._read(_Schema, table, place)
+    def _add_schema(self, table: Mapping[str, Any], file_place: FilePlace) -> None:
+        name = str(file_place.path[-1])
+        schema = self._read(_Schema, table, file_place)
         if (schema.file is None) == (schema.text is None):
             raise SettingError((), "give either file or text")
         kind, text = _schema_in(schema.file) if schema.file else ("AVRO", schema.text or "")
@@ -408,7 +410,7 @@ class _TomlFile:
             (reference.name, reference.subject, reference.version) for reference in schema.references
         )
         wanted = SubjectSchema(text, schema.format or kind, references, schema.compatibility)
-        self._declared.add("schema", name, name, wanted, place)
+        self._declared.add("schema", name, name, wanted, file_place)
 
 
 def _schema_in(file: Path) -> tuple[str, str]:

@@ -90,8 +90,8 @@ def read_generation(session: PollLoop, output: RecordPrinter, member: "GroupSess
     member.commit()
     consumer.assign(dict(sorted(member.positions.items())))
 
-    def printed(place: PartitionKey, offset: int) -> bool:
-        member.positions[place] = consumer.readers[place].at(offset)
+    def printed(topic_partition: PartitionKey, offset: int) -> bool:
+        member.positions[topic_partition] = consumer.readers[topic_partition].at(offset)
         return member.may_read
 
     output.on_printed = printed

@@ -118,13 +118,15 @@ class BatchWriter:
         return outcomes
 
     def _take(
-        self, place: TopicPartition, batch: bytearray, result: PartitionProduceResponse | None
+        self, topic_partition: TopicPartition, batch: bytearray, result: PartitionProduceResponse | None
     ) -> int | ClientError:
         if result is None:
-            return Unanswered(f"{place}: the broker's response leaves out this partition")
+            return Unanswered(f"{topic_partition}: the broker's response leaves out this partition")
         if result.error_code in STORED:
             header = Header(batch)
-            self._sequences[place] = sequence_after(header.base_sequence, header.count)
+            self._sequences[topic_partition] = sequence_after(header.base_sequence, header.count)
         if result.error_code:
-            return BrokerError(result.error_code, str(place), result.error_message, place.topic)
+            return BrokerError(
+                result.error_code, str(topic_partition), result.error_message, topic_partition.topic
+            )
         return result.base_offset

@@ -212,17 +212,17 @@ def _lower_cuts(
                 cuts[partition] = PartitionCut(shared, (yield from _open_at(partition, shared)))
 
 
-def _shared_end(place: TopicPartition, failover_epoch: int) -> MirrorProcedure[int]:
+def _shared_end(topic_partition: TopicPartition, failover_epoch: int) -> MirrorProcedure[int]:
     """Return where the last copied epoch that both logs have ends; -1 if that is unknown.
 
     It is below the failover's cut if this cluster had lost records before, and has others in their place.
     """
     epoch, shared = failover_epoch - 1, -1
     while True:
-        their_epoch, their_end = yield from at(SOURCE, _epoch_end, place, epoch)
+        their_epoch, their_end = yield from at(SOURCE, _epoch_end, topic_partition, epoch)
         if their_epoch < 0:
             return shared
-        epoch, end = yield from at(TARGET, _epoch_end, place, their_epoch)
+        epoch, end = yield from at(TARGET, _epoch_end, topic_partition, their_epoch)
         if epoch < 0:
             return shared
         shared = min(end, their_end)
@@ -230,16 +230,16 @@ def _shared_end(place: TopicPartition, failover_epoch: int) -> MirrorProcedure[i
             return shared
 
 
-def _epoch_end(topology: Topology, place: TopicPartition, epoch: int) -> Steps[tuple[int, int]]:
+def _epoch_end(topology: Topology, topic_partition: TopicPartition, epoch: int) -> Steps[tuple[int, int]]:
     """Return a log's last leader epoch up to this one, and its end."""
-    yield from partitions_of(topology, [place.topic])
-    wanted = OffsetForLeaderPartition(partition=place.partition, leader_epoch=epoch)
+    yield from partitions_of(topology, [topic_partition.topic])
+    wanted = OffsetForLeaderPartition(partition=topic_partition.partition, leader_epoch=epoch)
     request = OffsetForLeaderEpochRequest(
-        replica_id=-1, topics=[OffsetForLeaderTopic(topic=place.topic, partitions=[wanted])]
+        replica_id=-1, topics=[OffsetForLeaderTopic(topic=topic_partition.topic, partitions=[wanted])]
     )
-    response = yield from call(request, OffsetForLeaderEpochResponse, node=topology.leader(*place))
+    response = yield from call(request, OffsetForLeaderEpochResponse, node=topology.leader(*topic_partition))
     (result,) = response.topics[0].partitions
-    check(result.error_code, str(place))
+    check(result.error_code, str(topic_partition))
     return result.leader_epoch, result.end_offset
 
 
@@ -335,14 +335,14 @@ def _once_compared(name: str, revision: int) -> MirrorProcedure[MirrorStatus]:
         yield Patience(f"{status.uncompared[0]} is being compared with the source")
 
 
-def _open_at(place: TopicPartition, cut: int) -> MirrorProcedure[dict[int, int]]:
+def _open_at(topic_partition: TopicPartition, cut: int) -> MirrorProcedure[dict[int, int]]:
     """Return the first offsets of the transactions that a cut leaves open: the source's history may abort them."""
-    offset = (yield from at(TARGET, offsets_of, [place.topic], EARLIEST))[place]
-    end = min(cut, (yield from at(TARGET, offsets_of, [place.topic]))[place])
+    offset = (yield from at(TARGET, offsets_of, [topic_partition.topic], EARLIEST))[topic_partition]
+    end = min(cut, (yield from at(TARGET, offsets_of, [topic_partition.topic]))[topic_partition])
     open_transactions: dict[int, int] = {}
     while offset < end:
-        if not (batches := (yield from at(TARGET, read_from, place, offset, 0))):
-            raise ClientError(f"{place} has lost the offset {offset} meanwhile: try again")
+        if not (batches := (yield from at(TARGET, read_from, topic_partition, offset, 0))):
+            raise ClientError(f"{topic_partition} has lost the offset {offset} meanwhile: try again")
         for header in (batch.header for batch in batches if batch.header.base_offset < cut):
             if header.is_control:
                 open_transactions.pop(header.producer_id, None)

@@ -239,7 +239,7 @@ def unconfirmed_offsets(
 
 
 def _unconfirmed(
-    place: TopicPartition, start: int, end: int, stable: tuple[int, int], codecs: Codecs
+    topic_partition: TopicPartition, start: int, end: int, stable: tuple[int, int], codecs: Codecs
 ) -> MirrorProcedure[int]:
     """Return the first offset at which a compacted partition is not confirmed to match, or -1.
 
@@ -247,12 +247,18 @@ def _unconfirmed(
     """
     lasts = []
     for side in (TARGET, SOURCE):
-        lasts += [bytes(batch.data) for batch in (yield from at(side, read_from, place, end - 1, 0, 1))[:1]]
+        lasts += [
+            bytes(batch.data)
+            for batch in (yield from at(side, read_from, topic_partition, end - 1, 0, 1))[:1]
+        ]
     if len(lasts) == 2 and lasts[0] == lasts[1]:
         return -1
     if min(stable) < end:
         return min(stable)
-    cursors = _BatchCursor(TARGET, place, start, end), _BatchCursor(SOURCE, place, start, end)
+    cursors = (
+        _BatchCursor(TARGET, topic_partition, start, end),
+        _BatchCursor(SOURCE, topic_partition, start, end),
+    )
     try:
         return (yield from _compacted(*cursors, stable, codecs))[0]
     except _Outrun:

@@ -202,11 +202,13 @@ def abort_summary(transactional_id: str, outcome: TransactionOutcome) -> str:
 
 
 def _next_outcome(
-    topology: Topology, place: TopicPartition, offset: int, producer_id: int
+    topology: Topology, topic_partition: TopicPartition, offset: int, producer_id: int
 ) -> Steps[TransactionOutcome]:
     """Read the producer's first marker at or after an offset."""
-    end = (yield from offsets_at(topology, [place], LATEST))[place]
-    while offset < end and (batches := (yield from fetch_batches(topology, place, offset, FETCH_BYTES))):
+    end = (yield from offsets_at(topology, [topic_partition], LATEST))[topic_partition]
+    while offset < end and (
+        batches := (yield from fetch_batches(topology, topic_partition, offset, FETCH_BYTES))
+    ):
         for batch in batches:
             header = batch.header
             if header.is_control and header.producer_id == producer_id and header.count:
@@ -329,10 +331,10 @@ def _partitions(topology: Topology, names: Iterable[str] | None) -> Steps[list[T
     ]
 
 
-def _leader(topology: Topology, place: TopicPartition) -> int:
-    leader = topology.topics[place.topic].leaders.get(place.partition)
+def _leader(topology: Topology, topic_partition: TopicPartition) -> int:
+    leader = topology.topics[topic_partition.topic].leaders.get(topic_partition.partition)
     if leader is None:
-        raise NotThere(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(place))
+        raise NotThere(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(topic_partition))
     if leader not in topology.addresses:
-        raise Unanswered(f"{place} has no leader now")
+        raise Unanswered(f"{topic_partition} has no leader now")
     return leader

@@ -69,9 +69,9 @@ class ProofChecker:
         verify_consistency(proof, earlier, (yield from self._keys_for(place, earlier, proof["head"])))
         return proof
 
-    def _keys_for(self, place: TopicPartition, *heads: ProofDocument) -> Procedure[set[str]]:
+    def _keys_for(self, topic_partition: TopicPartition, *heads: ProofDocument) -> Procedure[set[str]]:
         if self._given is None and any(str(head.get("key")) not in self._keys for head in heads):
-            self._keys |= yield from self.cluster_keys(place)
+            self._keys |= yield from self.cluster_keys(topic_partition)
         return self._keys
 
 
@@ -85,6 +85,8 @@ def _document(data: list[BrokerResponse], name: str) -> ProofDocument:
     raise BrokenProtocol(f"the broker's answer lacks {name}")
 
 
-def _check_place(head: ProofDocument, place: TopicPartition) -> None:
-    if (head["topic"], head["partition"]) != place:
-        raise InvalidProof(f"{place}: the broker's proof is about {head['topic']}-{head['partition']}")
+def _check_place(head: ProofDocument, topic_partition: TopicPartition) -> None:
+    if (head["topic"], head["partition"]) != topic_partition:
+        raise InvalidProof(
+            f"{topic_partition}: the broker's proof is about {head['topic']}-{head['partition']}"
+        )

@@ -80,16 +80,20 @@ class ShareGroupConsumer:
         task.on_end = self._join.close
         return task.pending
 
-    def _send(self, action: Settlement, place: TopicPartition, hashes: list[str]) -> Iterator[_Settling]:
-        feed = self.inbox.feeds.get(place)
+    def _send(
+        self, action: Settlement, topic_partition: TopicPartition, hashes: list[str]
+    ) -> Iterator[_Settling]:
+        feed = self.inbox.feeds.get(topic_partition)
         if feed is None or feed.call is None or feed.call.is_done:
-            error = NotHeld("NOTHELD", f"the member no longer reads {place}, whose records are released")
-            yield _Settling(place, hashes, NativeCall(b"", error=error))
+            error = NotHeld(
+                "NOTHELD", f"the member no longer reads {topic_partition}, whose records are released"
+            )
+            yield _Settling(topic_partition, hashes, NativeCall(b"", error=error))
             return
         for first in range(0, len(hashes), HASHES_MAX):
             part = hashes[first : first + HASHES_MAX]
             text = " ".join([_COMMANDS[action].format(feed.call.tag), *part])
-            yield _Settling(place, part, feed.attempts.connection.send(NativeCall(text.encode())))
+            yield _Settling(topic_partition, part, feed.attempts.connection.send(NativeCall(text.encode())))
 
     def _settled(self, action: Settlement, commands: list[_Settling]) -> Procedure[None]:
         for partition, hashes, call in commands:

@@ -42,7 +42,7 @@ def check_groups(history: History, orders: Orders, found: Findings) -> None:
 
 
 def check_committed(
-    history: History, writes: list[Commit], reads: list[Commit], found: Findings, *, in_doubt: bool
+    history: History, writes: list[Commit], reads: list[Commit], findings: Findings, *, in_doubt: bool
 ) -> None:
     """Check the reads of one group's offset for one key against the commits.
 
@@ -73,14 +73,14 @@ def check_committed(
         if ops or read.offset == UNKNOWN:
             later = next(row.op for row in writes if history.begin[row.op] == overwritten)
             template = "the offset of {} for {} was read as {}, which a later commit had replaced"
-            found.add("commit-regress", [*ops[:1], later, read.op], template, *details)
+            findings.add("commit-regress", [*ops[:1], later, read.op], template, *details)
         elif not in_doubt:
             template = "the offset of {} for {} was read as {}, which no client had committed"
-            found.add("unwritten-commit", [read.op], template, *details)
+            findings.add("unwritten-commit", [read.op], template, *details)
 
 
 def check_ahead(
-    history: History, orders: Orders, writes: dict[GroupKey, list[Commit]], found: Findings
+    history: History, orders: Orders, writes: dict[GroupKey, list[Commit]], findings: Findings
 ) -> None:
     """Find commits beyond records that no member of the group had received.
 
@@ -125,7 +125,7 @@ def check_ahead(
                     continue
                 template = "{} committed {} for {}, but had read up to {} only, and there is a record at {}"
                 details = group, row.offset, history.keys[key], reached, offsets[last]
-                found.add("commit-ahead", [row.op], template, *details)
+                findings.add("commit-ahead", [row.op], template, *details)
 
 
 def seeks_of(history: History, key: int, members: set[int]) -> list[tuple[int, int]]:
@@ -150,7 +150,7 @@ def seeks_of(history: History, key: int, members: set[int]) -> list[tuple[int, i
     return seek_lines
 
 
-def check_double(history: History, found: Findings) -> None:
+def check_double(history: History, findings: Findings) -> None:
     """Find input records that two committed transactions of one group processed.
 
     A transaction has processed the records that it polled, or its process polled since its last transaction, below the
@@ -179,12 +179,12 @@ def check_double(history: History, found: Findings) -> None:
                     if offset in before:
                         template = "the record at {} of {} was processed by two committed transactions of {}"
                         details = offset, history.keys[row.key], row.group
-                        found.add("double-processing", [before[offset], op], template, *details)
+                        findings.add("double-processing", [before[offset], op], template, *details)
                     before[offset] = op
         polled.clear()
 
 
-def check_watermarks(history: History, found: Findings) -> None:
+def check_watermarks(history: History, findings: Findings) -> None:
     """Find watermarks that one process saw decrease, or fall below a record that it had read."""
     by_op: dict[int, list[Watermarks]] = {}
     for row in history.watermarks:
@@ -207,11 +207,11 @@ def check_watermarks(history: History, found: Findings) -> None:
                 if UNKNOWN < now < was:
                     template = "process {} saw the {} offset of {} go back from {} to {}"
                     details = process, name, history.keys[row.key], was, now
-                    found.add("watermark-regress", [before.op, op], template, *details)
+                    findings.add("watermark-regress", [before.op, op], template, *details)
             top, reader = read.get(process_key, (UNKNOWN, op))
             if UNKNOWN < row.high <= top:
                 template = "process {} was told the high watermark {} of {}, but had read offset {}"
-                found.add(
+                findings.add(
                     "watermark-regress", [reader, op], template, process, row.high, history.keys[row.key], top
                 )
             kept = [now if now != UNKNOWN else was for now, was in zip(row[2:], before[2:], strict=True)]

@@ -88,23 +88,23 @@ def model_of(history: History) -> str:
     return "log"
 
 
-def check_isolation(history: History, found: Findings, isolation: str) -> None:
+def check_isolation(history: History, findings: Findings, isolation: str) -> None:
     """Check transactions over logs or lists."""
     forbidden = forbidden_by(isolation)
     if "G1a" not in forbidden:
-        found.allow |= {"G1a", "G1b"}
+        findings.allow |= {"G1a", "G1b"}
     orders = order_logs(history)
-    check_offsets(history, orders, found)
-    check_existence(history, orders, found)
-    check_own_order(history, orders, found)
+    check_offsets(history, orders, findings)
+    check_existence(history, orders, findings)
+    check_own_order(history, orders, findings)
     if history.lists:
-        check_intermediate(history, found)
+        check_intermediate(history, findings)
         for op, key in history.internal:
-            found.add("internal", [op], "a read of {} contradicts its own transaction", history.keys[key])
-    check_transactions(history, orders, found, isolation)
+            findings.add("internal", [op], "a read of {} contradicts its own transaction", history.keys[key])
+    check_transactions(history, orders, findings, isolation)
 
 
-def check_own_order(history: History, orders: Orders, found: Findings) -> None:
+def check_own_order(history: History, orders: Orders, findings: Findings) -> None:
     """Find `int-nonmonotonic-send`: a transaction's writes to one key are stored out of order."""
     for op, vids in enumerate(history.sends):
         if len(vids) < 2 or not orders.happened[op]:
@@ -119,10 +119,10 @@ def check_own_order(history: History, orders: Orders, found: Findings) -> None:
             if before is not None and orders.index[vid] <= orders.index[before]:
                 template = "{!r}, then {!r} was written to {}, which has them reversed"
                 details = history.v_value[before], history.v_value[vid], history.keys[key]
-                found.add("int-nonmonotonic-send", [op], template, *details)
+                findings.add("int-nonmonotonic-send", [op], template, *details)
 
 
-def check_intermediate(history: History, found: Findings) -> None:
+def check_intermediate(history: History, findings: Findings) -> None:
     """Find `G1b`: a read of another transaction's intermediate state."""
     final: dict[int, bool] = {}
     for vids in history.sends:
@@ -136,7 +136,7 @@ def check_intermediate(history: History, found: Findings) -> None:
         if writer not in (reader, UNKNOWN):
             template = "{} was read up to {!r}, which was not the last that its transaction appended"
             details = history.keys[history.s_key[segment]], history.v_value[vids[-1]]
-            found.add("G1b", [reader, writer], template, *details)
+            findings.add("G1b", [reader, writer], template, *details)
 
 
 def as_data(history: History, model: str, found: Findings) -> dict[str, Any]:

@@ -56,7 +56,7 @@ def check_offsets(history: History, orders: Orders, found: Findings) -> None:
             check_duplicates(history, orders, found, key)
 
 
-def check_duplicates(history: History, orders: Orders, found: Findings, key: int) -> None:
+def check_duplicates(history: History, orders: Orders, findings: Findings, key: int) -> None:
     """Find the values of a key that are at more than one offset."""
     held = {(vid, offset) for offset, vid in zip(orders.offsets[key], orders.vids[key], strict=True)}
     held.update((vid, offset) for offset, vids in orders.conflicts.get(key, {}).items() for vid in vids)
@@ -72,7 +72,7 @@ def check_duplicates(history: History, orders: Orders, found: Findings, key: int
         ops = [op for op in (history.v_op[vid], *read_by[vid][:KEPT]) if op != UNKNOWN]
         where = " and ".join(map(str, offsets))
         template = "{!r} is at offsets {} of {}"
-        found.add("duplicate", ops, template, history.v_value[vid], where, history.keys[key])
+        findings.add("duplicate", ops, template, history.v_value[vid], where, history.keys[key])
 
 
 def check_existence(history: History, orders: Orders, found: Findings) -> None:
@@ -238,7 +238,9 @@ class Polls:
         )
 
 
-def check_loss(history: History, orders: Orders, found: Findings, bounds: dict[int, tuple[int, int]]) -> None:
+def check_loss(
+    history: History, orders: Orders, findings: Findings, bounds: dict[int, tuple[int, int]]
+) -> None:
     """Find `lost-write` and `unseen` and, beyond Jepsen, `torn-transaction`.
 
     `bounds` has, by key, the greatest index that was read, and the op that read it. An unread record below that
@@ -264,17 +266,17 @@ def check_loss(history: History, orders: Orders, found: Findings, bounds: dict[i
                 history.keys[key],
                 orders.offsets[key][bound],
             )
-            found.add("lost-write", [history.v_op[vid], reader], template, *loss_details)
+            findings.add("lost-write", [history.v_op[vid], reader], template, *loss_details)
     for vid in sorted(unseen - lost):
         op, offsets = history.v_op[vid], [history.v_offset[vid]]
         details = history.v_value[vid], say_key(history, vid)
         if excused(history, history.v_key[vid], offsets):
             continue
         if history.outcome[op] == OK:
-            found.add("unseen", [op], "{!r} was acknowledged by {} and not read until the end", *details)
+            findings.add("unseen", [op], "{!r} was acknowledged by {} and not read until the end", *details)
         elif history.outcome[op] == INFO and history.f[op] == "txn" and orders.happened[op]:
             template = "{!r} to {} was not read until the end, but other writes of its transaction were"
-            found.add("torn-transaction", [op], template, *details)
+            findings.add("torn-transaction", [op], template, *details)
 
 
 def _has_gap(offsets: list[int]) -> bool:
@@ -282,7 +284,7 @@ def _has_gap(offsets: list[int]) -> bool:
     return bool(offsets) and offsets[-1] - offsets[0] >= len(offsets)
 
 
-def check_holes(history: History, orders: Orders, found: Findings) -> None:
+def check_holes(history: History, orders: Orders, findings: Findings) -> None:
     """Find, beyond Jepsen, `hole`: a consumer skipped an offset of a dense log that has no known record."""
     keys = range(len(history.keys)) if history.dense is None else sorted(history.dense)
     keys_with_gaps = {key for key in keys if _has_gap(orders.offsets[key])}
@@ -301,12 +303,12 @@ def check_holes(history: History, orders: Orders, found: Findings) -> None:
             if skipped and (key, skipped[0]) not in reported and not excused(history, key, skipped):
                 reported.add((key, skipped[0]))
                 template = "offset {} of {} holds nothing: a consumer went from {} to {}"
-                found.add(
+                findings.add(
                     "hole", [history.s_op[segment]], template, skipped[0], history.keys[key], before, after
                 )
 
 
-def check_sends(history: History, orders: Orders, found: Findings) -> None:
+def check_sends(history: History, orders: Orders, findings: Findings) -> None:
     """Find `nonmonotonic-send`, `int-nonmonotonic-send` and `int-send-skip` (allowed: others may write as well).
 
     A send of unknown outcome may be carried out after the process went on, unless an idempotent producer orders it.
@@ -327,7 +329,7 @@ def check_sends(history: History, orders: Orders, found: Findings) -> None:
             keys = set(map(key_of.__getitem__, vids))
             indexes = list(map(index.__getitem__, vids))
             if len(keys) > 1 or indexes != list(range(indexes[0], indexes[0] + len(indexes))):
-                check_within(history, orders, found, op)
+                check_within(history, orders, findings, op)
             firsts = (
                 vids[:1] if len(keys) == 1 else list({key_of[vid]: vid for vid in reversed(vids)}.values())
             )
@@ -338,7 +340,7 @@ def check_sends(history: History, orders: Orders, found: Findings) -> None:
                 may_be_late = history.outcome[other] == INFO and not same_producer(history, other, op)
                 template = "process {} sent {!r} to {} after {!r}, which is at a higher offset"
                 details = process, history.v_value[first], say_key(history, first), history.v_value[before]
-                found.add("nonmonotonic-send", [other, op], template, *details, allowed=may_be_late)
+                findings.add("nonmonotonic-send", [other, op], template, *details, allowed=may_be_late)
         if len(firsts) == 1:
             last_by_key[key_of[firsts[0]]] = vids[-1]
         else:
@@ -346,12 +348,12 @@ def check_sends(history: History, orders: Orders, found: Findings) -> None:
                 last_by_key[key_of[vid]] = vid
 
 
-def same_producer(history: History, one: int, other: int) -> bool:
+def same_producer(history: History, first: int, other: int) -> bool:
     """Whether both ops are of one idempotent producer."""
-    return UNKNOWN != history.producer[one] == history.producer[other]
+    return UNKNOWN != history.producer[first] == history.producer[other]
 
 
-def check_within(history: History, orders: Orders, found: Findings, op: int) -> None:
+def check_within(history: History, orders: Orders, findings: Findings, op: int) -> None:
     """Check the order of one op's sends to each key."""
     before: dict[int, int] = {}
     for vid in history.sends[op]:
@@ -362,7 +364,7 @@ def check_within(history: History, orders: Orders, found: Findings, op: int) -> 
             continue
         details = history.v_value[last], history.v_value[vid], history.keys[key]
         if index <= orders.index[last]:
-            found.add(
+            findings.add(
                 "int-nonmonotonic-send",
                 [op],
                 "{!r}, then {!r} was sent to {}, which has them reversed",
@@ -370,10 +372,10 @@ def check_within(history: History, orders: Orders, found: Findings, op: int) -> 
             )
         elif index > orders.index[last] + 1:
             template = "between {!r} and {!r} of one operation, {} has other records"
-            found.add("int-send-skip", [op], template, *details, allowed=True)
+            findings.add("int-send-skip", [op], template, *details, allowed=True)
 
 
-def check_realtime(history: History, orders: Orders, found: Findings) -> None:
+def check_realtime(history: History, orders: Orders, findings: Findings) -> None:
     """Find, beyond Jepsen, `realtime-order`: a record sent after another was acknowledged has the lower offset.
 
     From the end of each log, the earliest acknowledgement of a higher offset is kept. Operations of one process
@@ -408,4 +410,4 @@ def check_realtime(history: History, orders: Orders, found: Findings) -> None:
             witness = best if history.process[best] != history.process[op] else other
             if witness is not None and ends_of_acked[witness] < history.begin[op]:
                 template = "a record that was sent to {} after another was acknowledged is at a lower offset"
-                found.add("realtime-order", [witness, op], template, history.keys[key])
+                findings.add("realtime-order", [witness, op], template, history.keys[key])

@@ -26,7 +26,7 @@ def check_producers(history: History, orders: Orders, found: Findings) -> None:
     check_fencing(history, found)
 
 
-def check_key(history: History, key: int, vids: list[int], found: Findings) -> None:
+def check_key(history: History, key: int, vids: list[int], findings: Findings) -> None:
     """Walk a log in offset order."""
     last: dict[int, int] = {}
     for vid in dict.fromkeys(vids):
@@ -42,11 +42,13 @@ def check_key(history: History, key: int, vids: list[int], found: Findings) -> N
         epoch, previous_epoch = history.epoch[op], history.epoch[other]
         if epoch < previous_epoch:
             template = "{} has a record of producer {} of epoch {} after one of epoch {}"
-            found.add("fenced-ack", [other, op], template, history.keys[key], producer, epoch, previous_epoch)
+            findings.add(
+                "fenced-ack", [other, op], template, history.keys[key], producer, epoch, previous_epoch
+            )
         elif epoch == previous_epoch and not follows(history.v_seq[before], history.v_seq[vid]):
             template = "{} has sequence {} of producer {} after sequence {}"
             details = history.keys[key], history.v_seq[vid], producer, history.v_seq[before]
-            found.add("sequence-order", [other, op], template, *details)
+            findings.add("sequence-order", [other, op], template, *details)
 
 
 def follows(before: int, after: int) -> bool:
@@ -56,7 +58,7 @@ def follows(before: int, after: int) -> bool:
     return 0 < (after - before) % SEQUENCES < SEQUENCES // 2
 
 
-def check_fencing(history: History, found: Findings) -> None:
+def check_fencing(history: History, findings: Findings) -> None:
     """Find committed transactions that began after a newer epoch was in use.
 
     A transaction without sends or offset commits is exempt, since it never contacts a broker.
@@ -84,6 +86,6 @@ def check_fencing(history: History, found: Findings) -> None:
                 and history.epoch[op] < history.epoch[newest]
             ):
                 template = "producer {} committed with epoch {} after epoch {} had been at work"
-                found.add(
+                findings.add(
                     "fenced-ack", [newest, op], template, producer, history.epoch[op], history.epoch[newest]
                 )

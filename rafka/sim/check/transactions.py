@@ -250,7 +250,7 @@ def name_cycles(
     history: History,
     edges: Dependencies,
     kinds: Sequence[CycleKind],
-    found: Findings,
+    findings: Findings,
     forbidden: frozenset[str],
 ) -> None:
     """Find cycles of dependencies, process order and real time, and report the most severe of each component."""
@@ -279,7 +279,7 @@ def name_cycles(
         if needs_time_edges:
             add_time(history, graph, ops)
         for members in components_of(graph, ops):
-            name_component(history, restrict(graph, members), kinds, found, forbidden)
+            name_component(history, restrict(graph, members), kinds, findings, forbidden)
 
 
 def add_time(history: History, graph: DependencyGraph, ops: list[int]) -> None:
@@ -333,7 +333,7 @@ def name_component(
     history: History,
     graph: DependencyGraph,
     kinds: Sequence[CycleKind],
-    found: Findings,
+    findings: Findings,
     forbidden: frozenset[str],
 ) -> None:
     """Report the most severe cycle, and a process-order or real-time cycle only if its class is more severe."""
@@ -346,19 +346,21 @@ def name_component(
             cycle = None if kind is None else find_cycle(kind, graph, visits, starts_of(kind, graph))
             if cycle is not None:
                 reached = rank
-                add_cycle(history, cycle, base.name + suffix, found, forbidden)
+                add_cycle(history, cycle, base.name + suffix, findings, forbidden)
                 break
     if reached == len(KINDS):
         # A cycle exists, but the search found none of the requested kinds.
         cycle = some_cycle(graph)
         if any(kind.name == any_kind_of(cycle) for kind in kinds):
-            add_cycle(history, cycle, any_kind_of(cycle), found, forbidden)
+            add_cycle(history, cycle, any_kind_of(cycle), findings, forbidden)
 
 
-def add_cycle(history: History, cycle: Cycle, name: str, found: Findings, forbidden: frozenset[str]) -> None:
+def add_cycle(
+    history: History, cycle: Cycle, name: str, findings: Findings, forbidden: frozenset[str]
+) -> None:
     """Report a cycle."""
     ops = [op for op, _ in cycle]
-    found.add(name, ops, "{}", say_cycle(history, cycle), allowed=name not in forbidden)
+    findings.add(name, ops, "{}", say_cycle(history, cycle), allowed=name not in forbidden)
 
 
 def say_cycle(history: History, cycle: Cycle) -> str:

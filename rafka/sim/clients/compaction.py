@@ -85,17 +85,19 @@ class CompactedTopic:
         """Return the known state of a partition."""
         return self.books.setdefault(place, KeyedPartition())
 
-    def is_at(self, place: TopicPartition, offset: int, record: str) -> None:
+    def is_at(self, topic_partition: TopicPartition, offset: int, record: str) -> None:
         """Check the offset at which a record was acknowledged or read."""
-        if self.shared.ledger.may_lose(str(place)):
+        if self.shared.ledger.may_lose(str(topic_partition)):
             return
-        book = self.book(place)
+        book = self.book(topic_partition)
         earlier_record = book.at.setdefault(offset, record)
         if earlier_record != record:
-            raise Violation("CO1", f"{place}: offset {offset} is {record}, and was {earlier_record}")
+            raise Violation(
+                "CO1", f"{topic_partition}: offset {offset} is {record}, and was {earlier_record}"
+            )
         earlier_offset = book.of.setdefault(record, offset)
         if earlier_offset != offset:
-            raise Violation("TX1", f"{place}: {record} is at {offset}, and at {earlier_offset}")
+            raise Violation("TX1", f"{topic_partition}: {record} is at {offset}, and at {earlier_offset}")
 
     def acknowledged(self, place: TopicPartition, offset: int, record: str) -> None:
         """Check an acknowledgement."""

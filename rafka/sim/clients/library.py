@@ -396,9 +396,9 @@ class LibraryReader:
                 self.positions[partition] = position.result()
                 self._note_jump(str(partition))
 
-    def _is_at_end(self, place: TopicPartition) -> bool:
-        ledger, key = self.shared.ledger, str(place)
-        has_read_all = self.positions[place] >= ledger.book(key).acked_end
+    def _is_at_end(self, topic_partition: TopicPartition) -> bool:
+        ledger, key = self.shared.ledger, str(topic_partition)
+        has_read_all = self.positions[topic_partition] >= ledger.book(key).acked_end
         return has_read_all or ledger.may_lose(key) or ledger.may_be_unreadable(key)
 
 

@@ -354,6 +354,6 @@ def end_alike(one: PartitionHistory, other: PartitionHistory) -> bool:
     return (is_empty and is_explained) or is_same_place(one.newest, other.newest)
 
 
-def is_same_place(one: StoredBatch | None, other: StoredBatch | None) -> bool:
+def is_same_place(first: StoredBatch | None, other: StoredBatch | None) -> bool:
     """Return whether two last batches end their histories alike. A gap marker has no record to differ in."""
-    return one is other or any(batch is not None and batch.is_gap for batch in (one, other))
+    return first is other or any(batch is not None and batch.is_gap for batch in (first, other))

@@ -177,10 +177,10 @@ def declared_fields(kind: type) -> dict[str, None]:
     return dict.fromkeys(name for name in names if not name.startswith("__"))
 
 
-def _is_part(one: object) -> bool:
+def _is_part(instance: object) -> bool:
     """Whether a constructed object may be overwritten. Enums and values may be constants of their modules."""
-    has_identity = issubclass(type(one), Hashable) and not isinstance(one, Enum | tuple)
-    return isinstance(one, Image) or (has_identity and type(one).__module__.startswith(PARTS))
+    has_identity = issubclass(type(instance), Hashable) and not isinstance(instance, Enum | tuple)
+    return isinstance(instance, Image) or (has_identity and type(instance).__module__.startswith(PARTS))
 
 
 def _locate(root: Any, path: list[str]) -> tuple[Any, str] | None:

@@ -130,11 +130,11 @@ def _acks_one_early(plant: Plant) -> None:
 @bug("P07", "here", "a batch larger than the fetch limit is never returned", "LV", fetch_bytes=1)
 def _large_batch(plant: Plant) -> None:
     def slices(
-        original: Any, log: Any, place: Any, max_bytes: int, end_offset: int, *, at_least_one: bool
+        original: Any, log: Any, location: Any, max_bytes: int, end_offset: int, *, at_least_one: bool
     ) -> Any:
-        if at_least_one and place.size_bytes > max_bytes:
+        if at_least_one and location.size_bytes > max_bytes:
             plant.hit()
-        return original(log, place, max_bytes, end_offset, at_least_one=False)
+        return original(log, location, max_bytes, end_offset, at_least_one=False)
 
     plant.patch(Log, "slices", slices)
 

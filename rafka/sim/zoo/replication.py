@@ -607,12 +607,14 @@ def _unproven(plant: Plant) -> None:
     silent_share=0.5,
 )
 def _reads_ended_segments(plant: Plant) -> None:
-    def slices(original: Any, log: Any, place: Any, max_bytes: int, end_offset: int, **options: Any) -> Any:
-        segment = next(candidate for candidate in log.segments if candidate.file == place.file)
+    def slices(
+        original: Any, log: Any, location: Any, max_bytes: int, end_offset: int, **options: Any
+    ) -> Any:
+        segment = next(candidate for candidate in log.segments if candidate.file == location.file)
         if segment is not log.segments[-1] and log.end_of(segment) > end_offset:
             plant.hit()
             end_offset = log.end_of(segment)
-        return original(log, place, max_bytes, end_offset, **options)
+        return original(log, location, max_bytes, end_offset, **options)
 
     plant.patch(Log, "slices", slices)
 

@@ -103,9 +103,9 @@ def _empty_snapshot(plant: Plant) -> None:
     faults=_KILLS,
 )
 def _prunes_too_much(plant: Plant) -> None:
-    def needed(original: Any, one: Any) -> Any:
-        newest = max([original(one), *one._snapshot_offsets.values()])
-        if newest > original(one):
+    def needed(original: Any, shard: Any) -> Any:
+        newest = max([original(shard), *shard._snapshot_offsets.values()])
+        if newest > original(shard):
             plant.hit()
         return newest
 
@@ -114,10 +114,10 @@ def _prunes_too_much(plant: Plant) -> None:
 
 @bug("Q08", "KIP-1191", "the start offset passes records that wait for the dead-letter queue", "SH4")
 def _passes_archiving(plant: Plant) -> None:
-    def is_complete(original: Any, one: Any) -> Any:
-        if one.state == ARCHIVING:
+    def is_complete(original: Any, offset_range: Any) -> Any:
+        if offset_range.state == ARCHIVING:
             plant.hit()
-        return original(one) or one.state == ARCHIVING
+        return original(offset_range) or offset_range.state == ARCHIVING
 
     plant.patch_property(InFlightRange, "is_complete", is_complete)
 

@@ -417,11 +417,11 @@ def _reads_ahead(plant: Plant) -> None:
 )
 def _reads_past_end(plant: Plant) -> None:
     def slices(
-        original: Any, log: Any, place: Any, max_bytes: int, end_offset: int, *, at_least_one: bool
+        original: Any, log: Any, location: Any, max_bytes: int, end_offset: int, *, at_least_one: bool
     ) -> Any:
         if log.written_offset > end_offset:
             plant.hit()
-        return original(log, place, max_bytes, log.written_offset, at_least_one=at_least_one)
+        return original(log, location, max_bytes, log.written_offset, at_least_one=at_least_one)
 
     plant.patch(Log, "slices", slices)
 

@@ -142,11 +142,11 @@ class _LetterSearch:
                 return False
         return True
 
-    def _partition(self, place: TopicPartition, offset: int, end: int) -> Steps[bool]:
+    def _partition(self, topic_partition: TopicPartition, offset: int, end: int) -> Steps[bool]:
         """Search a range of offsets. Return False if the budget has run out before its end."""
         report = self.report
         while 0 <= offset < end and (
-            batches := (yield from fetch_batches(self.topology, place, offset, 1 << 18))
+            batches := (yield from fetch_batches(self.topology, topic_partition, offset, 1 << 18))
         ):
             for batch in batches:
                 for key, value, headers, _, letter_offset in batch.rows(self.codecs, offset, end):
@@ -163,7 +163,11 @@ class _LetterSearch:
                     ):
                         report.dead_letters.append(
                             LetterFacts(
-                                *place, letter_offset, letter.consumer, letter.reason, letter.deliveries
+                                *topic_partition,
+                                letter_offset,
+                                letter.consumer,
+                                letter.reason,
+                                letter.deliveries,
                             )
                         )
             offset = max(offset, batches[-1].header.last_offset) + 1
