@@ -5,7 +5,7 @@ Jepsen's Kafka test lacks these anomalies: `commit-regress`, `unwritten-commit`,
 operations.
 
 As in `history.py`, a key is the number of a partition, an op the number of an operation, and a segment the records
-of one key that one poll returned. Line numbers serve as time. Anomalies are added to `found`.
+of one key that one poll returned. Line numbers serve as time. Anomalies are added to a `Findings`.
 """
 
 from bisect import bisect_left

@@ -1,7 +1,7 @@
 """Chooses the checkers that fit a history of client operations, runs them, and formats their verdict.
 
 A model says what the operations act on: Kafka logs, isolated transactions, or objects such as registers.
-`history.py` defines ops, keys, vids and segments. Checkers add their anomalies to `found`.
+`history.py` defines ops, keys, vids and segments. Checkers add their anomalies to a `Findings`.
 """
 
 from collections.abc import Iterable

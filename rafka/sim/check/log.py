@@ -6,7 +6,7 @@ compared as slices; only slices that differ are examined record by record.
 
 As in `history.py`, an op is the number of an operation, a key that of a partition, and a vid that of a value. A
 segment is the records of one key that one poll returned. A record's index is its position among the known records
-of its log, which skips offsets without one. Anomalies are added to `found`.
+of its log, which skips offsets without one. Anomalies are added to a `Findings`.
 """
 
 from collections.abc import Sequence

@@ -76,7 +76,7 @@ class MirrorOperator:
         self._world, self._oracle, self._chance, self._settings = self.writer.world, oracle, chance, settings
         self._retention_bytes = chance.one_of(-1, -1, -1, 1500)
         self._deleted: set[Uuid] = set()
-        # The workload replaces these hooks. They start and stop a cluster's producers, and say whether any still
+        # `run.py` replaces these hooks. They start and stop a cluster's producers, and say whether any still
         # run.
         self.begin_writes: Callable[[OperatedCluster], None] = lambda _: None
         self.end_writes: Callable[[OperatedCluster], None] = lambda _: None

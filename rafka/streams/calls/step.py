@@ -130,6 +130,7 @@ class CallStep:
     def forward(self, record: WaitingRecord, result: Any) -> None:
         """Pass a record's result to the steps below."""
         context = self._wiring.context
+        # `row` is the current input record, and there is none when the result of a call is passed on.
         context.headers, context.row = record.headers, None
         self._wiring.forward(record.key, result, record.time)
 

@@ -215,6 +215,7 @@ def _add_group(graph: LineageGraph, group_id: str, group: SurveyedGroup) -> None
 def _add_mirror(graph: LineageGraph, mirror: MirrorStatus) -> None:
     """Add a mirror with the topics that still follow it. After a failover, a topic no longer depends on it."""
     followed = [topic for topic in mirror.topics if topic.state == MIRRORING]
+    # A negative revision marks a deleted mirror whose topics remain.
     if mirror.revision < 0 or (mirror.topics and not followed):
         return
     visible = tuple(topic for topic in followed if topic_node_id(topic.name) in graph.nodes)

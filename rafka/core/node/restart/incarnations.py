@@ -39,8 +39,7 @@ def read_incarnations(entries: Iterable[Entry]) -> Script[list[Uuid]]:
 
 def add_incarnation(entries: Iterable[Entry], incarnation: Uuid) -> Script[None]:
     """Append an id durably, over a torn one if there is any. Raises StorageError."""
-    # `ensure` raises if an operation has failed. A script is resumed with the outcome of each operation that it
-    # yields, so the Sync needs no token of its own, and NO_ANSWER only fills the field.
+    # `ensure` raises if an operation has failed. NO_ANSWER is a placeholder: the script runner fills in the token.
     ensure((yield Write(INCARNATIONS, _end(entries), [incarnation])))
     ensure((yield Sync(INCARNATIONS, NO_ANSWER)))
     ensure((yield SyncDir(ROOT)))

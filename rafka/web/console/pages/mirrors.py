@@ -29,6 +29,7 @@ ORDERS: SortKeys[_MirrorRow] = {
 async def listing(page: PageRequest) -> Response:
     """Show the problems of the mirrors, and their topics."""
     try:
+        # A deleted mirror whose topics remain is still described, with a negative revision.
         mirrors = [mirror for mirror in await page.admin.perform(describe_mirrors) if mirror.revision >= 0]
     except Unsupported:
         mirrors = []
@@ -36,6 +37,7 @@ async def listing(page: PageRequest) -> Response:
         _MirrorRow(
             mirror.name,
             topic.name,
+            # A topic that follows the source shows the state of its mirror, which may be paused.
             mirror.state if topic.state == "mirroring" else topic.state,
             UNKNOWN
             if any(partition.lag < 0 for partition in topic.partitions)
