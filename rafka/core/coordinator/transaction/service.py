@@ -69,6 +69,7 @@ class TransactionCoordinatorService:
 
     def merge(self, request: object, responses: Sequence[Any]) -> object:
         """Concatenate the transactions of several responses."""
+        # ListTransactions is not split: the runtime sends it to every local shard (`broadcast`).
         if isinstance(request, ListTransactionsRequest):
             return admin.merge_listings(request, responses)
         if isinstance(request, DescribeTransactionsRequest):
