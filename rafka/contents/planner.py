@@ -214,7 +214,7 @@ def _topics(wanted: WantedContents, observed: ObservedContents) -> Differences:
             yield from _replicas(name, topic, existing, len(observed.brokers))
     unmirrored = (name for name, candidate in observed.topics.items() if not candidate.is_mirrored)
     for name in _undeclared(wanted, "topic", unmirrored, wanted.topics):
-        reason = "it is not declared; all its records go with it"
+        reason = "it is not declared; deleting it also deletes all its records"
         yield ContentsAction("delete", "topic", name, reason, TopicDeletion(observed.topics[name].topic_id))
 
 
