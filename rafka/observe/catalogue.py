@@ -465,7 +465,7 @@ SERVICE_FAILURES = Metric(
     ("service",),
 )
 PAUSED_SERVICE_WORK = Metric(
-    "rafka_service_paused",
+    "rafka_service_paused_partitions",
     GAUGE,
     "Partitions for which a service waits for its retry after an exception. A whole paused service counts as one.",
     ("service",),

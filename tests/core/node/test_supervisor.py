@@ -115,7 +115,7 @@ def test_the_pause_grows_and_the_failure_is_forgotten_in_the_end():
         page = Page(openmetrics=False)
         put_service_failures(page, world.node)
         assert b'rafka_service_failures_total{service="tiering"} 5' in page.text()
-        assert b'rafka_service_paused{service="tiering"} 1' in page.text()
+        assert b'rafka_service_paused_partitions{service="tiering"} 1' in page.text()
         thawed = thaw(freeze(world.server, world.chance), world.chance)
         assert paused(thawed.node) == {("tiering", 0)}
     world.wait(320_000)
