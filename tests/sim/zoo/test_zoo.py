@@ -39,17 +39,23 @@ IN_CLUSTERS = {**replication.BUGS, **controllers.BUGS, **sites.BUGS, **mirrors.B
 """The bugs that need three brokers."""
 SLOW = {"S20", "P07", "J12", "L23", *backup.BUGS} - {"BU02", "BU06", "BU10"}
 """Their runs take ten or twenty times as long as the average."""
+CHECKERS_OUTSIDE_CI = {"BK3", "BK4", "BK6", "BK7", "BK8", "IS6", "IS8", "IS13", "UP2"}
+"""The checkers whose bugs all take too long to hunt, so that only `make test-long` sees them fail."""
 
 
 def bugs_of_ci():
-    """Return one bug for each checker, among the bugs that most seeds expose. `make test-long` hunts the others.
+    """Return one bug for each checker, if possible one that most seeds expose. `make test-long` hunts the others.
 
     Any change of the broker can alter the recorded seed's run, and the hunt for a rare bug then takes minutes.
+    A low recorded seed is the sign of a bug that is easy to find.
     """
+    candidates = [name for name in KNOWN if name not in SLOW]
+    common = [name for name in candidates if KNOWN[name].seed <= (1 if name in IN_CLUSTERS else 2)]
+    cheapest_first = sorted(candidates, key=lambda name: (name in IN_CLUSTERS, KNOWN[name].seed))
+    rarer = [name for name in cheapest_first if KNOWN[name].caught_by not in CHECKERS_OUTSIDE_CI]
     by_checker = {}
-    for name, catch in KNOWN.items():
-        if name not in SLOW and catch.seed <= (1 if name in IN_CLUSTERS else 2):
-            by_checker.setdefault(catch.caught_by, name)
+    for name in common + rarer:
+        by_checker.setdefault(KNOWN[name].caught_by, name)
     return set(by_checker.values())
 
 
@@ -84,6 +90,11 @@ def test_a_bug_that_was_found_is_found_again(name, shared_controls) -> None:
     assert catch.is_found, catch
     assert catch.hits > 0, "it was the bug that did it"
     assert catch.caught_by in BUGS[name].expects, catch.violation
+
+
+def test_ci_hunts_a_bug_for_every_checker_that_is_not_listed_as_an_exception() -> None:
+    checkers = {catch.caught_by for catch in KNOWN.values()}
+    assert checkers - {KNOWN[name].caught_by for name in IN_CI} <= CHECKERS_OUTSIDE_CI
 
 
 @pytest.mark.parametrize(("name", "invariant"), [("S21", "LO2"), ("G02b", "GR3"), ("T26", "LO2")])
