@@ -18,6 +18,7 @@ from rafka.sim.report.coverage import (
     fallen,
     read_shares,
     shares_of,
+    unguarded,
     write_shares,
 )
 from rafka.sim.runs.campaign import EVERY, Job, Verdict
@@ -29,6 +30,8 @@ class SweepCoverage:
     def __init__(self, verdicts: list[Verdict], recorded: dict[str, PromiseShare]) -> None:
         self.shares = shares_of(verdict.promises for verdict in verdicts)
         self.fallen = fallen(self.shares, recorded)
+        self.unguarded = unguarded(self.shares, recorded) if recorded else []
+        """The promises for which the comparison with the recorded shares cannot fail."""
         self._recorded = recorded
         self._uses: Counter[str] = Counter()
         self._runs: Counter[str] = Counter()
@@ -38,7 +41,7 @@ class SweepCoverage:
             self._runs.update(verdict.allowances.keys())
 
     def show(self) -> None:
-        """Print the table of promises, and that of the allowances if any was used."""
+        """Print the tables of the promises and of the allowances that were used, and the unguarded promises."""
         rows = [
             [name, str(share.runs), str(share.checked), _percent(share)]
             for name, share in self.shares.items()
@@ -48,6 +51,9 @@ class SweepCoverage:
             click.echo()
             rows = [[name, f"{uses:,}", str(self._runs[name])] for name, uses in sorted(self._uses.items())]
             show_plain([["allowance", "uses", "in runs"], *rows])
+        if self.unguarded:
+            click.echo()
+            click.echo(f"too few runs to detect even a fall to 0 %: {' '.join(self.unguarded)}")
 
     def complaints(self) -> list[str]:
         """Return a line for each promise whose share has fallen."""
@@ -58,7 +64,7 @@ class SweepCoverage:
         ]
 
     def as_json(self) -> dict[str, object]:
-        """Return the content of the tables, and the promises whose share has fallen."""
+        """Return the content of the tables, and the promises that have fallen or are unguarded."""
         return {
             "promises": {
                 name: {"runs": share.runs, "checked": share.checked, "share": share.checked / share.runs}
@@ -68,6 +74,7 @@ class SweepCoverage:
                 name: {"uses": uses, "runs": self._runs[name]} for name, uses in sorted(self._uses.items())
             },
             "fallen": self.fallen,
+            "unguarded": self.unguarded,
         }
 
 

@@ -140,6 +140,16 @@ def fallen(shares: Mapping[str, PromiseShare], recorded: Mapping[str, PromiseSha
     ]
 
 
+def unguarded(shares: Mapping[str, PromiseShare], recorded: Mapping[str, PromiseShare]) -> list[str]:
+    """Return the promises that `fallen` would not report even if the sweep had never checked them.
+
+    The sweep or the recording has too few runs of these promises, or the recorded share is already near 0.
+    """
+    never_checked = {promise: PromiseShare(0, share.runs) for promise, share in shares.items()}
+    guarded = set(fallen(never_checked, recorded))
+    return [promise for promise in {**recorded, **shares} if promise not in guarded]
+
+
 def _chance_of_so_few(share: PromiseShare, recorded: PromiseShare) -> float:
     """Return the probability of this share or a lower one, if both sweeps have the same true share.
 

@@ -55,6 +55,20 @@ def test_a_sweep_fails_if_a_share_is_far_below_the_recorded_one():
     assert (result.exit_code, json.loads(result.stdout)["fallen"]) == (1, ["LO1"])
 
 
+def test_a_sweep_names_the_promises_whose_fall_it_could_not_detect():
+    recorded = {"LO1": "6/6", "LV": "1000/1000", "DL1": "1000/1000"}
+    Path("shares.json").write_text(json.dumps({KEY: recorded}))
+    result = sweep("--min-shares", "shares.json")
+    assert result.exit_code == 0
+    assert "too few runs to detect even a fall to 0 %: LO1 DL1 " in result.output
+    unguarded = json.loads(sweep("--min-shares", "shares.json", "--json", "--summary").stdout)["unguarded"]
+    assert "LV" not in unguarded
+    assert "LO1" in unguarded, "three runs against six prove nothing"
+    assert "DL1" in unguarded, "the sweep has no run of it"
+    assert "LO2" in unguarded, "the file has no share for it"
+    assert "too few runs" not in sweep().output
+
+
 def test_a_sweep_with_a_violation_records_nothing(monkeypatch):
     verdict_of = campaign.verdict_of
     monkeypatch.setattr(
