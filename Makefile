@@ -180,10 +180,12 @@ test-peers: setup $(VENV)/.docs
 test-engines: setup
 	$(BIN)/python -m pytest -m 'engines and not long'
 
-# `.ci/run` runs the tests of four targets only briefly, so they run here in full.
+# `.ci/run` runs the tests of four targets only briefly, so they run here in full, and it leaves out the engines.
+# A run takes hours, so it goes on after a failure.
 test-long: setup
-	$(BIN)/python -m pytest -m long
-	@$(MAKE) --no-print-directory test-slow test-sim test-peers test-fast
+	@failed=0; \
+	$(BIN)/python -m pytest -m long || failed=1; \
+	$(MAKE) --no-print-directory --keep-going test-slow test-sim test-peers test-fast test-engines && exit $$failed
 
 test-sdks: setup
 	$(BIN)/python -m pytest -n 2 --dist loadfile -m 'sdk and not long' tests/sdk
