@@ -45,10 +45,14 @@ _OF_THE_STORE: Final = SettingTransfer(
     _FOLLOWS,
     _TRANSLATED,
     _FOLLOWS,
-    "A restored topic gets them if its cluster accepts them. Otherwise the command says that the topic is not tiered.",
+    "A restored topic gets these settings if its cluster accepts them. If not, it is reported as not tiered.",
 )
 _OF_A_MIRROR: Final = SettingTransfer(
-    _TRANSLATED, _STAYS, _STAYS, _STAYS, "A mirror sets its own values, and adds its source to the origins."
+    _TRANSLATED,
+    _STAYS,
+    _STAYS,
+    _STAYS,
+    "A mirror sets its own values, and adds its source to `mirror.origins`.",
 )
 
 TRANSFERS: Final[dict[str, SettingTransfer]] = {
@@ -96,7 +100,7 @@ TRANSFERS: Final[dict[str, SettingTransfer]] = {
         _FOLLOWS,
         _FOLLOWS,
         _STAYS,
-        "A mirror places and lifts the source's hold. It never lifts a hold that was placed at the target.",
+        "A mirror copies changes to the source's legal hold, but never lifts a hold that was placed at the target.",
     ),
     "local.retention.bytes": _OF_THE_STORE,
     "local.retention.ms": _OF_THE_STORE,
