@@ -115,8 +115,8 @@ GROUPS = """
 You can override these settings for a single consumer, share or streams group, even before the group exists. Use
 `rafka group config GROUP --set KEY=VALUE` or any admin client. A change applies from the group's next request. Broker
 settings such as `group.consumer.min.session.timeout.ms` and `group.consumer.max.session.timeout.ms` limit the values
-that you can set for a group. A group that sets no value uses the broker setting in the last column, to which these
-limits do not apply.
+that you can set for a group. A group that sets no value uses the broker setting in the last column, even if that
+setting is outside these limits.
 """
 
 BROKER = """

@@ -246,7 +246,7 @@ LAG_UNKNOWN = Metric(
 MIRROR_LAG = Metric(
     "rafka_mirror_lag_records",
     GAUGE,
-    "Offsets by which the mirrored partitions that this broker leads are behind the source.",
+    "How many offsets the mirror is behind its source, in the partitions that this broker leads.",
     ("mirror",),
 )
 MIRROR_LAG_SECONDS = Metric(
@@ -416,7 +416,8 @@ TENANT_REFUSALS = Metric(
 QUOTA_RATE = Metric(
     "rafka_quota_limit_units",
     GAUGE,
-    "The configured quota, in bytes, seconds of request time, partitions or connections per second.",
+    "The configured quota per second. The unit depends on the quota: bytes, seconds of request time, "
+    "partitions or connections.",
     ("entity", "quota"),
 )
 QUOTA_USED = Metric(
@@ -467,7 +468,8 @@ SERVICE_FAILURES = Metric(
 PAUSED_SERVICE_WORK = Metric(
     "rafka_service_paused_partitions",
     GAUGE,
-    "Partitions for which a service waits for its retry after an exception. A whole paused service counts as one.",
+    "Partitions for which a service's work is paused after an exception. If the whole service is paused, "
+    "the value is 1.",
     ("service",),
 )
 SETTING_DIFFERENCES = Metric(
@@ -529,8 +531,8 @@ DISKLESS_WAIT = Metric(
 BACKUP_AGE = Metric(
     "rafka_backup_age_seconds",
     GAUGE,
-    "Age of the last restore point, or of the first attempt if there is none yet. 0 unless this "
-    "broker coordinates the backup.",
+    "Age of the last restore point. Before the first restore point, the time since the first attempt to "
+    "make one. Brokers that do not coordinate the backup report 0.",
 )
 BACKUP_DELAY = Metric(
     "rafka_backup_delay_seconds",

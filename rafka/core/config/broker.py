@@ -494,9 +494,9 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         AUTO_UPGRADE,
         ConfigType.BOOLEAN,
         "true",
-        "Whether a new cluster, or a single node, raises its feature levels automatically. The levels "
-        "enable transactions and the newer group types, such as share groups. If false, use `rafka "
-        "feature upgrade`. Rafka only.",
+        "Whether feature levels are raised automatically in a newly created cluster and on a standalone "
+        "node. The levels enable transactions and the newer group types, such as share groups. If false, "
+        "use `rafka feature upgrade`. Rafka only.",
     ),
     *GROUP_PROTOCOL_SETTINGS.values(),
     *COORDINATOR_ROWS,

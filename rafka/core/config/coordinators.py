@@ -62,7 +62,7 @@ COORDINATOR_ROWS: Final = (
         "transactional.id.expiration.ms",
         ConfigType.INT,
         "604800000",
-        "How long the coordinator keeps a transactional id without a transaction.",
+        "How long a transactional id may go without a transaction before the coordinator forgets the id.",
         low=1,
     ),
     Setting(

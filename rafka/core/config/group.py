@@ -120,7 +120,8 @@ GROUP_SETTINGS: Final = table(
         "errors.deadletterqueue.copy.record.enable",
         ConfigType.BOOLEAN,
         "false",
-        "Whether a dead letter has the record's key and value, besides the headers that locate it.",
+        "Whether a dead letter includes the original record's key and value. If false, it has only the "
+        "headers that say where the original record is.",
     ),
 )
 

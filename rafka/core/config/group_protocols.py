@@ -93,7 +93,9 @@ _VALUES: Final = table(
         "group.consumer.migration.policy",
         ConfigType.STRING,
         "bidirectional",
-        f"Whether a group with members may leave or return to the classic protocol: {', '.join(_POLICIES)}.",
+        "Whether a group may change its protocol while it has members: upgrade allows a change from the "
+        "classic to the consumer protocol, downgrade allows the reverse, bidirectional allows both, and "
+        "disabled allows neither.",
         check=_policy,
     ),
     _integer(

@@ -392,8 +392,9 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "segment.index.bytes",
         ConfigType.INT,
         "10485760",
-        "The maximum size of a segment's index. A full index rolls the segment. A topic's value is capped "
-        "at the log.index.size.max.bytes that the broker started with, or at 10 MiB if that is larger.",
+        "The maximum size of a segment's index. A full index rolls the segment. Whatever a topic sets, the "
+        "broker uses at most 10 MiB. To raise this cap, start the broker with a larger "
+        "log.index.size.max.bytes.",
         low=4,
         synonyms=("log.index.size.max.bytes",),
     ),

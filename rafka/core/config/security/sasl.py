@@ -93,23 +93,24 @@ SASL_ROWS: Final = (
         INITIAL_USERS,
         ConfigType.PASSWORD,
         None,
-        "Users in the format of --add-scram. A controller stores them if the cluster has no SCRAM user "
-        "yet. Rafka only.",
+        "The cluster's first SCRAM users, separated by spaces, each in the form "
+        "SCRAM-SHA-256=[name=alice,password=secret]. A controller stores them if the cluster has no SCRAM "
+        "user yet. Rafka only.",
     ),
     Setting(
         BROKER_MECHANISM,
         _STRING,
         None,
-        "The SASL mechanism for connections to brokers. If unset, it is the first one that their "
-        "listener offers.",
+        "The SASL mechanism for connections to brokers. If unset, it is the first mechanism that the "
+        "inter-broker listener offers.",
         check=wrong_with_mechanism,
     ),
     Setting(
         CONTROLLER_MECHANISM,
         _STRING,
         None,
-        "The SASL mechanism for connections to controllers. If unset, it is the first one that their "
-        "listener offers.",
+        "The SASL mechanism for connections to controllers. If unset, it is the first mechanism that the "
+        "controller listener offers.",
         check=wrong_with_mechanism,
     ),
     Setting(
@@ -183,8 +184,18 @@ SASL_ROWS: Final = (
     ),
     _oauth("expected.issuer", _STRING, None, "The required `iss` claim."),
     _oauth("expected.audience", ConfigType.LIST, "", "The `aud` claim must have one of these values."),
-    _oauth("allow.unverified.issuer", _BOOLEAN, "false", "Whether the expected issuer may be unset."),
-    _oauth("allow.unverified.audience", _BOOLEAN, "false", "Whether the expected audience may be unset."),
+    _oauth(
+        "allow.unverified.issuer",
+        _BOOLEAN,
+        "false",
+        "Whether sasl.oauthbearer.expected.issuer may be left unset, which accepts tokens of any issuer.",
+    ),
+    _oauth(
+        "allow.unverified.audience",
+        _BOOLEAN,
+        "false",
+        "Whether sasl.oauthbearer.expected.audience may be left unset, which accepts tokens of any audience.",
+    ),
     _oauth("sub.claim.name", _STRING, "sub", "The claim that holds the user's name."),
     _oauth(
         "groups.claim.name",
