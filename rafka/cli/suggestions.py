@@ -72,7 +72,7 @@ def groups(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[
     from rafka.cli.network.connection import BrokerConnection
     from rafka.core.api.list_groups_request import ListGroupsRequest
     from rafka.core.api.list_groups_response import ListGroupsResponse
-    from rafka.core.types import LINEAGE_SUFFIX
+    from rafka.core.types import is_lineage_group
     from rafka.formats.address import join_address
 
     del param
@@ -85,7 +85,7 @@ def groups(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[
                     names += [
                         group.group_id
                         for group in connection.call(ListGroupsRequest(), ListGroupsResponse).groups
-                        if not group.group_id.endswith(LINEAGE_SUFFIX)
+                        if not is_lineage_group(group.group_id, group.protocol_type)
                     ]
     except (RafkaError, click.ClickException):
         pass  # keep the groups of the brokers that answered

@@ -56,7 +56,7 @@ from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.security.acl.model import Acl, AclFilter
-from rafka.core.types import LINEAGE_SUFFIX, Now
+from rafka.core.types import Now, is_lineage_group
 
 if TYPE_CHECKING:
     from rafka.client.reports.brokers import BrokerStatus
@@ -337,7 +337,7 @@ class AdminMachine(ClientMachine):
                 groups += [
                     GroupListing(group.group_id, group.protocol_type, group.group_state, group.group_type)
                     for group in reply.groups
-                    if not group.group_id.endswith(LINEAGE_SUFFIX)
+                    if not is_lineage_group(group.group_id, group.protocol_type)
                 ]
             return sorted(groups, key=lambda group: group.group_id)
 

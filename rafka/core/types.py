@@ -40,6 +40,11 @@ LINEAGE_SUFFIX: Final = "@rafka-lineage"
 """Ends the name of a group that has no consumers, and only holds a program's record for `rafka lineage`."""
 
 
+def is_lineage_group(group_id: str, protocol_type: str) -> bool:
+    """Whether a listed group only holds a program's record. A group that consumers have joined has a protocol type."""
+    return group_id.endswith(LINEAGE_SUFFIX) and not protocol_type
+
+
 def uuid_text(uuid: Uuid) -> str:
     """Write an id as Kafka does: base64url without padding."""
     digits = b2a_base64(uuid, newline=False).rstrip(b"=")

@@ -3,13 +3,17 @@
 import json
 import re
 import threading
+from contextlib import closing
+from itertools import count
 
 import pytest
 
 from rafka import testing
 from rafka.client import Admin, ClientSecurity, Producer, TopicPartition
+from rafka.client.blocking.registrar import ProgramRegistrar
 from rafka.client.errors import BrokerError, NotAuthorized
 from rafka.client.group.requests import find_coordinator, offset_fetch_request
+from rafka.client.network.topology import metadata_request
 from rafka.client.reports.lineage.record import ProgramRecord, register_program
 from rafka.client.script import call
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
@@ -94,6 +98,28 @@ def test_a_failed_application_is_named_by_health_erase_and_delete_until_it_is_fo
     cli("health --programs")
 
 
+def test_a_consumer_group_is_listed_even_if_it_is_named_like_a_lineage_group(cli):
+    cli("topic create odds")
+    cli("produce odds first")
+    cli("consume odds --group odd@rafka-lineage --from-beginning -n 1")
+    assert "odd@rafka-lineage" in cli("group list").stdout
+    with Admin(cli.bootstrap) as admin:
+        assert "odd@rafka-lineage" in [group.group_id for group in admin.list_groups()]
+    assert "is read by group odd@rafka-lineage" in cli("topic delete odds").stderr
+    cli("group delete odd@rafka-lineage")
+
+
+def test_an_erasure_says_that_its_list_of_copies_is_incomplete(cli, monkeypatch):
+    monkeypatch.setattr("rafka.client.reports.lineage.record.RECORD_CHARS_MAX", 235)
+    outputs = tuple(f"copy-{number}" for number in range(8))
+    cli(f"topic create people {' '.join(outputs)}")
+    with Admin(cli.bootstrap) as admin:
+        register(admin, "spread", inputs=("people",), outputs=outputs)
+    assert "its record has no room" in cli("erase people --key p-17").stderr
+    assert list(cli.json("erase people --status")["unchecked"]) == ["topics of application spread"]
+    cli("lineage --forget spread")
+
+
 @pytest.fixture(scope="module")
 def secure():
     with testing.broker(secure=True) as broker:
@@ -149,6 +175,30 @@ def test_the_broker_guards_records_and_names(secure, act_as, tmp_path):
         secure.wait_for("copies", 1, timeout_s=60)
     assert set(parts(cli)) == {"application pay", "group eves"}
     assert "payroll" not in cli("lineage --json").stdout
+
+
+def test_a_program_asks_only_once_for_a_topic_that_it_may_not_describe(secure, act_as, monkeypatch):
+    cli, _ = act_as()
+    cli("topic create parcels")
+    secure.create_user("tom")
+    cli("acl add --for tom read topic:parcels group:toms@rafka-lineage")
+    asked, attempts = [], count()
+
+    def noting_request(names):
+        asked.extend(names)
+        return metadata_request(names)
+
+    def records():
+        # The record changes at each look, so each look stores it.
+        error = f"attempt {next(attempts)}"
+        return {"toms": ProgramRecord(kind="application", state="running", inputs=("parcels",), error=error)}
+
+    monkeypatch.setattr("rafka.client.reports.lineage.record.metadata_request", noting_request)
+    monkeypatch.setattr("rafka.client.blocking.registrar.LOOK_S", 0.05)
+    _, security = act_as("tom")
+    with closing(ProgramRegistrar(lambda: Admin(secure.bootstrap, security=security), records, ["status"])):
+        until(lambda: asked.count("parcels") >= 3, "the program has reported three times")
+    assert asked.count("status") == 1
 
 
 def test_tenants_see_only_their_own_programs_which_use_up_none_of_their_groups(secure, act_as):

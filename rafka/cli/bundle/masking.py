@@ -6,26 +6,9 @@ from typing import Any
 
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.settings import setting_of
+from rafka.formats.secret_text import SENSITIVE_WORDS, hide_secrets
 
-_WORDS = (
-    r"(?:password|passwd|passphrase|secret|token|credentials?|authorization|jaas[._]config|initial[._]users"
-    r"|user[._]info|otlp[._]headers|(?:api|access|private|secret|master|keystore)[._-]?key|key[._]pem)"
-)
-"""The endings by which the name of a setting or field suggests a secret."""
-_SECRET_NAME = re.compile(rf"{_WORDS}$", re.IGNORECASE)
-_FORMS = [
-    re.compile(pattern, re.IGNORECASE)
-    for pattern in (
-        r"(-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----)(?s:.*?)(?=-----END|\Z)",
-        r"(?m)^()[a-z0-9+/]{64}\r?$",  # a line of a key whose beginning was cut off
-        rf"""({_WORDS}\\?["']? ?[=:] ?).+""",  # to the end of the line, since quoting varies
-        r"(LoginModule ).+",
-        r"(\bBearer )[\w.~+/=-]+",
-        r"(://)[^\s/]{1,1000}(?=@)",  # the user and password of a URL
-        r"()\beyJ[\w-]{8,}[\w.-]*",  # a JSON Web Token
-    )
-]
-"""The forms of secrets in free text. Group 1 of each pattern is kept, and the rest of the match is hidden."""
+_SECRET_NAME = re.compile(rf"{SENSITIVE_WORDS}$", re.IGNORECASE)
 _QUOTED = re.compile(
     r"""(?:password|secret|user_\w+)\s*=\s*(?:"([^"]+)"|'([^']+)'|([^\s,;\]]+))""", re.IGNORECASE
 )
@@ -59,9 +42,7 @@ class SecretMask:
         """Return text without secrets."""
         for secret in sorted(self._known, key=len, reverse=True):
             text = text.replace(secret, HIDDEN)
-        for form in _FORMS:
-            text = form.sub(rf"\1{HIDDEN}", text)
-        return text
+        return hide_secrets(text)
 
     def data(self, data: Any, name: str = "") -> Any:
         """Return JSON data without secrets. `name` is the key of `data` in the enclosing object."""

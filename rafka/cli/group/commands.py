@@ -21,7 +21,7 @@ from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.grouping import grouped
-from rafka.core.types import LINEAGE_SUFFIX
+from rafka.core.types import is_lineage_group
 from rafka.formats.address import join_address
 
 ELSEWHERE = {
@@ -116,8 +116,7 @@ def listed(cluster: ConnectionPool) -> Iterator[tuple[str, str, str, str]]:
         answer = cluster.node(node).call(ListGroupsRequest(), ListGroupsResponse)
         check(answer.error_code, f"node {node}", None)
         for listing in answer.groups:
-            # Such a group has no consumers, and only holds a program's record for `rafka lineage`.
-            if not listing.group_id.endswith(LINEAGE_SUFFIX):
+            if not is_lineage_group(listing.group_id, listing.protocol_type):
                 yield listing.group_id, listing.group_state, listing.group_type, listing.protocol_type
 
 

@@ -60,17 +60,23 @@ def show_programs(sides: Sequence[ClusterUsers]) -> None:
     """Print on standard error what uses each topic."""
     for side, graph, topics in sides:
         lines = [sentence for topic in topics if (sentence := usage_text(graph, topic))]
-        lines += [f"the {subject} could not be listed: {why}" for subject, why in graph.failures.items()]
+        lines += [f"the {subject} could not be listed: {why}" for subject, why in graph.gaps.items()]
         for line in lines:
             click.echo(printable(f"at the {side}, {line}"), err=True)
 
 
 def programs_json(sides: Sequence[ClusterUsers]) -> dict[str, object]:
-    """Return the field `programs` of a command's JSON result, or no field if nothing is known to use the topics."""
+    """Return the field `programs` of a command's JSON result, and `unchecked` if the list may be incomplete.
+
+    A field that would be empty is left out.
+    """
     rows = [
         {"cluster": side, "topic": topic, "kind": part.kind, "name": part.name, "role": role}
         for side, graph, topics in sides
         for topic in topics
         for part, role in graph.users(topic)
     ]
-    return {"programs": rows} if rows else {}
+    gaps = {
+        f"{subject} at the {side}": why for side, graph, _ in sides for subject, why in graph.gaps.items()
+    }
+    return ({"programs": rows} if rows else {}) | ({"unchecked": gaps} if gaps else {})

@@ -168,7 +168,8 @@ def _report(
         found_field = {"found": [is_found for _, is_found in keys]} if keys else {}
         unreached = [{"kind": copy.kind, "name": copy.name, "through": part.title} for copy, part in derived]
         report = {"topic": topic, "erasures": count, "done": not pending, "copies": rows, **found_field}
-        show_json(report | ({"not_reached": unreached} if unreached else {}))
+        optional = {"not_reached": unreached, "unchecked": graph.gaps}
+        show_json(report | {name: content for name, content in optional.items() if content})
     elif not rows:
         click.echo(f"{topic} has no erasures")
     else:

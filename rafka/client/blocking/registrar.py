@@ -38,6 +38,8 @@ class _Registration:
     retry_ms: int | None = None
     """The time of the next attempt, if the last attempt has failed."""
     is_denied: bool = False
+    attempted_state: str = ""
+    """The program's state at the last attempt."""
 
     def is_due(self, record: ProgramRecord, mono_ms: int, *, is_last: bool) -> bool:
         """Whether the record should be stored now. `is_last` says that there will be no later chance."""
@@ -66,6 +68,9 @@ class ProgramRegistrar:
         self._records = records
         self._spare_topics = spare_topics
         self._registrations: dict[str, _Registration] = {}
+        self._denied_topics: set[str] = set()
+        """The topics that the user may not describe. They are asked for again at `_denials_expire_ms`."""
+        self._denials_expire_ms = 0
         self._admin: Admin | None = None
         self._admin_lock = threading.Lock()
         self._is_closed = False
@@ -107,10 +112,17 @@ class ProgramRegistrar:
             if self._is_closed:
                 return
             admin = self._admin = self._admin or self._connect()
+        # A change of state may follow a new ACL, and a final record is never corrected.
+        if mono_ms >= self._denials_expire_ms or record.state != registration.attempted_state:
+            self._denied_topics.clear()
+            self._denials_expire_ms = mono_ms + DENIED_RETRY_MS
+        registration.attempted_state = record.state
         timestamped = attrs.evolve(record, reported_ms=started.wall)
         try:
             admin.perform(
-                lambda cluster: register_program(cluster.topology, group_id, timestamped, self._spare_topics),
+                lambda cluster: register_program(
+                    cluster.topology, group_id, timestamped, self._spare_topics, self._denied_topics
+                ),
                 "registering for lineage",
             )
         except Exception as error:  # noqa: BLE001 – the other programs of the process must still be registered
@@ -118,4 +130,4 @@ class ProgramRegistrar:
             registration.is_denied = isinstance(error, BrokerError)
             registration.retry_ms = mono_ms + (DENIED_RETRY_MS if registration.is_denied else RETRY_MS)
         else:
-            self._registrations[group_id] = _Registration(record, mono_ms)
+            self._registrations[group_id] = _Registration(record, mono_ms, attempted_state=record.state)

@@ -58,6 +58,20 @@ def test_a_stored_record_has_no_topic_name_and_no_quoted_text():
     assert seen.error == "orders-0 can't go to (hidden or deleted topic): KeyError: '…' in \"…\""
 
 
+@pytest.mark.parametrize(
+    "error",
+    [
+        "no route to postgres://bob:hunter2@db/shop",
+        "no route: host=db password=hunter2",
+        "no route: Bearer hunter2",
+    ],
+)
+def test_a_stored_error_has_no_password(error):
+    text = encode_record(with_tags(application("orders", "payroll", error=error), {}))
+    assert "no route" in text
+    assert "hunter2" not in text
+
+
 def test_a_record_with_too_many_topics_fits_and_says_what_it_omits():
     outputs = " ".join(f"table-{number}" for number in range(1000))
     record = application("orders", outputs, error="\N{PILE OF POO}" * 5000, sink="é" * 5000)

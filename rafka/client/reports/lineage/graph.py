@@ -18,6 +18,7 @@ TOPIC, SYSTEM, MIRROR, VIEW, INSERT, GROUP, SHARE_GROUP = (
 """The kinds of nodes, beside those that programs register (`record.py`)."""
 READS, WRITES, INTERNAL, DEAD_LETTERS, FORK = "reads", "writes", "internal", "dead letters", "fork"
 """The roles of edges. A fork is an edge from one topic to another."""
+NO_PERMISSION: Final = "the user lacks the permission"
 TROUBLES: Final = {
     "failed": "has failed",
     "stopped": "is stopped",
@@ -120,6 +121,11 @@ class LineageGraph:
 
     def parts(self) -> list[LineageNode]:
         return sorted((node for node in self.nodes.values() if node.is_part), key=lambda node: node.title)
+
+    @property
+    def gaps(self) -> dict[str, str]:
+        """The entries of `unchecked` that the user's permissions do not explain."""
+        return {subject: reason for subject, reason in self.unchecked.items() if reason != NO_PERMISSION}
 
     def subgraph(self, node_ids: Collection[str]) -> "LineageGraph":
         """Return the graph of these nodes, with the edges between them."""

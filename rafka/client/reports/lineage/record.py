@@ -24,11 +24,14 @@ from rafka.client.group.requests import commit_request, find_coordinator, offset
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.client.offsets import Position, TopicPartition
 from rafka.client.script import Steps, call
+from rafka.client.views import APPLICATION_PREFIX
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse, OffsetFetchResponseGroup
+from rafka.core.errors import ErrorCode
 from rafka.core.security.acl.model import AclOperation
 from rafka.core.types import LINEAGE_SUFFIX
+from rafka.formats.secret_text import hide_secrets
 
 PIPELINE, TRANSFORM, APPLICATION = "pipeline", "transform", "application"
 RETIRED: Final = "retired"
@@ -41,6 +44,10 @@ ERROR_CHARS_MAX: Final = 300
 SYSTEM_CHARS_MAX: Final = 160
 COPIES_MAX: Final = 8
 """The most topics with which a record is stored. A reader needs Describe on one of them."""
+LASTING_MS: Final = 1000 * 365 * 86_400_000
+"""The retention of a record that must stay until somebody removes it."""
+RETENTION_VERSION_MAX: Final = 4
+"""The last version of OffsetCommit in which a client can choose the retention."""
 TOPIC_FIELDS: Final = ("inputs", "dead_letters", "outputs", "internal")
 HIDDEN_TOPIC: Final = "(hidden or deleted topic)"
 _TAG_IN_TEXT: Final = re.compile(r"<topic ([\w-]{8})>")
@@ -99,6 +106,7 @@ def with_tags(record: ProgramRecord, tags: Mapping[str, str]) -> ProgramRecord:
     """Return the stored form of a record. `tags` has the tags of the topics that exist, by name."""
     # Users who may not read the topics can see the error, so it loses the parts that may quote a record.
     error = _QUOTED.sub(r"\1\2…\2", record.error.partition("\n")[0][: 4 * ERROR_CHARS_MAX])
+    error = hide_secrets(error)
     if tags:
         names = "|".join(map(re.escape, sorted(tags, key=len, reverse=True)))
         error = re.sub(rf"(?<![\w.-])(?:{names})(?!\w)", lambda match: f"<topic {tags[match[0]]}>", error)
@@ -176,23 +184,47 @@ def newest_record(offsets: OffsetFetchResponseGroup) -> ProgramRecord | None:
     return max(records, key=lambda record: record.reported_ms, default=None)
 
 
+def _must_last(group_id: str, record: ProgramRecord) -> bool:
+    """Whether a record must outlive `offsets.retention.minutes`, as the copies that its program has written do.
+
+    A catalogue remembers the topics of continuous queries and transforms, so their records may expire.
+    """
+    return record.kind != TRANSFORM and not group_id.startswith(APPLICATION_PREFIX)
+
+
 def register_program(
-    topology: Topology, group_id: str, record: ProgramRecord, spare_topics: Iterable[str] = ()
+    topology: Topology,
+    group_id: str,
+    record: ProgramRecord,
+    spare_topics: Iterable[str] = (),
+    denied_topics: set[str] | None = None,
 ) -> Steps[None]:
     """Store a program's record. Raises ClientError.
 
     An offset can only be committed for a topic that exists and that the user may read. `spare_topics` are topics
     that are not the program's, but can hold the record while the program's own topics are missing.
+
+    The topics that the user may not describe are added to `denied_topics`. Those that are already in that set are
+    not asked for again, because the audit log records each denial.
     """
     group = record_group(group_id)
-    request = metadata_request(dict.fromkeys([*record.topics, *spare_topics]))
+    denied_topics = set() if denied_topics is None else denied_topics
+    candidates = [
+        name for name in dict.fromkeys([*record.topics, *spare_topics]) if name not in denied_topics
+    ]
+    request = metadata_request(candidates)
     request.include_topic_authorized_operations = True
     metadata = yield from call(request, MetadataResponse)
     topology.learn(metadata)
+    denied_topics.update(
+        topic.name
+        for topic in metadata.topics
+        if topic.name and topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    )
     existing = {topic.name: topic for topic in metadata.topics if topic.name and not topic.error_code}
     readable = [
         name
-        for name in dict.fromkeys([*record.topics, *spare_topics])
+        for name in candidates
         if name in existing and is_allowed(AclOperation.READ, existing[name].topic_authorized_operations)
     ]
     if not readable:
@@ -216,7 +248,10 @@ def register_program(
     text = encode_record(stored)
     for topic in commit.topics:
         topic.partitions[0].committed_metadata = text
-    response = yield from call(commit, OffsetCommitResponse, node=node)
+    version_max = None
+    if _must_last(group_id, record):
+        commit.retention_time_ms, version_max = LASTING_MS, RETENTION_VERSION_MAX
+    response = yield from call(commit, OffsetCommitResponse, node=node, version_max=version_max)
     codes = [partition.error_code for topic in response.topics for partition in topic.partitions]
     # One stored copy is enough, so only a failure of all copies is an error.
     if codes and all(codes):

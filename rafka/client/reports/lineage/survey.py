@@ -20,6 +20,7 @@ from rafka.client.mirrors.status import MirrorStatus, knows_mirrors, merged
 from rafka.client.network.topology import Topology, metadata_request, tenant_refusal
 from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
 from rafka.client.reports.groups import SHARE, describe_any_group
+from rafka.client.reports.lineage.graph import NO_PERMISSION
 from rafka.client.reports.lineage.record import ProgramRecord, is_allowed, newest_record
 from rafka.client.reports.pipelines import TRANSFORMS_TOPIC
 from rafka.client.reports.probes.prober import BrokerProber
@@ -46,10 +47,9 @@ from rafka.core.metadata.features import versions_request
 from rafka.core.metadata.image import GROUP
 from rafka.core.record.compression import Codecs
 from rafka.core.security.acl.model import AclOperation
-from rafka.core.types import LINEAGE_SUFFIX
+from rafka.core.types import LINEAGE_SUFFIX, is_lineage_group
 
 GROUPS_PER_REQUEST: Final = 200
-NO_PERMISSION: Final = "the user lacks the permission"
 _DENIED: Final = (ErrorCode.GROUP_AUTHORIZATION_FAILED, ErrorCode.GROUP_ID_NOT_FOUND)
 
 
@@ -183,7 +183,7 @@ class LineageSurvey:
                 check(listing.error_code, "the groups")
                 wanted = []
                 for listed in listing.groups:
-                    if listed.group_id.endswith(LINEAGE_SUFFIX):
+                    if is_lineage_group(listed.group_id, listed.protocol_type):
                         wanted.append(listed.group_id)
                         continue
                     is_share = SHARE in (listed.group_type.lower(), listed.protocol_type)
