@@ -150,6 +150,7 @@ test-sim: setup
 	@$(MAKE) --no-print-directory sim SEEDS=10 NODES=3
 	@$(MAKE) --no-print-directory sim SEEDS=4 SIM='--profile topologies'
 	@$(MAKE) --no-print-directory sim SEEDS=4 SIM='--profile backup --time 2000'
+	@$(MAKE) --no-print-directory sim SEEDS=4 SIM='--profile mixed --time 2000'
 	@$(MAKE) --no-print-directory sim SEEDS=2 SIM='--profile mirrors --time 2000'
 
 # Two tests are left out, because they assert which nodes are stopped. Rarely, the end of a stall undoes a test's own SIGSTOP.
