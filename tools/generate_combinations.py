@@ -11,12 +11,14 @@ from pathlib import Path
 
 from rafka.core.config.combinations import (
     CONFLICTS,
+    KINDS_LOST,
     Conflict,
     ReaderKind,
     TopicKind,
     TopicOperation,
     TopicState,
     conflicts_of,
+    with_implied,
     would_change,
 )
 from rafka.core.config.transfers import TRANSFERS, SettingTransfer
@@ -47,7 +49,13 @@ def kinds_table() -> str:
 
 def operations_table() -> str:
     def cell(kinds: set[TopicKind], operation: TopicOperation) -> str:
-        return verdict(conflicts_of(kinds, operation)) if would_change(kinds, operation) else "–"
+        if not would_change(kinds, operation):
+            return "–"
+        conflicts = conflicts_of(kinds, operation)
+        lost = [kind.value for kind in KINDS_LOST.get(operation, ()) if kind in with_implied(kinds)]
+        if lost and not conflicts:
+            return f"yes, but the result is not {' or '.join(lost)}".replace("is not with", "has no")
+        return verdict(conflicts)
 
     columns = [set(), *({kind} for kind in TopicKind)]
     rows = [[operation.value, *(cell(kinds, operation) for kinds in columns)] for operation in TopicOperation]

@@ -21,7 +21,7 @@ from rafka.core.api.alter_partition_reassignments_request import (
 )
 from rafka.core.api.alter_partition_reassignments_response import AlterPartitionReassignmentsResponse
 from rafka.core.backup.catalogue import read_catalogue, read_sources
-from rafka.core.config.combinations import SWITCHED_OFF, SWITCHED_ON, TopicKind, TopicOperation
+from rafka.core.config.combinations import KINDS_LOST, SWITCHED_OFF, SWITCHED_ON, TopicKind, TopicOperation
 from rafka.core.metadata.image import BROKER
 from rafka.core.node.backup.restore import plan_restoration
 from rafka.core.node.quorum.config import DIRECTORY
@@ -33,7 +33,6 @@ from tests.combinations.scenario import SETTINGS_OF
 from tests.mirrors.test_reversal import follow_back
 
 NEEDS_TWO_NODES = (TopicOperation.MOVE_REPLICA, TopicOperation.ADD_REPLICA)
-LOST_IN_A_MIRROR = {TopicKind.TIERED, TopicKind.DISKLESS, TopicKind.RECEIPTS, TopicKind.MIRRORED}
 
 
 def switch_on(kind, scenario):
@@ -94,6 +93,13 @@ def restart(scenario):
     scenario.site.serve()
 
 
+def upgrade(scenario):
+    """Replace 0.2.0, which has written the topic, by this version on one node after the other, and finalize."""
+    yield
+    for site in filter(None, (scenario.east, scenario.west)):
+        site.upgrade()
+
+
 def _back_up(scenario):
     """Switch the backup on, and return its catalogue once it has a restore point."""
     store = scenario.world.store
@@ -122,7 +128,7 @@ def restore_cluster(scenario):
         perform_at_once(restoration.write_logs(node_id, lambda *_: None), store, disk)
         host.disk.hold({**disk.copy(), DIRECTORY: None, **restoration.metadata_files(voters)})
     scenario.site.serve()
-    scenario.kinds -= {TopicKind.DISKLESS, TopicKind.RECEIPTS, TopicKind.MIRRORED}
+    scenario.kinds -= {*KINDS_LOST[TopicOperation.RESTORE_CLUSTER], TopicKind.MIRRORED}
     scenario.model.end_transaction(ABORTED)
 
 
@@ -187,7 +193,7 @@ def _forget_compacted_records(scenario, names):
 def _took_over(scenario, site):
     """Note that a cluster has ended its mirror. That may skip offsets, but must show no further record."""
     scenario.site = site
-    scenario.kinds -= LOST_IN_A_MIRROR
+    scenario.kinds -= {*KINDS_LOST[TopicOperation.PROMOTE], TopicKind.MIRRORED}
     scenario.model.end_transaction(ABORTED)
     end = site.range(scenario.topic)[1]
     assert end >= scenario.model.end
@@ -217,7 +223,7 @@ def fail_back(scenario):
 def fork(scenario):
     yield
     scenario.fork("copy")
-    scenario.kinds -= {TopicKind.DISKLESS, TopicKind.HELD}
+    scenario.kinds -= set(KINDS_LOST[TopicOperation.FORK])
 
 
 def erase(scenario):
@@ -242,6 +248,7 @@ OPERATIONS = {
     TopicOperation.MOVE_REPLICA: partial(reassign, keeps_old_replica=False),
     TopicOperation.ADD_REPLICA: partial(reassign, keeps_old_replica=True),
     TopicOperation.RESTART: restart,
+    TopicOperation.UPGRADE: upgrade,
     TopicOperation.RESTORE_CLUSTER: restore_cluster,
     TopicOperation.RESTORE_TOPIC: restore_topic,
     TopicOperation.PROMOTE: mirror_and_promote,

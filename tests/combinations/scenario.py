@@ -9,10 +9,11 @@ from rafka.core.metadata.image import BROKER
 from rafka.core.tenant.image import TENANT
 from rafka.core.tenant.names import prefix_for
 from rafka.sim.clients.scripted_client import Wait
-from rafka.sim.world.cluster import PORT, cluster
+from rafka.sim.world.cluster import PORT, cluster, current_broker
 from rafka.sim.world.world import World
 from tests.combinations.model import ABORTED, COMMITTED, OPEN, ModelRecord, PartitionModel
 from tests.mirrors.pair import CODECS, SETTINGS, Site
+from tests.mirrors.released_site import Installation, ReleasedSite
 
 TENANT_PORT, NATIVE_PORT, TENANT_NATIVE_PORT = 9101, 7993, 7994
 SETTLE_MS = 700
@@ -66,8 +67,10 @@ def with_listeners(pairs, address):
 class Scenario:
     """The topic under test. An operation may move it to another name or cluster, and updates the model."""
 
-    def __init__(self, kinds, state, nodes):
+    def __init__(self, kinds, state, nodes, *, is_released=False):
+        """With `is_released`, the clusters begin with the brokers of 0.2.0."""
         self.nodes = nodes
+        self._installations = {name: Installation() for name in ("east", "west") if is_released}
         self.world = World(1, {"east": self._boots("east")})
         self.kinds = with_implied(kinds)
         """The kinds that the topic must have now."""
@@ -98,10 +101,14 @@ class Scenario:
 
     def _boots(self, name):
         hosts = [f"{name}-{number + 1}" for number in range(self.nodes)]
-        return cluster(hosts, BROKER_SETTINGS, f"{name}-cluster", listeners=with_listeners)
+        make_broker = self._installations[name].make_broker if self._installations else current_broker
+        return cluster(
+            hosts, BROKER_SETTINGS, f"{name}-cluster", listeners=with_listeners, make_broker=make_broker
+        )
 
     def _started(self, name):
-        site = Site(self.world, name)
+        installation = self._installations.get(name)
+        site = ReleasedSite(self.world, name, installation) if installation else Site(self.world, name)
         site.serve()
         if TopicKind.BOUNDED in self.kinds:
             site.admin("alter_configs", "", BOUNDS, kind=BROKER)

@@ -51,7 +51,7 @@ def test_a_combination_with_two_replicas_on_three_nodes(case):
 
 
 def check_case(case, nodes):
-    scenario = Scenario(case.kinds, case.state, nodes)
+    scenario = Scenario(case.kinds, case.state, nodes, is_released=case.operation is TopicOperation.UPGRADE)
     steps = OPERATIONS[case.operation](scenario)
     next(steps)
     if case.conflicts:

@@ -58,6 +58,7 @@ class TopicOperation(Enum):
     MOVE_REPLICA = "move a replica"
     ADD_REPLICA = "add a replica"
     RESTART = "restart the brokers"
+    UPGRADE = "upgrade from 0.2.0"
     RESTORE_CLUSTER = "restore the cluster"
     RESTORE_TOPIC = "restore the topic alone"
     PROMOTE = "mirror and promote"
@@ -234,6 +235,15 @@ CONFLICTS: Final = (
     ),
 )
 """The combinations that are refused. A row that names one operation twice refuses it for every topic."""
+
+_NOT_IN_A_MIRROR: Final = (TopicKind.TIERED, TopicKind.DISKLESS, TopicKind.RECEIPTS)
+KINDS_LOST: Final = {
+    TopicOperation.RESTORE_CLUSTER: (TopicKind.DISKLESS, TopicKind.RECEIPTS),
+    TopicOperation.PROMOTE: _NOT_IN_A_MIRROR,
+    TopicOperation.FAIL_BACK: _NOT_IN_A_MIRROR,
+    TopicOperation.FORK: (TopicKind.DISKLESS, TopicKind.HELD),
+}
+"""The kinds that the resulting topic lacks after each of these operations, even if the original topic had them."""
 
 
 def with_implied(kinds: Collection[TopicKind]) -> set[TopicKind]:

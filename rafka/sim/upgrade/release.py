@@ -106,7 +106,7 @@ def _as_released(commit: str, original: object, module: str) -> Any:
 def _settings_of(commit: str, settings: Settings, beyond: Collection[str]) -> Any:
     """Return the settings that the release knows. `beyond` names those whose values are outside their valid ranges."""
     definitions = _released(commit, "core.config.broker").BROKER_SETTINGS
-    pairs = {name: text for name, text in settings.given.items() if name in definitions}
+    pairs = {name: text for name, text in settings.revealed().items() if name in definitions}
     valid = {name: text for name, text in pairs.items() if name not in beyond}
     parsed = _released(commit, "core.config.settings").Settings.from_pairs(valid)
     return _released(commit, "sim.world.broker").beyond_bounds(parsed, pairs)

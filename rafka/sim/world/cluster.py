@@ -8,14 +8,16 @@ from rafka.core.config.settings import Settings
 from rafka.core.machine import Entropy
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.quorum.bootstrap import controller_endpoints, quorum_config_of
+from rafka.core.node.quorum.config import QuorumConfig
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterSet
 from rafka.core.types import Now, Uuid
 from rafka.net.assembly import peers_of, protocol_of
 from rafka.net.compression import Compression
 from rafka.net.server import Limits
 from rafka.sim.world.broker import CheckedBroker, beyond_bounds
-from rafka.sim.world.process import Boot
+from rafka.sim.world.process import Boot, CheckedMachine
 
+BrokerMaker = Callable[[Settings, NodeIdentity, Entropy, QuorumConfig], CheckedMachine]
 CLUSTER = "c2ltdWxhdGVkLWNsdXN0ZXI"
 PORT, CONTROLLERS = 9092, 9093
 TIMES = {
@@ -42,17 +44,30 @@ def node_settings(number: int, address: str) -> dict[str, str]:
     }
 
 
+def current_broker(
+    settings: Settings, identity: NodeIdentity, entropy: Entropy, quorum: QuorumConfig
+) -> CheckedBroker:
+    """Return a broker of this version."""
+    node = Node(settings, identity, entropy, Compression(), quorum)
+    return CheckedBroker(
+        node, protocol_of(node.served), Limits(), peers_of(settings, identity.node_id, entropy)
+    )
+
+
 def cluster(
     addresses: Sequence[str],
     pairs: Mapping[str, str],
     cluster_id: str = CLUSTER,
     beyond: Mapping[str, str] | None = None,
     listeners: Callable[[dict[str, str], str], dict[str, str]] = lambda pairs, _: pairs,
+    *,
+    make_broker: BrokerMaker = current_broker,
 ) -> list[Boot]:
     """Return a boot function for each address or name of a host.
 
     `pairs` has the settings that all nodes share, and `beyond` has further ones outside their valid ranges.
     `listeners` takes a node's settings and address, and returns the settings with further listeners.
+    `make_broker` is called at each start of a node.
     """
     node_pairs = (
         listeners({**node_settings(number, address), **pairs}, address)
@@ -65,18 +80,17 @@ def cluster(
         Voter(ReplicaKey(settings.node_id, _disk(settings)), controller_endpoints(settings))
         for settings in nodes
     )
-    return [_boot(settings, voters, cluster_id) for settings in nodes]
+    return [_boot(settings, voters, cluster_id, make_broker) for settings in nodes]
 
 
 def _disk(settings: Settings) -> Uuid:
     return Uuid(b"simulated-disk%02d" % settings.node_id)
 
 
-def _boot(settings: Settings, voters: VoterSet, cluster_id: str) -> Boot:
-    def boot(entropy: Entropy, _now: Now) -> CheckedBroker:
+def _boot(settings: Settings, voters: VoterSet, cluster_id: str, make_broker: BrokerMaker) -> Boot:
+    def boot(entropy: Entropy, _now: Now) -> CheckedMachine:
         number, disk = settings.node_id, _disk(settings)
         quorum = attrs.evolve(quorum_config_of(settings, cluster_id, number, disk), voters=voters)  # type: ignore[misc]
-        node = Node(settings, NodeIdentity(number, cluster_id, disk, "/sim"), entropy, Compression(), quorum)
-        return CheckedBroker(node, protocol_of(node.served), Limits(), peers_of(settings, number, entropy))
+        return make_broker(settings, NodeIdentity(number, cluster_id, disk, "/sim"), entropy, quorum)
 
     return boot

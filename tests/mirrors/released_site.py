@@ -1,0 +1,68 @@
+"""A simulated cluster that begins with the brokers of release 0.2.0, and can be upgraded to this version."""
+
+from functools import partial
+
+from rafka.client.errors import check
+from rafka.client.script import call
+from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
+from rafka.core.api.update_features_response import UpdateFeaturesResponse
+from rafka.core.metadata.features import RELEASE, RELEASE_0_2, RELEASE_FEATURE
+from rafka.core.metadata.nodes.releases import node_releases, previous_release
+from rafka.core.shape import evolve
+from rafka.sim.upgrade.release import ReleasedBroker
+from rafka.sim.upgrade.rollout import is_serving
+from rafka.sim.world.cluster import current_broker
+from tests.mirrors.pair import Site
+from tests.releases import THIRD, require_commit
+
+
+class Installation:
+    """The version that each node of one cluster starts with. Pass `make_broker` to `cluster`."""
+
+    def __init__(self):
+        require_commit(THIRD)
+        self.upgraded_nodes = set()
+
+    def make_broker(self, settings, identity, entropy, quorum):
+        if identity.node_id in self.upgraded_nodes:
+            # A data directory says which release has made it.
+            return current_broker(settings, evolve(identity, created_by=RELEASE_0_2), entropy, quorum)
+        return ReleasedBroker(RELEASE_0_2, settings, (), identity, entropy, quorum)
+
+
+class ReleasedSite(Site):
+    """A site whose hosts boot through an `Installation`."""
+
+    def __init__(self, world, name, installation):
+        super().__init__(world, name)
+        self._installation = installation
+
+    @property
+    def is_serving(self):
+        return all(map(is_serving, self.hosts))
+
+    def upgrade(self):
+        """Restart the nodes one by one with this version, and finalize the upgrade."""
+        for node_id, host in enumerate(self.hosts, 1):
+            host.crash(power=False)
+            self._installation.upgraded_nodes.add(node_id)
+            self.serve()
+            self.until(partial(self._has_rejoined, node_id))
+        assert all(previous_release(node.image) == RELEASE_0_2 for node in self.nodes())
+        self.script(_finalize)
+        self.until(lambda: not any(previous_release(node.image) for node in self.nodes()))
+
+    def _has_rejoined(self, node_id):
+        """Whether every node knows of a node's new version, and all replicas are in sync."""
+        if any(node_releases(node.image).get(node_id, RELEASE) != RELEASE for node in self.nodes()):
+            return False
+        topics = [topic for node in self.nodes() for topic in node.image.topics.values()]
+        partitions = [partition for topic in topics for partition in topic.partitions]
+        return all(len(partition.isr) == len(partition.replicas) for partition in partitions)
+
+
+def _finalize(_topology):
+    update = FeatureUpdateKey(feature=RELEASE_FEATURE, max_version_level=RELEASE)
+    request = UpdateFeaturesRequest(feature_updates=[update], timeout_ms=1000)
+    response = yield from call(request, UpdateFeaturesResponse)
+    check(response.error_code, "the upgrade", response.error_message)
