@@ -9,6 +9,7 @@ from rafka.client.mirrors.status import alter_mirror
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.sim.world.cluster import cluster
 from tests.mirrors.pair import SETTINGS, Site, sites
+from tests.mirrors.released_site import Installation, ReleasedSite
 
 pytestmark = pytest.mark.simulator
 
@@ -57,6 +58,24 @@ def test_a_target_without_the_key_copies_nothing_until_the_operator_chooses():
     exclude(west, "encryption.key")
     west.has("t", 1)
     assert (west.status().problems, west.status().notices) == ([], [])
+
+
+def test_a_mirror_of_the_previous_release_still_copies_new_topics_without_the_key():
+    (east,) = sites(1, encryption_keys=FIRST_KEY)
+    installation = Installation()
+    east.world.add_cluster(
+        "west", cluster(["west-1"], SETTINGS, "west-cluster", make_broker=installation.make_broker)
+    )
+    west = ReleasedSite(east.world, "west", installation)
+    west.serve()
+    west.follow(east)
+    west.upgrade()
+    west.follow(east)  # repeating the creation changes nothing
+    east.admin("create_topic", "t", configs=ENCRYPTED)
+    east.write("t", b"card number")
+    west.has("t", 1)
+    west.until(lambda: any("encryption.key of t stays behind" in notice for notice in west.status().notices))
+    assert not west.status().problems
 
 
 @pytest.mark.parametrize("has_key", [True, False])

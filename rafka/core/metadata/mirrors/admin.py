@@ -43,6 +43,7 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult, Re
 from rafka.core.metadata.image import MIRROR, RECOVERING, TOPIC, Image, TopicImage
 from rafka.core.metadata.mirrors.acls import acl_changes
 from rafka.core.metadata.mirrors.model import (
+    NEEDS_KEY,
     NOTICES,
     PAUSED,
     REVISION,
@@ -141,11 +142,13 @@ def _create(request: AlterMirrorRequest, entry: dict[str, str], context: Control
         raise _Refused(refusal.message or "", refusal.code)
     wanted = _checked(_parsed(request), context) | {STATE: MIRRORING}
     if entry:
-        assigned = {SOURCE_CLUSTER: entry.get(SOURCE_CLUSTER), REVISION: entry[REVISION]}
+        assigned = {name: entry.get(name) for name in (SOURCE_CLUSTER, REVISION, NEEDS_KEY)}
         if assigned | entry != assigned | wanted:
             raise _Refused(f"The mirror {request.name} exists already.", ErrorCode.DUPLICATE_RESOURCE)
     elif len(context.image.mirror_configs) >= MIRRORS_MAX:
         raise _Refused(f"A cluster has at most {MIRRORS_MAX} mirrors.", ErrorCode.POLICY_VIOLATION)
+    else:
+        entry[NEEDS_KEY] = "true"
     entry |= wanted
 
 

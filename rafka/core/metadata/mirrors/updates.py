@@ -29,6 +29,7 @@ from rafka.core.metadata.image import MIRROR, TOPIC, Image, PartitionImage, Topi
 from rafka.core.metadata.mirrors.acls import acl_changes
 from rafka.core.metadata.mirrors.model import (
     EPOCHS_AHEAD,
+    NEEDS_KEY,
     NOTICES,
     Mirror,
     MirrorFact,
@@ -190,7 +191,9 @@ def _create(
     settings = _followed(mirror, wanted) | protections
     if ENCRYPTION_KEY in protections:
         keyed = with_encryption(name, {ENCRYPTION_KEY: protections[ENCRYPTION_KEY]}, context)
-        if isinstance(keyed, Refusal):
+        if isinstance(keyed, Refusal) and NEEDS_KEY not in mirror.given:
+            del settings[ENCRYPTION_KEY]  # the broker reports that the key stays behind
+        elif isinstance(keyed, Refusal):
             remedy = f"To copy it unencrypted, add {ENCRYPTION_KEY} to the mirror's topic.properties.exclude."
             return Refusal(keyed.code, f"It is encrypted at the source. {keyed.message} {remedy}")
     topic = CreatableTopic(
