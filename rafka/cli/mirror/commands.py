@@ -14,7 +14,14 @@ from collections.abc import Iterable
 import click
 
 from rafka.cli.lazy import LazyGroup
-from rafka.cli.mirror.output import show_mirror, show_mirrors, show_rewound, show_stopped, warn
+from rafka.cli.mirror.output import (
+    show_mirror,
+    show_mirrors,
+    show_rewound,
+    show_stopped,
+    warn,
+    warn_of_lost_settings,
+)
 from rafka.cli.mirror.programs import programs_at, programs_json, show_programs
 from rafka.cli.mirror.source import MirrorClusters, OtherCluster, clusters_of, source_settings, with_source
 from rafka.cli.options import F, Seconds, read_pairs, with_broker
@@ -363,7 +370,8 @@ def promote(  # noqa: PLR0913 – the options of a command
             omissions.need_whole_copy(name, topics, int(time.time() * 1000)),
             omissions.need_all_topics(name, topics),
         )
-        programs = programs_at(clusters, clusters.run(status_of(name)), topics, with_source=True)
+        before = clusters.run(status_of(name))
+        programs = programs_at(clusters, before, topics, with_source=True)
         if not as_json:
             show_programs(programs)
         clusters.run(_checked(checks, force=force), timeout)
@@ -372,6 +380,7 @@ def promote(  # noqa: PLR0913 – the options of a command
     show_stopped(
         name, done.topics, {"source_is_read_only": done.is_fenced} | programs_json(programs), as_json=as_json
     )
+    warn_of_lost_settings(before, done.topics)
     if done.is_fenced and not as_json:
         click.echo(
             "they are read-only at the source; `rafka mirror reverse` there makes them follow this cluster"
@@ -409,6 +418,7 @@ def failover(*, name: str, topics: tuple[str, ...], timeout: float, bootstrap: s
         for partition in topic.partitions
     )
     show_stopped(name, stopped, {"known_lag": lag} | programs_json(programs), as_json=as_json)
+    warn_of_lost_settings(before, stopped)
     if not as_json:
         show_programs(programs)
     if lag:

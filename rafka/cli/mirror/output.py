@@ -12,10 +12,18 @@ from rafka.cli.terminal.output import show_json, show_listing, show_plain, show_
 from rafka.cli.terminal.text import printable
 from rafka.client.mirrors.rewind import Rewinding
 from rafka.client.mirrors.status import MirrorPartitionStatus, MirrorStatus, MirrorTopicStatus
-from rafka.core.config.remote.mirror import SERVERS
-from rafka.core.config.topic import MIRRORING
+from rafka.core.config.remote.mirror import SERVERS, TOPIC_PREFIX
+from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED
+from rafka.core.config.topic import MIRRORING, RECEIPTS
+from rafka.core.metadata.mirrors.setting_notices import settings_left_behind
 
 PARTITION_COLUMNS = ("topic", "partition", "state", "end", "source_end", "lag", "lag_seconds", "cut")
+_NO_FAILBACK = "`rafka mirror reverse` refuses such a topic at the source"
+_REMEDIES = {
+    IS_TIERED: f"all records stay on the brokers' disks until you switch tiering on here. {_NO_FAILBACK}",
+    DISKLESS: f"all records stay on the brokers' disks until you switch tiering on here. {_NO_FAILBACK}",
+    RECEIPTS: f"there are no receipts until you switch them on here. {_NO_FAILBACK}",
+}
 
 
 def warn(sentences: Iterable[str]) -> None:
@@ -114,6 +122,15 @@ def show_stopped(
             "These transactions were open, and are aborted. Their parts in other partitions may be committed:"
         )
         show_table(columns, aborted, keys=3)
+
+
+def warn_of_lost_settings(before: MirrorStatus, stopped: Sequence[MirrorTopicStatus]) -> None:
+    """Name the settings that the stopped topics had only at the source. The mirror no longer reports them."""
+    prefix = before.settings.get(TOPIC_PREFIX, "")
+    lost = settings_left_behind(before.own_notices, {topic.name.removeprefix(prefix) for topic in stopped})
+    for setting, topics in lost.items():
+        remedy = _REMEDIES.get(setting, "set it with `rafka topic config` if it is needed here")
+        warn([f"the source's {setting} was not copied for {topics}: {remedy}"])
 
 
 def show_rewound(name: str, done: Rewinding, *, as_json: bool) -> None:

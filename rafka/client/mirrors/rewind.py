@@ -196,7 +196,11 @@ def _need_able_to_follow(names: list[str]) -> MirrorProcedure[None]:
     for name, topic_settings in settings.items():
         for conflict in conflicts_of(kinds_in(topic_settings), TopicOperation.FAIL_BACK):
             if conflict.second is TopicOperation.FAIL_BACK:
-                raise ClientError(f"{conflict.explain(name)} Name the other topics with --topic.")
+                raise ClientError(
+                    f"{conflict.explain(name)} Name the other topics with --topic. To fail this topic back, first "
+                    "switch the feature off here, or delete the topic here so that it is copied in full. Both can "
+                    "delete records that were never copied. A failback does not switch the feature on again."
+                )
 
 
 def _lower_cuts(

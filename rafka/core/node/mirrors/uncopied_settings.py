@@ -15,9 +15,9 @@ from rafka.core.config.transfers import TRANSFERS, SettingFate
 from rafka.core.grouping import grouped
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.mirrors.model import Mirror, has_copied_hold
+from rafka.core.metadata.mirrors.setting_notices import setting_notice
 
 PROTECTIONS: Final = (ENCRYPTION_KEY, LEGAL_HOLD)
-_TOPICS_NAMED: Final = 3
 
 
 def uncopied_settings(result: DescribeConfigsResult, mirror: Mirror) -> dict[str, str]:
@@ -51,18 +51,9 @@ def notices_of_settings(uncopied: Mapping[str, Mapping[str, str]], mirror: Mirro
         for topic, settings in sorted(uncopied.items())
         for name in _lacking(mirror.prefix + topic, settings, image)
     )
-    notices = []
     # The protections come first, because a description of the mirror shows only the first notices.
-    for name in sorted(topics_by_setting, key=lambda setting: (setting not in PROTECTIONS, setting)):
-        topics = topics_by_setting[name]
-        named = ", ".join(topics[:_TOPICS_NAMED])
-        if len(topics) > _TOPICS_NAMED:
-            named += f" and {len(topics) - _TOPICS_NAMED} more"
-        notices.append(
-            f"the source's {name} of {named} stays behind: set it here where that is possible, "
-            "or accept this by adding it to the mirror's topic.properties.exclude"
-        )
-    return notices
+    names = sorted(topics_by_setting, key=lambda setting: (setting not in PROTECTIONS, setting))
+    return [setting_notice(name, topics_by_setting[name]) for name in names]
 
 
 def _lacking(topic: str, uncopied: Mapping[str, str], image: Image) -> list[str]:
