@@ -35,3 +35,6 @@ def test_a_stopped_program_outlives_the_retention_of_offsets():
     site.world.pass_time(62_000)
     # No catalogue defines the view and the transform, so they were dropped, and their records must not pile up.
     assert copiers() == {"export", "rates"}
+    site.admin("delete_topic", "orders")
+    site.admin("create_topic", "orders")
+    site.until(lambda: not site.script(describe_lineage, CODECS, 0).parts())
