@@ -8,7 +8,7 @@ without a key go round robin by batch, from a random partition on, so short runs
 import os
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Unpack
 
 from rafka.cli.network import retry
@@ -42,6 +42,8 @@ UNKNOWN = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 """The errors for an unknown topic. They are retried, because the leader may not have learned of a new topic yet.
 Fresh metadata then shows whether the topic was deleted instead.
 """
+DELETION_CHECK_S = 0.2
+"""The interval at which a waiting command checks whether its topic has been reported as missing."""
 
 
 class InputProducer(Producer):
@@ -141,7 +143,7 @@ class InputProducer(Producer):
                     deliveries.append(delivery)
                 self._driver.schedule_turn()
             for delivery in deliveries:
-                self._driver.wait(delivery.claim())
+                self._await_delivery(delivery)
         except ClientError as error:
             raise self._final_error(error) from error
         finally:
@@ -153,6 +155,25 @@ class InputProducer(Producer):
         if errors:
             # A permanent error says more than a transient one.
             raise min(errors, key=lambda error: isinstance(error, Unavailable))
+
+    def _await_delivery(self, delivery: BatchDelivery) -> None:
+        """Wait until a batch is acknowledged or has failed. Raises RafkaError if the topic was deleted.
+
+        The library asks any broker for metadata, including one that lags behind a new topic. So a missing topic is
+        confirmed with the bootstrap broker, which has already described the topic.
+        """
+        delivery.claim()
+        while not self._driver.wait(delivery, DELETION_CHECK_S):
+            metadata = self.machine.cluster.topology.topics.get(self.topic)
+            if metadata is not None and metadata.error in UNKNOWN:
+                with suppress(Unavailable):
+                    self._check_topic()
+
+    def _check_topic(self) -> None:
+        """Fetch the metadata again, and raise RafkaError if the topic was deleted or replaced."""
+        self._cluster.learn()
+        if self._cluster.topics[self.topic].topic_id != self._topic_id:
+            check(ErrorCode.UNKNOWN_TOPIC_ID, self.topic, None)
 
     @contextmanager
     def one_transaction(self, notify: Callable[[str], None]) -> Iterator[None]:
@@ -203,9 +224,7 @@ class InputProducer(Producer):
         if isinstance(error, TransactionAborted | CommitUnknown):
             error = error.cause
         if isinstance(error, BrokerError) and error.code in UNKNOWN:
-            self._cluster.learn()
-            if self._cluster.topics[self.topic].topic_id != self._topic_id:
-                check(ErrorCode.UNKNOWN_TOPIC_ID, self.topic, None)
+            self._check_topic()
         return self._explain(error)
 
 

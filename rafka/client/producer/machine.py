@@ -194,7 +194,7 @@ class ProducerMachine(ClientMachine):
     def pin_topic(self, topic: str, topic_id: Uuid) -> None:
         """Let a topic's records fail, where they would otherwise go on without the ones before them.
 
-        They fail if the topic is deleted or replaced, and when an earlier batch of their partition fails while they
+        They fail if another topic takes the name, and when an earlier batch of their partition fails while they
         wait. The latter is reliable only with a `max_in_flight` of 1.
         """
         self._pinned[topic] = topic_id
@@ -507,12 +507,13 @@ class ProducerMachine(ClientMachine):
         return node if all(batch.sent_to == node for batch in queue.in_flight) else -1
 
     def _is_replaced(self, topic: str) -> bool:
-        """Return whether a pinned topic was deleted, and possibly created again."""
+        """Return whether a pinned topic was deleted and created again.
+
+        A topic that is only missing does not count, because a lagging broker reports a new topic as missing too.
+        """
         if topic not in self._pinned or (metadata := self.cluster.topology.topics.get(topic)) is None:
             return False
-        return (
-            metadata.topic_id != self._pinned[topic] or metadata.error == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-        )
+        return not metadata.error and metadata.topic_id != self._pinned[topic]
 
     def _send(self, node: int, pairs: list[tuple[BatchQueue, ProducerBatch]], now: Now) -> None:
         encoded = {}

@@ -218,6 +218,24 @@ def test_a_leader_that_has_not_heard_of_a_new_topic_is_asked_again(orders, code)
     assert (answer.exit_code, answer.stdout) == (0, "sent 1 record(s) to orders\n")
 
 
+def test_a_lagging_broker_that_reports_a_new_topic_as_missing_does_not_end_the_command(orders):
+    current = orders.answers["MetadataRequest"]
+    missing = MetadataResponseTopic(name="orders", error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    stale_answers = []
+    refusals = iter([ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.NONE])
+
+    def behind_at_first(request):
+        orders.refusal = next(refusals)
+        if orders.refusal:
+            stale_answers.append(MetadataResponse(brokers=current.brokers, topics=[missing]))
+        return accept(orders, request)
+
+    orders.answers["MetadataRequest"] = lambda _: stale_answers.pop() if stale_answers else current
+    orders.answers["ProduceRequest"] = behind_at_first
+    answer = ask(orders, "produce", "x")
+    assert (answer.exit_code, answer.stdout, stale_answers) == (0, "sent 1 record(s) to orders\n", [])
+
+
 @pytest.mark.parametrize(
     ("change", "sentence"),
     [
