@@ -7,7 +7,7 @@ identified by a number.
 """
 
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from rafka.client.errors import ClientError, Closed
 from rafka.client.network.network_client import NetworkClient
@@ -15,8 +15,10 @@ from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.outputs import ClientOutbox, Output, Pending
 from rafka.client.script import Steps
 from rafka.client.settings import ClientSettings
-from rafka.core.machine import Entropy
 from rafka.core.types import MonoNs, Now
+
+if TYPE_CHECKING:
+    from rafka.core.machine import Entropy
 
 T = TypeVar("T")
 
@@ -42,7 +44,7 @@ class DrivenMachine(Protocol):
 class ClientMachine:
     """The part that all clients share: the connections, the cached metadata and the running scripts (`script.py`)."""
 
-    def __init__(self, settings: ClientSettings, entropy: Entropy, *, may_create: bool = False) -> None:
+    def __init__(self, settings: ClientSettings, entropy: "Entropy", *, may_create: bool = False) -> None:
         self.settings = settings
         self.entropy = entropy
         self.out = ClientOutbox()

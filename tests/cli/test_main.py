@@ -60,6 +60,11 @@ def test_starting_imports_neither_trio_nor_rich_nor_the_other_commands(module):
     assert imported_by(f"import rafka.cli.{module}") & heavy == set()
 
 
+def test_produce_starts_without_the_events_and_effects_of_a_broker():
+    broker_modules = {"rafka.core.effects", "rafka.core.events"}
+    assert imported_by("import rafka.cli.records.produce") & broker_modules == set()
+
+
 def test_a_broker_starts_without_the_parts_that_a_first_record_does_not_need():
     parts = "coordinator.group.shard coordinator.transaction.shard share.partition log.compaction.cleaner"
     parts += " metadata.topics.admin metadata.write_errors metadata.find_coordinator api.join_group_response"

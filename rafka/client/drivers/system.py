@@ -3,10 +3,13 @@
 import random
 import time
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
-from rafka.core.machine import Entropy
 from rafka.core.shape import value
 from rafka.core.types import MonoNs, Now, WallMs
+
+if TYPE_CHECKING:
+    from rafka.core.machine import Entropy
 
 ClientClock = Callable[[], Now]
 
@@ -36,7 +39,7 @@ class ClientEnvironment:
     """The clock and the randomness of a client. The clock must advance while the client's event loop waits."""
 
     now: ClientClock = now
-    entropy: Entropy = ClientEntropy()
+    entropy: "Entropy" = ClientEntropy()
 
 
 SYSTEM = ClientEnvironment()

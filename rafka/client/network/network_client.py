@@ -20,7 +20,7 @@ Nothing blocks, and only a request's owner is called back. Bytes and time come i
 from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from rafka.client.errors import (
     DENIED,
@@ -40,11 +40,13 @@ from rafka.client.settings import ClientSettings, addresses_of
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.backoff import Backoff, with_jitter
 from rafka.core.errors import LocalProtocolError, ProtocolError
-from rafka.core.machine import Entropy
 from rafka.core.message import Message
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
 from rafka.net.kafka.client_session import ClientSession, throttle_ms
+
+if TYPE_CHECKING:
+    from rafka.core.machine import Entropy
 
 PROBE_AFTER: Final = 3
 """The number of connections that end at their first request before a new client suspects SASL."""
@@ -54,7 +56,7 @@ class NetworkClient:
     """Sends requests to the brokers of a cluster, and keeps the metadata of the tracked topics up to date."""
 
     def __init__(
-        self, settings: ClientSettings, entropy: Entropy, out: ClientOutbox, *, may_create: bool = False
+        self, settings: ClientSettings, entropy: "Entropy", out: ClientOutbox, *, may_create: bool = False
     ) -> None:
         self.topology = Topology()
         """The cached metadata."""

@@ -56,7 +56,6 @@ from rafka.client.script import persist
 from rafka.client.settings import ClientSettings, ProducerSettings, acks_of, check_producer
 from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse
 from rafka.core.errors import ErrorCode
-from rafka.core.machine import Entropy
 from rafka.core.record.columns import RecordColumns
 from rafka.core.record.compression import Codecs
 from rafka.core.time_units import MS
@@ -64,6 +63,7 @@ from rafka.core.types import MonoNs, Now, Uuid
 
 if TYPE_CHECKING:
     from rafka.client.producer.transaction_manager import TransactionManager
+    from rafka.core.machine import Entropy
 
 EXPIRY_STEP_NS = 100 * MS
 """The interval of checks for expired batches."""
@@ -80,7 +80,7 @@ class ProducerMachine(ClientMachine):
     """
 
     def __init__(
-        self, settings: ClientSettings, producing: ProducerSettings, entropy: Entropy, codecs: Codecs
+        self, settings: ClientSettings, producing: ProducerSettings, entropy: "Entropy", codecs: Codecs
     ) -> None:
         check_producer(producing)
         super().__init__(settings, entropy, may_create=producing.allow_auto_create_topics)

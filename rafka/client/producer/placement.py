@@ -6,6 +6,7 @@ A record is unplaced from its acceptance until its partition is known and it is 
 from bisect import bisect_right
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
+from typing import TYPE_CHECKING
 
 from rafka.client.errors import RETRIABLE, BrokerError, ClientError, TimedOut, known
 from rafka.client.network.network_client import NetworkClient
@@ -13,11 +14,13 @@ from rafka.client.network.topology import TopicLeaders
 from rafka.client.outputs import Pending
 from rafka.client.partitioner import partition_of
 from rafka.client.producer.batches import BatchDelivery, Delivery
-from rafka.core.machine import Entropy
 from rafka.core.record.builder import Record
 from rafka.core.record.columns import RecordColumns
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
+
+if TYPE_CHECKING:
+    from rafka.core.machine import Entropy
 
 
 @mutable
@@ -149,7 +152,7 @@ class StickyPartitioner:
     """
 
     batch_bytes: int
-    entropy: Entropy
+    entropy: "Entropy"
     _chosen: dict[str, tuple[int, int]] = field(factory=dict)
     """By topic: the partition, and how many bytes are still to go there."""
 
