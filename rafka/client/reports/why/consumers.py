@@ -9,7 +9,6 @@ from typing import Final
 
 import attrs
 
-from rafka.client.admin import GROUP
 from rafka.client.errors import check, check_exists
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -24,6 +23,7 @@ from rafka.core.api.describe_configs_request import DescribeConfigsRequest, Desc
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
+from rafka.core.metadata.image import GROUP
 from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import Headers
 
