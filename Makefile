@@ -144,14 +144,16 @@ test-slow: $(VENV)/.collected
 WORKLOAD_SEEDS ?= 100
 SHARES ?= --min-shares tests/sim/shares.json
 SIM_TESTS = tests/sim tests/cli/sim tests/test_docs.py $(shell grep -rl --include='test_*.py' --exclude-dir=sim mark.simulator tests)
+SWEEP = $(MAKE) --no-print-directory sim
 test-sim: setup
-	$(PYTEST) -n 2 --dist worksteal --timeout 1200 -m 'simulator and not (quick or $(SEPARATE))' $(SIM_TESTS)
-	@$(MAKE) --no-print-directory sim SEEDS=$(WORKLOAD_SEEDS) SIM='--profile all --time 2000 $(SHARES)'
-	@$(MAKE) --no-print-directory sim SEEDS=10 NODES=3
-	@$(MAKE) --no-print-directory sim SEEDS=4 SIM='--profile topologies'
-	@$(MAKE) --no-print-directory sim SEEDS=4 SIM='--profile backup --time 2000'
-	@$(MAKE) --no-print-directory sim SEEDS=4 SIM='--profile mixed --time 2000'
-	@$(MAKE) --no-print-directory sim SEEDS=2 SIM='--profile mirrors --time 2000'
+	@failed=0; \
+	$(PYTEST) -n 2 --dist worksteal --timeout 1200 -m 'simulator and not (quick or $(SEPARATE))' $(SIM_TESTS) || failed=1; \
+	$(SWEEP) SEEDS=$(WORKLOAD_SEEDS) SIM='--profile all --time 2000 $(SHARES)' || failed=1; \
+	$(SWEEP) SEEDS=10 NODES=3 || failed=1; \
+	$(SWEEP) SEEDS=4 SIM='--profile topologies' || failed=1; \
+	$(SWEEP) SEEDS=4 SIM='--profile backup --time 2000' || failed=1; \
+	$(SWEEP) SEEDS=4 SIM='--profile mixed --time 2000' || failed=1; \
+	$(SWEEP) SEEDS=2 SIM='--profile mirrors --time 2000' && exit $$failed
 
 # Two tests are left out, because they assert which nodes are stopped. Rarely, the end of a stall undoes a test's own SIGSTOP.
 test-stalls: setup
@@ -186,7 +188,7 @@ test-engines: setup
 test-long: setup
 	@failed=0; \
 	$(BIN)/python -m pytest -m long || failed=1; \
-	$(MAKE) --no-print-directory --keep-going test-slow test-sim test-peers test-fast test-engines && exit $$failed
+	$(MAKE) --no-print-directory --keep-going test-slow test-sim test-peers test-fast test-engines WORKLOAD_SEEDS=280 && exit $$failed
 
 test-sdks: setup
 	$(BIN)/python -m pytest -n 2 --dist loadfile -m 'sdk and not long' tests/sdk

@@ -245,7 +245,6 @@ def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(release
         command_of(ROOT, *transaction, "--bootstrap", cluster.bootstrap)
 
 
-@pytest.mark.sampled("end")
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_a_single_broker_changes_its_version_on_the_same_directory(released, tmp_path, end):
     written = []
