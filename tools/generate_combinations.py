@@ -104,6 +104,7 @@ def page() -> str:
         f"Unless a reason below names a state, the tables apply to a topic in any of these states: {states}.",
         f"Every topic can be read by these clients: {', '.join(reader.value for reader in ReaderKind)}.",
         "## Reasons",
+        "A row with an error code quotes the error message. TOPIC and MIRROR stand for the actual names.",
         reasons_table(),
         "## Settings in a copy",
         settings_table(),

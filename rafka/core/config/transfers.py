@@ -45,7 +45,8 @@ _OF_THE_STORE: Final = SettingTransfer(
     _FOLLOWS,
     _TRANSLATED,
     _FOLLOWS,
-    "A restored topic gets these settings if its cluster accepts them. If not, it is reported as not tiered.",
+    "A topic that is restored alone keeps these settings if the cluster that receives it accepts them. Otherwise "
+    "`rafka restore` reports that the topic is not tiered.",
 )
 _OF_A_MIRROR: Final = SettingTransfer(
     _TRANSLATED,
@@ -69,8 +70,8 @@ TRANSFERS: Final[dict[str, SettingTransfer]] = {
         _TRANSLATED,
         _TRANSLATED,
         _TRANSLATED,
-        "In a restored cluster and in a fork, the topic is tiered instead. A restored topic is diskless if its "
-        "cluster has an object store.",
+        "In a restored cluster and in a fork, the topic is tiered but not diskless. A topic that is restored alone "
+        "stays diskless if the cluster that receives it has an object store.",
     ),
     "encryption.key": SettingTransfer(
         _TRANSLATED,
