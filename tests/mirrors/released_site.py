@@ -43,12 +43,18 @@ class ReleasedSite(Site):
 
     def upgrade(self):
         """Restart the nodes one by one with this version, and finalize the upgrade."""
+        self.restart_upgraded()
+        self.finalize()
+
+    def restart_upgraded(self):
         for node_id, host in enumerate(self.hosts, 1):
             host.crash(power=False)
             self._installation.upgraded_nodes.add(node_id)
             self.serve()
             self.until(partial(self._has_rejoined, node_id))
         assert all(previous_release(node.image) == RELEASE_0_2 for node in self.nodes())
+
+    def finalize(self):
         self.script(_finalize)
         self.until(lambda: not any(previous_release(node.image) for node in self.nodes()))
 

@@ -262,6 +262,21 @@ def test_a_single_broker_changes_its_version_on_the_same_directory(released, tmp
             getattr(broker, end)()
 
 
+@pytest.mark.parametrize("released", [THIRD], indirect=True)
+def test_a_single_broker_says_what_waits_for_finalize(released, tmp_path):
+    with running(tmp_path / "data", cwd=released) as broker:
+        assert broker.stop() == 0
+    with running(tmp_path / "data") as broker, running(tmp_path / "source") as source:
+        at = ["--bootstrap", broker.bootstrap]
+        for name in ("before", "after"):
+            assert in_process("mirror", "create", name, "--from", source.bootstrap, *at).returncode == 0
+        assert "no safe restarts of tiering" in in_process("upgrade", "check", *at).stdout
+        assert "upgrade to 0.3.0 is not finalized" in in_process("mirror", "failover", "before", *at).stderr
+        assert "now available: stored histories" in in_process("upgrade", "finalize", "--yes", *at).stdout
+        failover = in_process("mirror", "failover", "after", *at)
+        assert (failover.returncode, "not finalized" in failover.stderr) == (0, False)
+
+
 @pytest.mark.parametrize("released", [SECOND], indirect=True)
 def test_a_finalized_broker_has_a_journal_which_the_released_version_refuses(released, tmp_path):
     data = tmp_path / "data"

@@ -123,6 +123,8 @@ def finalize(*, yes: bool, wait_s: float, bootstrap: str, as_json: bool) -> None
     text = f"finalized {release_text(RELEASE)}"
     if not allows_journal(facts.previous):
         text += "; each broker uses the journal from its next start"
+    if facts.withheld:
+        text += f"\nnow available: {'; '.join(facts.withheld)}"
     _done({"finalized": True}, text, as_json=as_json)
 
 

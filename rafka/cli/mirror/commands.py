@@ -29,7 +29,7 @@ from rafka.cli.terminal.output import show_json, show_listing
 from rafka.client.mirrors import failover as moves
 from rafka.client.mirrors import omissions, rewind
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, status_of
-from rafka.client.mirrors.status import MirrorStatus, alter_mirror, describe_mirrors
+from rafka.client.mirrors.status import MirrorStatus, alter_mirror, describe_mirrors, stores_failovers
 from rafka.client.mirrors.verify import PartitionComparison
 from rafka.client.mirrors.verify import verify as compare
 from rafka.client.offsets import TopicPartition
@@ -406,6 +406,7 @@ def failover(*, name: str, topics: tuple[str, ...], timeout: float, bootstrap: s
     """
     with clusters_of(bootstrap) as clusters:
         before = clusters.run(status_of(name))
+        is_stored = clusters.run(at(MirrorSide.TARGET, lambda _: stores_failovers()))
         stopped = clusters.run(moves.fail_over(name, topics), timeout)
         # The look-up comes second, because a failover must not wait for anything.
         programs = programs_at(clusters, before, topics, with_source=False)
@@ -423,6 +424,9 @@ def failover(*, name: str, topics: tuple[str, ...], timeout: float, bootstrap: s
         show_programs(programs)
     if lag:
         warn([f"the source had at least {lag} offsets more"])
+    if not is_stored:
+        why = "pipelines will not report this failover, because the upgrade to 0.3.0 is not finalized"
+        warn([f"{why}: check their output for missing or repeated records"])
 
 
 @mirror.command(

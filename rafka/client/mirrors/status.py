@@ -22,8 +22,14 @@ from rafka.core.api.describe_mirrors_response import (
     DescribeMirrorsResponse,
 )
 from rafka.core.config.topic import MIRRORING
-from rafka.core.metadata.capabilities import MIRRORS
-from rafka.core.metadata.features import release_of, supported_in, versions_request
+from rafka.core.metadata.capabilities import HISTORIES, MIRRORS
+from rafka.core.metadata.features import (
+    is_unfinalized,
+    release_in,
+    release_of,
+    supported_in,
+    versions_request,
+)
 from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
 from rafka.core.shape import value
 from rafka.core.types import Uuid
@@ -221,6 +227,12 @@ def knows_mirrors(versions: ApiVersionsResponse) -> bool:
 def has_mirrors() -> Steps[bool]:
     """Ask a broker whether it `knows_mirrors`."""
     return knows_mirrors((yield from call(versions_request(), ApiVersionsResponse)))
+
+
+def stores_failovers() -> Steps[bool]:
+    """Ask a broker whether its cluster stores failovers, without which pipelines cannot report them."""
+    versions = yield from call(versions_request(), ApiVersionsResponse)
+    return (release_in(versions) or 0) >= HISTORIES.level and not is_unfinalized(versions, HISTORIES.level)
 
 
 def _need_mirrors() -> Steps[None]:

@@ -19,13 +19,13 @@ from rafka.core.config.transfers import TRANSFERS, SettingFate
 from rafka.core.errors import ConfigError
 from rafka.core.message import Message
 from rafka.core.message.base import replaced
+from rafka.core.metadata.capabilities import HISTORIES, is_available
 from rafka.core.metadata.image import BROKER, MIRROR, NO_BROKER, NO_LEADER, RECEIPT_FACTS, TOPIC, Image
-from rafka.core.metadata.opaque_records import ERASURE
+from rafka.core.metadata.opaque_records import ERASURE, TIERING_END
 from rafka.core.metadata.records import decode, encode
 from rafka.core.metadata.snapshot import records_of_image
-from rafka.core.metadata.topics.histories import earlier_ids, history_record
+from rafka.core.metadata.topics.histories import earlier_ids, history_records
 from rafka.core.metadata.topics.names import AUDIT_TOPIC, INTERNAL_TOPICS, REMOTE_EXTENTS, TRANSACTION_STATE
-from rafka.core.metadata.topics.tiering_ends import TIERING_END
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_record import PartitionRecord
 from rafka.core.stored.producer_ids_record import ProducerIdsRecord
@@ -102,8 +102,15 @@ def switched_off(old: Image) -> list[str]:
     configs = old.topic_configs
     receipts = [name for name, config in configs.items() if config.get(RECEIPTS) == "on"]
     nodes = [name for name in old.broker_configs if name]
+    former_copies = (
+        [] if is_available(HISTORIES, old) else [name for name in old.topics if earlier_ids(old, name)]
+    )
     changes = (
         ("mirrors are removed, and their topics take writes", list(old.mirror_configs)),
+        (
+            "the upgrade is not finalized, so former copies forget the topic ids of their sources",
+            former_copies,
+        ),
         ("receipts are off", receipts),
         (
             "diskless topics are tiered ones",
@@ -147,10 +154,9 @@ def _restored_records(
         elif _is_restored(record, old):
             yield record
     for name in old.topics:
-        if ids := earlier_ids(
-            old, name
-        ):  # the mirror's marks, which are not restored, may be their only source
-            yield history_record(name, ids)
+        # The mirror's marks, which are not restored, may be the only source of these ids.
+        if ids := earlier_ids(old, name):
+            yield from history_records(old, name, ids)
     yield ProducerIdsRecord(broker_id=NO_BROKER, next_producer_id=old.next_producer_id)
 
 

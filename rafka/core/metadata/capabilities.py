@@ -39,9 +39,9 @@ from rafka.core.metadata.features import (
     release_of,
     release_text,
 )
-from rafka.core.metadata.image import Image
+from rafka.core.metadata.image import TOPIC, Image
 from rafka.core.metadata.nodes.releases import previous_release
-from rafka.core.metadata.opaque_records import CONFIG, USER
+from rafka.core.metadata.opaque_records import CONFIG, EARLIER_IDS, LAST_FAILOVER, TIERING_END, USER
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.security.acl.model import USER_GROUP, AclPermission
 from rafka.core.shape import value
@@ -155,6 +155,25 @@ def _is_mirrored(own: Mapping[str, str]) -> bool:
     return MIRROR_STATE in own or own.get(READ_ONLY) == "true"
 
 
+def _has_topic_record(image: Image, *names: str) -> bool:
+    return any(key[:2] == (CONFIG, TOPIC) and key[3] in names for key in image.carried)
+
+
+def _has_histories(image: Image) -> bool:
+    return _has_topic_record(image, EARLIER_IDS, LAST_FAILOVER)
+
+
+def _has_tiering_ends(image: Image) -> bool:
+    return _has_topic_record(image, TIERING_END)
+
+
+def _has_mirror_protections(image: Image) -> bool:
+    from rafka.core.metadata.mirrors.model import NEEDS_KEY, has_copied_hold
+
+    needs_key = any(NEEDS_KEY in entry for entry in image.mirror_configs.values())
+    return needs_key or any(has_copied_hold(image, topic) for topic in image.topic_configs)
+
+
 def _has_extents(image: Image) -> bool:
     return REMOTE_EXTENTS in image.topics
 
@@ -254,6 +273,12 @@ ERASURES: Final = Capability(
     apis=("EraseRecords", "DescribeErasures"),
 )
 
+HISTORIES: Final = Capability("stored histories of mirrored topics", 300, is_required=_has_histories)
+MIRROR_PROTECTIONS: Final = Capability(
+    "copied legal holds and required encryption keys in mirrors", 300, is_required=_has_mirror_protections
+)
+TIERING_ENDS: Final = Capability("safe restarts of tiering", 300, is_required=_has_tiering_ends)
+
 CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(ACLS, QUOTAS, SCRAM, TOKENS),
     *(TENANTS, RECEIPTS, SCHEMA_CHECKS, ENCRYPTION),
@@ -264,6 +289,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(TIERING, DISKLESS_TOPICS, STORAGE_REPORTS, OBJECT_STORE),
     BACKUPS,
     ERASURES,
+    *(HISTORIES, MIRROR_PROTECTIONS, TIERING_ENDS),
 )
 BY_API: Final = {name: capability for capability in CAPABILITIES for name in capability.apis}
 
@@ -284,12 +310,17 @@ def node_without(capability: Capability, image: Image) -> int | None:
     return None
 
 
+def is_available(capability: Capability, image: Image) -> bool:
+    """Whether a capability may be used: all registered nodes have it, and it need not wait for a finalized upgrade."""
+    return node_without(capability, image) is None and not capability.is_withheld(image)
+
+
 def compares_logs(image: Image) -> bool:
     """Whether elections may compare the replicas' logs.
 
     All nodes must support it, because an older controller would never elect one of the candidates that it stores.
     """
-    return node_without(LOG_COMPARISON, image) is None and not LOG_COMPARISON.is_withheld(image)
+    return is_available(LOG_COMPARISON, image)
 
 
 def capability_refusal(capability: Capability, context: ControllerContext) -> Refusal | None:

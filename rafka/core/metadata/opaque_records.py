@@ -29,6 +29,11 @@ ERASURE: Final = "rafka.erasure."
 
 The image keeps them here, and also parses them.
 """
+EARLIER_IDS: Final = "rafka.history.ids"
+LAST_FAILOVER: Final = "rafka.history.failover"
+"""The names of the two ConfigRecords that store a topic's history; see `topics/histories.py`."""
+TIERING_END: Final = "rafka.tiering.ended"
+"""The name of the ConfigRecord that says when a topic's tiering was switched off; see `topics/tiering_ends.py`."""
 ErasureLists = dict[str, "Erasures"]
 _KEY_FIELDS: Final = {10: ("token_id",), 11: ("name", "mechanism"), 18: ("id",)}
 """The identifying fields of DelegationTokenRecord, UserScramCredentialRecord and AccessControlEntryRecord."""

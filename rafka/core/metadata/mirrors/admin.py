@@ -36,7 +36,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.grouping import repeated
 from rafka.core.message import Message
 from rafka.core.message.wire import STRING_LENGTH_MAX
-from rafka.core.metadata.capabilities import MIRRORS, capability_refusal
+from rafka.core.metadata.capabilities import MIRROR_PROTECTIONS, MIRRORS, capability_refusal, is_available
 from rafka.core.metadata.configs.records import config_changes
 from rafka.core.metadata.configs.topic_configs import parsed
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
@@ -56,7 +56,7 @@ from rafka.core.metadata.mirrors.model import (
     topics_of,
 )
 from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch, without_facts
-from rafka.core.metadata.topics.histories import earlier_ids, failover_record, history_record
+from rafka.core.metadata.topics.histories import earlier_ids, failover_records, history_records
 from rafka.core.metadata.topics.kinds import refusal_of_operation
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
@@ -147,7 +147,7 @@ def _create(request: AlterMirrorRequest, entry: dict[str, str], context: Control
             raise _Refused(f"The mirror {request.name} exists already.", ErrorCode.DUPLICATE_RESOURCE)
     elif len(context.image.mirror_configs) >= MIRRORS_MAX:
         raise _Refused(f"A cluster has at most {MIRRORS_MAX} mirrors.", ErrorCode.POLICY_VIOLATION)
-    else:
+    elif is_available(MIRROR_PROTECTIONS, context.image):
         entry[NEEDS_KEY] = "true"
     entry |= wanted
 
@@ -241,7 +241,7 @@ def _fail_over(topic: TopicImage, image: Image, *, is_promotion: bool) -> list[M
     return [
         *config_changes(TOPIC, topic.name, {}, {MIRROR_STATE: STOPPING}),
         fact_record(topic.name, 0, MirrorFact.EPOCH, [epoch]),
-        *([] if is_promotion else [failover_record(topic.name, epoch)]),
+        *([] if is_promotion else failover_records(image, topic.name, epoch)),
         *(with_epoch(topic, partition, epoch) for partition in topic.partitions),
     ]
 
@@ -296,5 +296,5 @@ def _adopt(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Messag
     after = {key: text for key, text in overrides.items() if key != READ_ONLY}
     after |= topic_marks(mirror, wanted.source_topic_id, wanted.origins)
     own_ids = earlier_ids(image, name) or [image.topics[name].topic_id]
-    history = history_record(name, [*wanted.earlier_ids, *own_ids, wanted.source_topic_id])
-    return [*config_changes(TOPIC, name, overrides, after), history]
+    history = history_records(image, name, [*wanted.earlier_ids, *own_ids, wanted.source_topic_id])
+    return [*config_changes(TOPIC, name, overrides, after), *history]

@@ -46,7 +46,10 @@ PAUSED: Final = "paused"
 STATE: Final = "state"
 REVISION: Final = "revision"
 NEEDS_KEY: Final = "needs.key"
-"""Marks a mirror that creates no unencrypted copy of an encrypted topic. Mirrors made by 0.2.0 lack it, and do."""
+"""Marks a mirror that creates no unencrypted copy of an encrypted topic.
+
+A mirror lacks the mark if it was created before the upgrade from 0.2.0 was finalized.
+"""
 SAVED_SUFFIX: Final = ".unmirrored"
 """The suffix of a topic that holds the records that a rewind has cut off. Such topics are never mirrored."""
 UNREVERSED: Final = "the source has taken this topic over: it follows only after `rafka mirror reverse` here"

@@ -19,6 +19,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.metadata.acls import refusal_of_acl
+from rafka.core.metadata.capabilities import MIRROR_PROTECTIONS, is_available
 from rafka.core.metadata.configs.encryption import with_encryption
 from rafka.core.metadata.configs.protections import default_key
 from rafka.core.metadata.configs.racks import refusal_of_racks
@@ -51,7 +52,7 @@ from rafka.core.metadata.topics.creation import (
     partition_record,
     plan_topic,
 )
-from rafka.core.metadata.topics.histories import history_record
+from rafka.core.metadata.topics.histories import earlier_ids, history_records, lacks_history
 from rafka.core.metadata.topics.placement import place
 from rafka.core.security.acl.wire import acl_of
 from rafka.core.shape import evolve
@@ -124,6 +125,8 @@ def _follow(
             return refusal
         added = _ahead(new_partitions(len(topic.partitions), placed, overrides, context), wanted)
         records += (partition_record(topic.topic_id, partition) for partition in added)
+    if lacks_history(image, name, wanted.earlier_ids):  # the copy began before the upgrade was finalized
+        records += history_records(image, name, [*wanted.earlier_ids, *earlier_ids(image, name)])
     if wanted.settings is not None:
         kept = {key: text for key, text in overrides.items() if key not in mirror.followed_settings}
         after = checked(name, kept | _followed(mirror, wanted), context)
@@ -146,7 +149,9 @@ def _protections(mirror: Mirror, wanted: SourceTopic, context: ControllerContext
     protections = {}
     if source.get(ENCRYPTION_KEY):
         protections[ENCRYPTION_KEY] = default_key(context.image, context.settings) or source[ENCRYPTION_KEY]
-    if source.get(LEGAL_HOLD) == "true":
+    # Without the fact HELD, a copied hold would pass for this cluster's own and never be lifted. So the hold stays
+    # behind, and is reported, until that fact may be stored.
+    if source.get(LEGAL_HOLD) == "true" and is_available(MIRROR_PROTECTIONS, context.image):
         protections[LEGAL_HOLD] = "true"
     return protections
 
@@ -163,7 +168,12 @@ def _with_protections(
     A missing key must not stop the copying of a topic that is already here. The broker reports what is left out.
     """
     is_lifted = LEGAL_HOLD not in protections and not mirror.excludes(LEGAL_HOLD)
-    if is_lifted and has_copied_hold(context.image, topic):
+    # While the capability is unavailable, `protections` has no hold even if the source still has one.
+    if (
+        is_lifted
+        and has_copied_hold(context.image, topic)
+        and is_available(MIRROR_PROTECTIONS, context.image)
+    ):
         overrides = {key: text for key, text in overrides.items() if key != LEGAL_HOLD}
     for key, text in protections.items():
         if overrides.get(key, "") in ("", "false"):
@@ -209,7 +219,7 @@ def _create(
     marks = topic_marks(mirror.name, wanted.topic_id, wanted.origins)
     records = TopicPlan(image, {**plan.configs, **marks}).records()
     if wanted.earlier_ids:
-        records.append(history_record(name, [*wanted.earlier_ids, wanted.topic_id]))
+        records += history_records(context.image, name, [*wanted.earlier_ids, wanted.topic_id])
     if LEGAL_HOLD in protections:
         records.append(fact_record(name, 0, MirrorFact.HELD, [1]))
     return records

@@ -5,23 +5,24 @@ remembers the ids of the topics that it continues, and a client can tell it from
 again (`client/positions.py`). The first of these ids is the *history id*, which all copies of a topic share.
 
 The ids are stored in a ConfigRecord that is not a topic setting. Nodes of every version preserve such a record, it is
-deleted with its topic, and neither a fork nor a tool that copies settings passes it on to another topic.
+deleted with its topic, and neither a fork nor a tool that copies settings passes it on to another topic. A second
+record of that kind holds the leader epoch of the topic's last failover that was no promotion.
+
+Both records are written only while the capability HISTORIES is available. Without them, a copy still knows the id of
+its direct source, which is among the mirror's settings on the topic.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from rafka.core.config.topic import MIRROR_SOURCE
 from rafka.core.metadata.image import TOPIC, Image
-from rafka.core.metadata.opaque_records import config_key
+from rafka.core.metadata.opaque_records import EARLIER_IDS, LAST_FAILOVER, config_key
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.types import Uuid
 
-EARLIER_IDS: Final = "rafka.history.ids"
 EARLIER_IDS_MAX: Final = 32
 """The most ids that a topic remembers: the history id, and the most recent of the others."""
-LAST_FAILOVER: Final = "rafka.history.failover"
-"""The name of a second record of that kind. It holds the leader epoch of the last failover that was no promotion."""
 
 
 def earlier_ids(image: Image, topic: str) -> list[Uuid]:
@@ -29,19 +30,26 @@ def earlier_ids(image: Image, topic: str) -> list[Uuid]:
     record = image.carried.get(config_key(TOPIC, topic, EARLIER_IDS))
     texts = record.value.split(",") if isinstance(record, ConfigRecord) and record.value else []
     # The last id is that of the mirror's source topic, which the topic's settings name.
-    # The copy of an original needs no record, and a controller of version 0.2.0 writes none.
+    # The copy of an original needs no record, and none is written before the upgrade from 0.2.0 is finalized.
     source = image.own_config(topic).get(MIRROR_SOURCE)
     if source is not None and source not in texts:
         texts.append(source)
     return [Uuid(bytes.fromhex(text)) for text in texts]
 
 
-def history_record(topic: str, ids: Iterable[Uuid]) -> ConfigRecord:
-    """Return the record that stores a topic's earlier ids, of which the first is the history id."""
+def lacks_history(image: Image, topic: str, source_ids: Sequence[Uuid]) -> bool:
+    """Return whether a copy can now store a history id that it lacks. `source_ids` are its source's earlier ids."""
+    return bool(source_ids) and earlier_ids(image, topic)[0] != source_ids[0] and _may_store(image)
+
+
+def history_records(image: Image, topic: str, ids: Iterable[Uuid]) -> list[ConfigRecord]:
+    """Return the record that stores a topic's earlier ids, if it may be written. The first id is the history id."""
+    if not _may_store(image):
+        return []
     history_id, *others = dict.fromkeys(topic_id.hex() for topic_id in ids)
     # Keep the history id, and as many of the most recent other ids as fit.
     text = ",".join([history_id, *others[1 - EARLIER_IDS_MAX :]])
-    return ConfigRecord(resource_type=TOPIC, resource_name=topic, name=EARLIER_IDS, value=text)
+    return [ConfigRecord(resource_type=TOPIC, resource_name=topic, name=EARLIER_IDS, value=text)]
 
 
 def failover_epoch(image: Image, topic: str) -> int:
@@ -51,6 +59,17 @@ def failover_epoch(image: Image, topic: str) -> int:
     return int(text) if text.isdecimal() else 0
 
 
-def failover_record(topic: str, leader_epoch: int) -> ConfigRecord:
-    """Return the record that stores a topic's `failover_epoch`."""
-    return ConfigRecord(resource_type=TOPIC, resource_name=topic, name=LAST_FAILOVER, value=str(leader_epoch))
+def failover_records(image: Image, topic: str, leader_epoch: int) -> list[ConfigRecord]:
+    """Return the record that stores a topic's `failover_epoch`, if it may be written."""
+    if not _may_store(image):
+        return []
+    return [
+        ConfigRecord(resource_type=TOPIC, resource_name=topic, name=LAST_FAILOVER, value=str(leader_epoch))
+    ]
+
+
+def _may_store(image: Image) -> bool:
+    # Every broker imports this module to answer Metadata, and starts faster without the table of capabilities.
+    from rafka.core.metadata.capabilities import HISTORIES, is_available
+
+    return is_available(HISTORIES, image)

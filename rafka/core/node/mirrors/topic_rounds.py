@@ -44,6 +44,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.image import TOPIC
 from rafka.core.metadata.mirrors.acls import followed_acls, is_echoed
 from rafka.core.metadata.mirrors.model import UNREVERSED, has_failed_over, is_epoch_due, source_id
+from rafka.core.metadata.topics.histories import lacks_history
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.rounds import FULL_EVERY, Receiver, Rounds, StageOutcomes
 from rafka.core.node.mirrors.source import SourceCluster, all_topics
@@ -88,7 +89,7 @@ class TopicRounds(Rounds):
         copied.
         """
         self._protected: set[str] = set()
-        """The topics of this round that differ only in their protections."""
+        """The topics of this round that differ only in their protections or their history id."""
 
     def first_stage(self, now: Now) -> None:
         """Ask for the source's topics."""
@@ -222,7 +223,10 @@ class TopicRounds(Rounds):
                 self._frozen.discard(name)
             local_config = image.own_config(local_name)
             if all(local_config.get(key) == settings.get(key) for key in source.mirror.followed_settings):
-                if not differs_in_protections(local_name, uncopied, source.mirror, image):
+                needs_history = lacks_history(image, local_name, topic.earlier_ids)
+                if not needs_history and not differs_in_protections(
+                    local_name, uncopied, source.mirror, image
+                ):
                     return None
                 self._protected.add(name)
         elif source.own_id in origins and not self._is_independent(source_config):

@@ -26,6 +26,12 @@ from tests.core.metadata.world import NOW, World
 from tests.core.node.encryption.test_encrypted_topics import alter
 
 NEW_FORMAT = Capability("new formats", RELEASE, is_on_topic=lambda own: own.get("retention.ms") == "7")
+NEW_SINCE_0_2 = [
+    capabilities.HISTORIES.subject,
+    capabilities.MIRROR_PROTECTIONS.subject,
+    capabilities.TIERING_ENDS.subject,
+    NEW_FORMAT.subject,
+]
 
 
 @pytest.fixture(autouse=True)
@@ -168,14 +174,14 @@ def test_a_lone_broker_can_go_back_to_the_release_that_created_its_directory():
     world = World()
     world.controller.created_by = 200
     world.commit(world.controller.boot(NOW))
-    assert (described(world).previous_release, described(world).withheld) == (200, ["new formats"])
+    assert (described(world).previous_release, described(world).withheld) == (200, NEW_SINCE_0_2)
     assert finalize(world) is None
     assert (described(world).previous_release, world.controller.boot(NOW).records) == (0, [])
 
 
 def test_an_upgrade_from_0_2_withholds_nothing_that_it_had():
     cluster = upgraded("56d6f019")
-    assert described(cluster).withheld == ["new formats"]
+    assert described(cluster).withheld == NEW_SINCE_0_2
     assert capabilities.compares_logs(cluster.image)
     assert not is_unfinalized(cluster.ask(versions_request()), 200)
     assert switch(cluster, "bounds") is None

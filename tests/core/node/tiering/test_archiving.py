@@ -9,6 +9,8 @@ from rafka.core.coordinator.extents import shard
 from rafka.core.coordinator.extents.shard import ExtentShard
 from rafka.core.effects import PutObject
 from rafka.core.errors import ConfigError, ErrorCode
+from rafka.core.metadata.features import RELEASE, RELEASE_0_2
+from rafka.core.metadata.nodes.releases import release_record
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.requests.partition_queries import EARLIEST, EARLIEST_LOCAL, LATEST
 from rafka.core.node.services import services_of
@@ -194,6 +196,30 @@ def test_the_old_list_ends_although_the_shard_has_missed_the_time_without_tierin
     world.wait(10 * CHECK_MS)
     assert (world.listed(EARLIEST), world.read(10)) == (10, VALUES[10:])
     assert world.fetch(0).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+
+
+@pytest.mark.pure
+@pytest.mark.parametrize("drops_consent_first", [False, True])
+def test_tiering_is_switched_on_again_only_after_the_upgrade_is_finalized(monkeypatch, drops_consent_first):
+    world = Tiered().fill()
+    image = world.node.image
+    image.apply(release_record(RELEASE_0_2))
+    stored = dict(image.carried)
+    with monkeypatch.context() as unavailable:
+        unavailable.setattr(ExtentShard, "_tidied", lambda *_: [])
+        assert world.alter(remote_storage_enable="false", remote_log_delete_on_disable="true") is None
+        assert world.delete_before(10) == 10
+        assert "run `rafka upgrade finalize` first" in world.alter(remote_storage_enable="true")
+        assert "run `rafka upgrade finalize` first" in world.alter(remote_log_delete_on_disable=None)
+        assert world.alter(segment_ms="3600000") is None
+        assert image.carried == stored
+
+        image.apply(release_record(RELEASE))
+        if drops_consent_first:
+            assert world.alter(remote_log_delete_on_disable=None) is None
+        assert world.alter(remote_storage_enable="true") is None
+    world.wait(10 * CHECK_MS)
+    assert (world.listed(EARLIEST), world.read(10)) == (10, VALUES[10:])
 
 
 def test_switching_off_needs_consent_and_deletes_the_objects():

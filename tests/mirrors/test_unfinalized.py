@@ -1,0 +1,93 @@
+"""A mirror stores nothing that is new since 0.2.0 until the upgrade is finalized, and does so afterwards."""
+
+import pytest
+
+from rafka.client.mirrors.failover import fail_over, promote
+from rafka.client.positions import Continuity
+from rafka.core.backup.metadata import restored_image, switched_off
+from rafka.core.metadata.capabilities import HISTORIES, MIRROR_PROTECTIONS, lacks_required
+from rafka.core.metadata.features import ADVERTISED_FEATURES
+from rafka.core.metadata.mirrors.model import NEEDS_KEY
+from rafka.core.metadata.topics.histories import earlier_ids
+from rafka.sim.world.cluster import cluster
+from tests.core.metadata.nodes.test_upgrades import OLD_NODES
+from tests.mirrors.pair import SETTINGS, sites
+from tests.mirrors.released_site import Installation, ReleasedSite
+from tests.mirrors.test_following import mirrored
+from tests.mirrors.test_histories import end_position, history, resumed
+from tests.mirrors.test_reversal import follow_back
+
+pytestmark = pytest.mark.simulator
+
+
+def unfinalized(world):
+    """Add a single broker that was upgraded from 0.2.0."""
+    installation = Installation()
+    world.add_cluster(
+        "north", cluster(["north-1"], SETTINGS, "north-cluster", make_broker=installation.make_broker)
+    )
+    north = ReleasedSite(world, "north", installation)
+    north.serve()
+    north.restart_upgraded()
+    return north
+
+
+def image(site):
+    return site.nodes()[0].image
+
+
+def new_entries(metadata):
+    """Return the names of the entries that 0.2.0 does not write."""
+    names = [getattr(record, "name", "") for record in metadata.carried.values()]
+    names += [name for entry in metadata.mirror_configs.values() for name in entry]
+    return {name for name in names if name.startswith(("rafka.history.", "rafka.mirror.held", NEEDS_KEY))}
+
+
+def test_a_copy_gets_its_history_and_its_hold_when_the_upgrade_is_finalized():
+    east, west = mirrored(configs={"legal.hold": "true"})
+    north = unfinalized(east.world)
+    north.follow(west)
+    north.has("t", 2)
+    north.until(lambda: any("legal.hold of t stays behind" in notice for notice in north.status().notices))
+    assert new_entries(image(north)) == set()
+    assert "legal.hold" not in image(north).own_config("t")
+    assert not lacks_required(OLD_NODES["56d6f019"], image(north))
+    assert resumed(north, end_position(west)).continuity is Continuity.INTACT
+
+    north.finalize()
+    north.until(lambda: new_entries(image(north)) == {"rafka.history.ids", "rafka.mirror.held.0"})
+    assert image(north).own_config("t")["legal.hold"] == "true"
+    assert MIRROR_PROTECTIONS.is_used(image(north))
+    assert resumed(north, end_position(east)).continuity is Continuity.INTACT
+    north.drive(fail_over("m"))
+    assert history(north).failover_epoch > 0
+    north.follow(east, "second", topics_include="other")
+    assert NEEDS_KEY in image(north).mirror_configs["second"]
+
+
+def test_a_failback_a_failover_and_a_restore_store_nothing_new_before_finalization():
+    (east,) = sites(1)
+    north = unfinalized(east.world)
+    north.admin("create_topic", "t")
+    north.write("t", b"one")
+    east.follow(north)
+    east.has("t", 1)
+    east.drive(promote("m"), north)
+    east.write("t", b"two")
+    follow_back(north, east)
+    north.has("t", east.range("t")[1])
+    north.drive(fail_over("m"))
+    assert resumed(north, end_position(east)).continuity is Continuity.INTACT
+    assert new_entries(image(north)) == new_entries(restored_image(image(north), [], [1])) == set()
+    assert any("forget the topic ids of their sources: t" in note for note in switched_off(image(north)))
+
+
+def test_a_restored_former_copy_keeps_out_brokers_that_do_not_know_its_history():
+    east, west = mirrored()
+    restored = restored_image(image(west), [], [1])
+    assert earlier_ids(restored, "t") == [history(east).topic_id]
+    assert HISTORIES.is_used(restored)
+    for node in ("Kafka 4.4", "56d6f019"):
+        assert lacks_required(OLD_NODES[node], restored)
+        assert not lacks_required(OLD_NODES[node], restored_image(image(east), [], [1]))
+    assert not lacks_required(ADVERTISED_FEATURES, restored)
