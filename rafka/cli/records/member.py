@@ -13,6 +13,7 @@ from typing import TypeVar
 
 import click
 
+from rafka.cli.network import retry
 from rafka.cli.network.errors import Unavailable, error_of
 from rafka.cli.network.library import CommandRetries, client_options
 from rafka.cli.network.offsets import PartitionKey
@@ -26,13 +27,14 @@ from rafka.cli.records.session import PollLoop
 from rafka.cli.terminal.signals import exit_on_sigterm
 from rafka.client.blocking.base import BlockingClient
 from rafka.client.drivers.system import SYSTEM
-from rafka.client.errors import BrokerError, ClientError, CommitFailed
+from rafka.client.errors import BrokerError, ClientError, CommitFailed, TimedOut
 from rafka.client.group.machine import GroupMemberMachine
+from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, Position, TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.settings import ClientSettings, ConsumerSettings
 from rafka.core.errors import ErrorCode, RafkaError
-from rafka.core.types import Now
+from rafka.core.types import MonoNs, Now
 
 T = TypeVar("T")
 
@@ -77,7 +79,7 @@ def read_generation(session: PollLoop, output: RecordPrinter, member: "GroupSess
     assigned = member.join(topics)
     consumer.refresh()  # the leader may know of newer partitions
     assigned = [partition for partition in assigned if partition[0] in cluster.topics]
-    positions = member.resume(assigned)
+    positions = member.resume(assigned, cluster.topology)
     if positions is None:
         return True
     # A committed offset that retention has passed moves up to the log start offset.
@@ -89,6 +91,8 @@ def read_generation(session: PollLoop, output: RecordPrinter, member: "GroupSess
     # Without this commit, the next reader of a partition would start at a later end and skip records.
     member.commit()
     consumer.assign(dict(sorted(member.positions.items())))
+    if member.is_any_replaced(cluster.topology):  # a look-up above may have fetched newer metadata
+        return True
 
     def printed(topic_partition: PartitionKey, offset: int) -> bool:
         member.positions[topic_partition] = consumer.readers[topic_partition].at(offset)
@@ -123,6 +127,10 @@ class GroupSession(BlockingClient[GroupMemberMachine]):
         self.positions: dict[PartitionKey, Position] = {}
         """For each assigned partition, the position after the records that were printed."""
         self._committed: dict[PartitionKey, int] = {}
+        self._topology = cluster.topology
+        """The metadata of the topics that the positions belong to."""
+        self._outage_timer: tuple[MonoNs, retry.RetryTimer] | None = None
+        """The start of the latest run of failed heartbeats, and the timer that limits it."""
         self._commit_thread: PeriodicThread | None = None
         self._committed_at_s = 0.0
         self._retries = CommandRetries(self._explain)
@@ -138,6 +146,7 @@ class GroupSession(BlockingClient[GroupMemberMachine]):
         machine = GroupMemberMachine(settings, consuming, SYSTEM.entropy)
         machine.cluster.may_retry = self._may_retry
         self._membership = machine.membership
+        self._membership.heartbeat_timeout_ms = min(SESSION_MS, retry.answer_ms())
         super().__init__(machine)
 
     @property
@@ -154,15 +163,24 @@ class GroupSession(BlockingClient[GroupMemberMachine]):
         except ClientError as error:
             raise self._explain(error) from error
 
-    def resume(self, partitions: Sequence[PartitionKey]) -> dict[PartitionKey, Position] | None:
+    def resume(
+        self, partitions: Sequence[PartitionKey], topology: Topology
+    ) -> dict[PartitionKey, Position] | None:
         """Return the positions at which to resume partitions, or None if a rebalance begins first.
 
         These are the group's committed positions, so a partition may have none. Where this member's commit was lost
-        and nobody has committed since, its own position is used.
+        and nobody has committed since, its own position is used. Until the next call, all positions belong to the
+        topic ids in `topology`.
         """
+        self.positions = {
+            partition: position
+            for partition, position in self.positions.items()
+            if not self._is_replaced(partition[0], topology)
+        }
+        self._topology = topology
         wanted = [TopicPartition(*partition) for partition in partitions]
         try:
-            stable = self._perform(lambda now: self.machine.committed(wanted, now))
+            stable = self._perform(lambda now: self.machine.committed(wanted, topology, now))
         except ClientError as error:
             self.check_heartbeats()
             if _has_code(error, *DELETED) or self._is_overtaken(error):
@@ -178,6 +196,13 @@ class GroupSession(BlockingClient[GroupMemberMachine]):
                 positions[partition] = unsaved[partition]
         return positions
 
+    def is_any_replaced(self, topology: Topology) -> bool:
+        """Return whether newer metadata shows that the topic of some position was deleted or created again."""
+        return any(self._is_replaced(topic, topology) for topic, _ in self.positions)
+
+    def _is_replaced(self, topic: str, topology: Topology) -> bool:
+        return topology.topic_id(topic) != self._topology.topic_id(topic)
+
     def refresh_metadata(self) -> None:
         """Let the group's leader notice new partitions. It then joins again to assign them."""
         self._do(self.machine.cluster.refresh)
@@ -188,11 +213,26 @@ class GroupSession(BlockingClient[GroupMemberMachine]):
             raise self._explain(error) from error
 
     def periodic_commits(self) -> PeriodicThread:
-        """Return the thread that commits. It also commits for a rebalance that waits for the member."""
+        """Return the thread that commits. It also commits for a rebalance that waits for the member.
+
+        The thread fails, and so ends the command, when heartbeats have failed for longer than --retry-for.
+        """
         self._commit_thread = PeriodicThread(self._commit_if_due, COMMIT_CHECK_S)
         return self._commit_thread
 
+    def _check_outage(self) -> None:
+        """Raise the error of the failing heartbeats, unless it is transient and --retry-for allows more retries."""
+        outage = self._membership.heartbeat_outage
+        if outage is None:
+            return
+        if self._outage_timer is None or self._outage_timer[0] != outage.since:
+            self._outage_timer = outage.since, retry.RetryTimer(retry.OUTAGE_S, outage.since / 1e9)
+        error = self._explain(outage.last_error)
+        if not (isinstance(error, Unavailable) and self._outage_timer[1].allows_retry(str(error))):
+            raise error from outage.last_error
+
     def _commit_if_due(self) -> None:
+        self._check_outage()
         if self._membership.must_rejoin or time.monotonic() - self._committed_at_s >= COMMIT_S:
             self.commit()
 
@@ -261,6 +301,8 @@ class GroupSession(BlockingClient[GroupMemberMachine]):
 
     def _explain(self, error: ClientError) -> RafkaError:
         """Return an error of the library in the command line's words."""
+        if isinstance(error, TimedOut):
+            return Unavailable(f"group {self.group}: {error}")
         if not isinstance(error, BrokerError):
             return explain(error)
         if error.code == ErrorCode.UNSTABLE_OFFSET_COMMIT:

@@ -20,6 +20,7 @@ from rafka.client.group.requests import (
 )
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.network.offset_lookup import await_metadata
+from rafka.client.network.topology import Topology
 from rafka.client.offsets import Position, TopicPartition
 from rafka.client.script import Steps, call, persist
 from rafka.core.api.offset_commit_response import OffsetCommitResponse
@@ -59,6 +60,11 @@ class CoordinatorClient:
         """Empty unless the client is a member of the group."""
         self.generation = -1
         """The member's generation, or -1 if the client is not a member."""
+        self.pinned_topics: Topology | None = None
+        """If set, the metadata whose topic ids the offset requests use, in place of the client's latest metadata.
+
+        The coordinator then refuses the offsets of a topic that has since been deleted and created again.
+        """
 
     def coordinator(self) -> Steps[int]:
         """Return the coordinator's node; ask for it if it is unknown. Raises ClientError."""
@@ -105,23 +111,23 @@ class CoordinatorClient:
         """Commit the `remaining` offsets, and remove those that succeed from it. Raises the first error."""
         failure: ClientError | None = None
         names = list(dict.fromkeys(partition.topic for partition in remaining))
-        try:
-            yield from await_metadata(self.cluster, names)
-        except BrokerError as error:
-            failure = error  # a deleted topic does not block the others
-        existing_topics = self.cluster.topology.counts(names)
+        topology = self.pinned_topics or self.cluster.topology
+        if self.pinned_topics is None:
+            try:
+                yield from await_metadata(self.cluster, names)
+            except BrokerError as error:
+                failure = error  # a deleted topic does not block the others
+        existing_topics = topology.counts(names)
         offsets = {
             partition: offset for partition, offset in remaining.items() if partition.topic in existing_topics
         }
         if failure is not None and not offsets:
             raise failure
         node = yield from self.coordinator()
-        request = commit_request(
-            self.cluster.topology, self.group_id, offsets, member_id, generation, self.instance_id
-        )
+        request = commit_request(topology, self.group_id, offsets, member_id, generation, self.instance_id)
         response = yield from call(request, OffsetCommitResponse, node=node)
         for topic_result in response.topics:
-            name = self.cluster.topology.name_of(topic_result.name, topic_result.topic_id)
+            name = topology.name_of(topic_result.name, topic_result.topic_id)
             for result in topic_result.partitions:
                 if result.error_code in STALE_MEMBER:
                     code = ErrorCode(result.error_code).name
@@ -150,9 +156,9 @@ class CoordinatorClient:
         return (yield from repeat(lambda: self._committed_once(wanted)))
 
     def _committed_once(self, places: list[TopicPartition] | None) -> Steps[dict[TopicPartition, Position]]:
-        if places is not None:
+        if places is not None and self.pinned_topics is None:
             yield from await_metadata(self.cluster, [partition.topic for partition in places])
-        topology = self.cluster.topology
+        topology = self.pinned_topics or self.cluster.topology
         request = offset_fetch_request(topology, self.group_id, places, require_stable=self.requires_stable)
         node = yield from self.coordinator()
         response = yield from call(request, OffsetFetchResponse, node=node)

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from rafka.client.errors import Closed, CommitFailed
 from rafka.client.group.member import ConsumerMembership
 from rafka.client.machine import ClientMachine
-from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
 from rafka.client.offsets import Position, TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.script import Steps
@@ -32,16 +32,18 @@ class GroupMemberMachine(ClientMachine):
         return self.scripts.run(self._join(topics), now, "joining the group")
 
     def _join(self, topics: Sequence[str]) -> Steps[list[TopicPartition]]:
-        membership = self.membership
-        assignment = yield from membership.join(topics)
-        # Offset requests name topics by their ids, and a topic may have been replaced since the last join.
-        yield from membership.persist(lambda: fetch_metadata(assignment, self.cluster.topology))
+        assignment = yield from self.membership.join(topics)
         return [TopicPartition(topic, index) for topic, indexes in assignment.items() for index in indexes]
 
     def committed(
-        self, partitions: Iterable[TopicPartition], now: Now
+        self, partitions: Iterable[TopicPartition], topology: Topology, now: Now
     ) -> Pending[dict[TopicPartition, Position]]:
-        """Return the group's committed positions, once no open transaction can change them."""
+        """Return the group's committed positions, once no open transaction can change them.
+
+        `topology` is the metadata by which the owner reads, and must not change. Its topic ids also apply to the
+        commits that follow, so that no position reaches another topic of the same name.
+        """
+        self.membership.pinned_topics = topology
         return self.run(self.membership.committed(partitions), now, "fetching the committed offsets")
 
     def commit(self, positions: Mapping[TopicPartition, Position], now: Now) -> Pending[None]:

@@ -7,6 +7,7 @@ Sources: the Kafka protocol guide; KIP-62 (rebalance timeout), KIP-345 (static m
 
 from collections import Counter
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from rafka.client.errors import BrokerError, ClientError, Fenced, Unanswered, check, is_retriable
 from rafka.client.group.coordinator import GROUP_LANE, CoordinatorClient
@@ -46,6 +47,14 @@ LOST = frozenset((ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION))
 """The errors for a member that was removed from the group, and has lost its partitions."""
 
 
+class HeartbeatOutage(NamedTuple):
+    """A run of consecutive heartbeats that have failed and were retried."""
+
+    since: MonoNs
+    """The time at which the first of them was sent."""
+    last_error: ClientError
+
+
 class ConsumerMembership(CoordinatorClient):
     """The membership of one consumer in a classic consumer group."""
 
@@ -63,6 +72,10 @@ class ConsumerMembership(CoordinatorClient):
         """Whether the member was removed from the group, so that its partitions may belong to other members."""
         self.error: ClientError | None = None
         """The permanent error of a heartbeat, for the consumer to raise."""
+        self.heartbeat_timeout_ms = consuming.session_timeout_ms
+        self.heartbeat_outage: HeartbeatOutage | None = None
+        """Set while heartbeats fail. The member retries them without a limit, so its owner may decide to give up."""
+        self._heartbeat_sent_at = MonoNs(0)
         self._scripts = scripts
         self._heartbeat: Pending[int] | None = None
         self._heartbeat_due = MonoNs(0)
@@ -209,9 +222,9 @@ class ConsumerMembership(CoordinatorClient):
             return
         if self._heartbeat is None and self._heartbeat_due <= now.mono:
             self._heartbeat_due = MonoNs(now.mono + self.consuming.heartbeat_interval_ms * MS)
-            timeout_ms = self.consuming.session_timeout_ms
+            self._heartbeat_sent_at = now.mono
             self._heartbeat = self._scripts.run(
-                self.once(self._send_heartbeat), now, "a heartbeat", timeout_ms
+                self.once(self._send_heartbeat), now, "a heartbeat", self.consuming.session_timeout_ms
             )
         topology = self.cluster.topology
         if self._counts is not None and self._seen != topology.version:
@@ -252,13 +265,14 @@ class ConsumerMembership(CoordinatorClient):
             HeartbeatResponse,
             node=node,
             lane=GROUP_LANE,
-            timeout_ms=self.consuming.session_timeout_ms,
+            timeout_ms=self.heartbeat_timeout_ms,
         )
         check(response.error_code, f"group {self.group_id}")
         return response.error_code
 
     def _handle_heartbeat(self, beat: Pending[int], now: Now) -> None:
         error = beat.error
+        outage, self.heartbeat_outage = self.heartbeat_outage, None
         if error is None:
             self._heartbeat_failures = 0
             return
@@ -270,6 +284,8 @@ class ConsumerMembership(CoordinatorClient):
         elif code == ErrorCode.FENCED_INSTANCE_ID:
             self.error = self._fenced()
         elif is_retriable(error) or code is None:
+            since = self._heartbeat_sent_at if outage is None else outage.since
+            self.heartbeat_outage = HeartbeatOutage(since, error)
             self._heartbeat_failures += 1
             self._heartbeat_due = MonoNs(now.mono + self.cluster.backoff_ns(self._heartbeat_failures))
         else:
@@ -289,6 +305,7 @@ class ConsumerMembership(CoordinatorClient):
         return Fenced(ErrorCode.FENCED_INSTANCE_ID, f"member {self.instance_id}", why)
 
     def _stop_heartbeat(self) -> None:
+        self.heartbeat_outage = None
         if self._heartbeat is not None:
             self._scripts.stop(self._heartbeat, Unanswered("not a member any more"))
             self._heartbeat = None

@@ -7,7 +7,8 @@ import signal
 import pytest
 
 from rafka import testing
-from rafka.cli.records import member, share
+from rafka.cli.network import retry
+from rafka.cli.records import member, session, share
 from rafka.cli.records.output import WRITE_RECORDS, RecordPrinter
 from rafka.client import ShareConsumer
 from rafka.client.group.member import ConsumerMembership
@@ -137,6 +138,85 @@ def test_a_closed_pipe_commits_the_writes_before_it(broker, run, monkeypatch):
 def test_a_refused_heartbeat_ends_the_command(broker, run):
     broker.fail("Heartbeat", "GROUP_AUTHORIZATION_FAILED")
     assert "Error: g: " in run("consume", "t", "-g", "g", code=1).stderr
+
+
+def test_an_idle_member_retries_heartbeats_only_within_the_limit(broker, run, monkeypatch):
+    monkeypatch.setattr(retry, "OUTAGE_S", 0.2)
+    between_polls(monkeypatch, lambda: broker.fail("Heartbeat", "COORDINATOR_NOT_AVAILABLE"))
+    assert "Error: g: " in run("consume", "t", "-g", "g", "--timeout", 10, code=1).stderr
+
+
+def test_a_member_outlasts_failed_heartbeats_within_the_limit(broker, run, monkeypatch):
+    def outage():
+        broker.fail("Heartbeat", "COORDINATOR_NOT_AVAILABLE", times=2)
+        until(lambda: any(heartbeats()) and heartbeats()[-1] == 0, "heartbeats succeed again")
+        monkeypatch.setattr(retry, "OUTAGE_S", 0)  # an outage that has ended no longer counts
+        wait_for_more(lambda: len(heartbeats()), 3)
+        broker.produce("t", "a")
+
+    heartbeats = heartbeats_of(monkeypatch)
+    between_polls(monkeypatch, outage)
+    assert run("consume", "t", "-g", "g", "-n", 1).stdout == "a\n"
+
+
+def replace_topic(broker, run):
+    run("topic", "delete", "t")
+    broker.create_topic("t")
+    broker.produce("t", *"wxyz")
+
+
+def test_no_offset_is_committed_to_a_new_topic_of_the_same_name(broker, run, monkeypatch):
+    def replace():
+        replace_topic(broker, run)
+        (group_session,) = sessions
+        cached = group_session.machine.cluster.topology
+        old_id = cached.topic_id("t")
+        group_session.refresh_metadata()
+        until(lambda: cached.topic_id("t") != old_id, "the member's client knows the new topic")
+
+    sessions, join = [], member.GroupSession.join
+    monkeypatch.setattr(member.GroupSession, "join", lambda *args: sessions.append(args[0]) or join(*args))
+    monkeypatch.setattr(member, "COMMIT_S", float("inf"))
+    broker.produce("t", "a", "b")
+    while_blocked(monkeypatch, replace)
+    assert run("consume", "t", "-g", "g", "--from-beginning", "-n", 2).stdout == "a\nb\n"
+    assert broker.committed("g") == {}
+
+
+def test_a_lost_commit_is_not_carried_over_to_a_new_topic_of_the_same_name(broker, run, monkeypatch):
+    def replace():
+        replace_topic(broker, run)
+        broker.heal()
+
+    broker.produce("t", "a", "b")
+    broker.fail("OffsetCommit", "REBALANCE_IN_PROGRESS")
+    steps, join = [lambda: None, replace], member.GroupSession.join
+
+    def join_after_step(*args):
+        if steps:
+            steps.pop(0)()
+        return join(*args)
+
+    monkeypatch.setattr(member.GroupSession, "join", join_after_step)
+    assert run("consume", "t*", "-g", "g", "-n", 4, "--timeout", 10, "-f", "%s").stdout == "wxyz"
+
+
+def test_a_topic_that_is_replaced_while_the_member_starts_is_read_from_its_beginning(
+    broker, run, monkeypatch
+):
+    broker.produce("t", "a", "b")
+    starts, pending = session.PollLoop.starts, [True]
+
+    def starts_and_replace(poll_loop, partitions):
+        positions = starts(poll_loop, partitions)
+        if pending and pending.pop():
+            replace_topic(broker, run)
+            poll_loop.consumer.cluster.learn()  # as a look-up does when it retries
+        return positions
+
+    monkeypatch.setattr(session.PollLoop, "starts", starts_and_replace)
+    assert run("consume", "t*", "-g", "g", "-n", 4, "--timeout", 10, "-f", "%s").stdout == "wxyz"
+    assert broker.committed("g") == {("t", 0): 4}
 
 
 @pytest.mark.parametrize("start", [[], ["--last", 1], ["--since", "1h"]])
