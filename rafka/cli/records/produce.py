@@ -329,7 +329,7 @@ class Overrides(NamedTuple):
                     record = self.encoder(record, entry.line)
                 producer.add(record, self._partition(entry, producer), entry.line)
             elif is_plain:
-                producer.send_values(entry, self.partition)
+                producer.add_values(entry, self.partition)
             else:
                 for value in entry:
                     producer.add(Record(self.key, value, self.headers, self.timestamp), self.partition)

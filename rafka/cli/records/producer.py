@@ -69,6 +69,9 @@ class InputProducer(Producer):
         self._retries = CommandRetries(self._explain)
         self._keyless_partition = int.from_bytes(os.urandom(4)) % self.partitions
         self._queued: dict[int, list[Record]] = defaultdict(list)
+        self._queued_values: list[bytes] = []
+        """Records that have only a value. To keep the order, either this or `_queued` is empty."""
+        self._values_partition: int | None = None
         self._queued_bytes = 0
         settings: dict[str, Any] = {**client_options(cluster), **options}
         # This class decides the size of a batch and the time for retries, and only the broker refuses a record.
@@ -88,7 +91,7 @@ class InputProducer(Producer):
     def add(self, record: Record, partition: int | None, line: int | None = None) -> None:
         """Queue a record. One that fills a batch is sent alone, so that a refusal can name its input line."""
         size = size_of(record)
-        if self._queued_bytes + size > BATCH_BYTES:
+        if self._queued_values or self._queued_bytes + size > BATCH_BYTES:
             self.send_queued()
         if partition is None:
             if record.key is None or self.partitions == 1:
@@ -105,20 +108,27 @@ class InputProducer(Producer):
                     f"{error}; the record at line {line} has {size - RECORD_OVERHEAD:,} bytes"
                 ) from error
 
-    def send_values(self, values: list[bytes], partition: int | None) -> None:
-        """Send records that have only a value, after those that are queued."""
-        self.send_queued()
-        values_bytes = len(b"".join(values))
-        if len(values) > 1 and values_bytes + len(values) * RECORD_OVERHEAD > BATCH_BYTES:
-            self.send_values(values[: len(values) // 2], partition)
-            self.send_values(values[len(values) // 2 :], partition)
-        elif values:
-            target = self._keyless_partition if partition is None else partition
-            size_bytes = values_bytes + len(values) * LIBRARY_OVERHEAD
-            self._send_round({target: RecordColumns(None, values, None, self._now().wall)}, size_bytes)
+    def add_values(self, values: list[bytes], partition: int | None) -> None:
+        """Queue records that have only a value. The small blocks that a fast pipe delivers then share a round."""
+        size = len(b"".join(values)) + len(values) * RECORD_OVERHEAD
+        if len(values) > 1 and size > BATCH_BYTES:
+            self.add_values(values[: len(values) // 2], partition)
+            self.add_values(values[len(values) // 2 :], partition)
+            return
+        if self._queued or partition != self._values_partition or self._queued_bytes + size > BATCH_BYTES:
+            self.send_queued()
+        self._queued_values += values
+        self._values_partition = partition
+        self._queued_bytes += size
 
     def send_queued(self) -> None:
         """Send the queued records and wait for their acknowledgement."""
+        if self._queued_values:
+            values, self._queued_values = self._queued_values, []
+            size_bytes = self._queued_bytes + len(values) * (LIBRARY_OVERHEAD - RECORD_OVERHEAD)
+            self._queued_bytes = 0
+            partition = self._keyless_partition if self._values_partition is None else self._values_partition
+            self._send_round({partition: RecordColumns(None, values, None, self._now().wall)}, size_bytes)
         if self._queued:
             now_ms = self._now().wall
             batches = {partition: _columns(records, now_ms) for partition, records in self._queued.items()}

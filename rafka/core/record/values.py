@@ -17,6 +17,11 @@ BLOCK = 1 << 13
 
 Within each later block of this many deltas, only the first two bytes of the varints differ.
 """
+JOIN_PIECES = 1 << 10
+"""The number of pieces in one `join`, which allocates 80 bytes for each.
+
+glibc returns a larger allocation of a client's thread to the system, so every batch would fault its pages in again.
+"""
 
 
 def pack_values(values: Sequence[bytes]) -> bytes:
@@ -36,23 +41,28 @@ def pack_values(values: Sequence[bytes]) -> bytes:
 def _pack(values: Sequence[bytes], deltas: Sequence[bytes], rest: bytes) -> bytes:
     """Encode one record per value. The offset delta of record i is the bytes of `deltas[i]` followed by `rest`.
 
-    A record is joined from five pieces: the head (length, attributes, timestamp delta), the start of the offset
-    delta, the middle (`rest`, a null key, the value's length), the value, and a header count of 0.
+    A record is joined from four pieces: the head (length, attributes, timestamp delta), the start of the offset
+    delta, the middle (`rest`, a null key, the value's length) and the value. The header count of 0 that ends a
+    record is the first byte of the next record's head, which saves a piece.
     """
+    if not values:
+        return b""
     sizes = list(map(len, values))
     heads: dict[int, bytes] = {}
     middles: dict[int, bytes] = {}
     for size in set(sizes):
         encoded_size = _varint(size)
         # Four fields take one byte each: attributes, timestamp delta, null key and header count.
-        heads[size] = _varint(4 + len(deltas[0] + rest + encoded_size) + size) + b"\0\0"
+        heads[size] = b"\0" + _varint(4 + len(deltas[0] + rest + encoded_size) + size) + b"\0\0"
         middles[size] = rest + b"\x01" + encoded_size
-    pieces = [b"\0"] * (5 * len(sizes))  # the last of each five: no headers
-    pieces[0::5] = map(heads.__getitem__, sizes)
-    pieces[1::5] = deltas[: len(sizes)]
-    pieces[2::5] = map(middles.__getitem__, sizes)
-    pieces[3::5] = values
-    return b"".join(pieces)
+    pieces = [b"\0"] * (4 * len(sizes) + 1)  # the last piece is the last record's header count
+    pieces[0:-1:4] = map(heads.__getitem__, sizes)
+    pieces[1::4] = deltas[: len(sizes)]
+    pieces[2::4] = map(middles.__getitem__, sizes)
+    pieces[3::4] = values
+    pieces[0] = pieces[0][1:]
+    starts = range(0, len(pieces), JOIN_PIECES)
+    return b"".join([b"".join(pieces[start : start + JOIN_PIECES]) for start in starts])
 
 
 @cache

@@ -82,10 +82,31 @@ def test_the_records_before_a_bad_line_are_sent(run, topic):
 def test_an_interrupt_reports_the_count(run, topic, monkeypatch):
     def interrupted(source, flush):
         yield b"a\n"
+        flush()  # the input pauses
+        yield b"not sent\n"
         raise KeyboardInterrupt
 
     monkeypatch.setattr(produce, "chunks_of", interrupted)
     assert run("produce", topic, code=130).stderr == f"sent 1 record(s) to {topic} before the interrupt\n"
+
+
+def test_lines_share_a_round_until_the_input_pauses(run, topic, monkeypatch):
+    rounds, count = [], produce.ProduceSummary.count
+
+    def counted(summary, records):
+        rounds.append(records)
+        count(summary, records)
+
+    def chunks(source, flush):
+        yield from (b"a\n", b"b\n", b"c\n")
+        flush()
+        assert rounds == [3]
+        yield from (b"d\n", b"e" * 300_000 + b"\n", b"f\n")  # a long line is queued as a whole record
+
+    monkeypatch.setattr(produce.ProduceSummary, "count", counted)
+    monkeypatch.setattr(produce, "chunks_of", chunks)
+    assert run("produce", topic, "-p", 1).stdout == f"sent 6 record(s) to {topic}\n"
+    assert [line[0] for line in run("consume", topic, "-e").stdout.split()] == list("abcdef")
 
 
 def test_a_created_topic_is_announced(run, name):
