@@ -20,6 +20,7 @@ from rafka.connect.worker.kafka import KafkaOutput
 from rafka.connect.worker.policy import closed_afterwards
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
+from tests.cli.command import CommandLine
 from tests.connect.bridges.servers import task_of
 from tests.connect.services import wait_until
 from tests.connect.support import Run, committed, running, unique
@@ -283,6 +284,51 @@ def test_what_would_mix_two_logs_is_refused(source, broker, mirror, name):
     source.produce(name, *"cdef")
     fails(broker, task, "made anew")
     fails(broker, mirror(bootstrap=broker.bootstrap), "own cluster")
+
+
+@pytest.mark.parametrize("move", ["promote", "failover"])
+def test_the_mirror_continues_after_its_target_has_moved(source, mirror, name, move):
+    def copied(target):
+        return [record.value for record in committed(target, name) if record.partition == 0]
+
+    source.create_topic(name, 2)  # the second partition has no record before the move
+    source.produce(name, "a", "b", partition=0)
+    task = mirror()
+    with rafka.testing.broker() as old, rafka.testing.broker() as new, Admin(source.bootstrap) as there:
+        cli = CommandLine(new.bootstrap)
+        with running(old, task) as run:
+            catch_up(old, run, name, 2)
+            cli(f"mirror create copies --from {old.bootstrap} --topic {name}")
+            wait_until(lambda: cli("topic list").stdout.count(name) and len(copied(new)) == 2)
+            if (
+                move == "failover"
+            ):  # it loses one record, so the marker brings the log to the checkpoint's end
+                cli("mirror failover copies")
+            source.produce(name, "c", partition=0)
+            wait_until(lambda: run.progress.written == 3)
+        cli(f"mirror create state --from {old.bootstrap} --topic connect-{task.pipeline}-offsets")
+        if move == "promote":
+            cli("mirror promote copies")
+        wait_until(lambda: "-offsets" in cli("topic list").stdout)
+        cli("mirror promote state")
+        for turn, value in enumerate("de"):  # the second run starts from a checkpoint behind the marker
+            source.produce(name, value, partition=0)
+            source.produce(name, value, partition=1)
+            with running(new, task) as run:
+                catch_up(new, run, name, 5 + 2 * turn)
+        assert copied(new) == [b"a", b"b", b"c", b"d", b"e"]
+        assert [record.value for record in committed(new, name) if record.partition == 1] == [b"d", b"e"]
+
+        offsets = [record.offset for record in committed(new, name) if record.partition == 0]
+        for offset in range(6):
+            there.alter_group_offsets(f"{name}-{offset}", {TopicPartition(name, 0): offset})
+        with running(new, task):
+            for offset in range(6):
+                wait_until(lambda: new.committed(f"{name}-{offset}"))  # noqa: B023
+                position = new.committed(f"{name}-{offset}")[name, 0]
+                assert sum(copy_offset < position for copy_offset in offsets) == offset
+        new.produce(name, "somebody else's", partition=0)
+        fails(new, task, "did not write")
 
 
 def test_schemas_keep_their_ids_and_come_before_their_records(name, tmp_path):

@@ -2,7 +2,8 @@
 
 The checkpoint of a partition is a JSON object:
 
-    source, copy   the topic ids of the original and of the copy
+    source, copy   the topic ids of the original and of the copy. After a built-in mirror has moved the copy to
+                   another cluster, `copy` keeps the earlier id until records are written there.
     next, end      the original's first offset that is not copied yet, and the copy's end offset
     history        the original's history id
     epoch          `next` once more, and the leader epoch of the original's record before that offset
@@ -37,12 +38,17 @@ def checkpoint_position(checkpoint: Mapping[str, Any]) -> StoredPosition:
     )
 
 
+def require_histories(topology: Topology, names: set[str]) -> Steps[dict[str, TopicAncestry]]:
+    """Return the history of each topic. Raises ClientError, which is retriable if a topic is not known yet."""
+    histories = yield from look_up_histories(topology, names)
+    if missing := names - histories.keys():
+        raise Unanswered(f"the topic {min(missing)} is not known")
+    return histories
+
+
 def look_up_checkpoints(
     topology: Topology, positions: Mapping[TopicPartition, StoredPosition]
 ) -> Steps[tuple[dict[str, TopicAncestry], dict[TopicPartition, Resumption]]]:
     """Return the history of each original, and where each position goes on. Raises ClientError."""
-    names = {partition.topic for partition in positions}
-    histories = yield from look_up_histories(topology, names)
-    if missing := names - histories.keys():
-        raise Unanswered(f"the topic {min(missing)} is not known")
+    histories = yield from require_histories(topology, {partition.topic for partition in positions})
     return histories, (yield from look_up_resumptions(topology, histories, positions, bytes.hex))

@@ -9,6 +9,9 @@ differs carries the original offset in a header. So the copy's last record says 
 translates any offset.
 
 If the original does not start at offset 0, a new copy is first "padded" with empty records, which are then deleted.
+
+If a built-in mirror moves the copies to another cluster, its promotion or failover appends a marker to each. The
+marker takes up an offset, so a moved copy's offsets may also be ahead of the original's.
 """
 
 import threading
@@ -63,6 +66,10 @@ class PartitionCopy:
     """The first offset of the original that has not been copied yet."""
     end: int = 0
     """The offset that the next record gets in the copy."""
+    has_moved: bool = False
+    """Whether a built-in mirror has written the copy, which may therefore have markers."""
+    may_be_cut: bool = False
+    """Whether a failover may have lost records that the checkpoint counts as copied."""
 
 
 def _original_offset(record: Record) -> int:
@@ -93,9 +100,8 @@ class CopyWriter:
         """
 
     def check_own(self, place: TopicPartition) -> None:
-        """Raise FatalError unless a partition is empty, or ends with a record of this mirror."""
-        if (end := self._offset(place, LATEST)) > self._offset(place, EARLIEST):
-            self._last_record(place, end)
+        """Raise FatalError unless a partition has no records, or its last record is one of this mirror."""
+        self._last_before_markers(place, self._offset(place, EARLIEST), self._offset(place, LATEST))
 
     def resume(self, copy: PartitionCopy, first: int, pad_max: int) -> None:
         """Advance a copy from its committed checkpoint to what its log really holds.
@@ -103,18 +109,32 @@ class CopyWriter:
         `first` is the original's first offset. A new copy is padded up to it, unless it exceeds `pad_max`.
         """
         start, end = self._offset(copy.place, EARLIEST), self._offset(copy.place, LATEST)
-        # The last record is needed only if the copy is not empty and has grown since the checkpoint.
-        last = self._last_record(copy.place, end) if end not in (start, copy.end) else None
+        if copy.has_moved:
+            last = self._last_before_markers(copy.place, start, end)
+            is_empty = last is None
+        else:
+            # The last record is needed only if the copy is not empty and has grown since the checkpoint.
+            last = self._last_record(copy.place, end) if end not in (start, copy.end) else None
+            is_empty = start == end
         is_padding = last is not None and (last.key, last.value, last.timestamp) == (None, b"", FILLER_MS)
-        if copy.end == 0 and (start == end or is_padding):
+        if copy.end == 0 and (is_empty or is_padding):
             # The copy is new: it is empty, or has only the padding of an interrupted start.
-            if end > first:
+            if end > first and not copy.has_moved:
                 raise _foreign(copy.place)
-            copy.next = copy.end = end
-            if first <= pad_max:
+            copy.next, copy.end = min(end, first), end
+            if end < first <= pad_max:
                 self._pad(copy, first)
-            if start < copy.end:
+            if is_padding or end < copy.end:
                 self._admin.delete_records({copy.place: copy.end})
+        elif copy.has_moved:
+            # Unless the log was cut, a record that the checkpoint counts and the log lacks was deleted or erased.
+            # Such a record must not be copied again.
+            is_cut = copy.may_be_cut or end < copy.end
+            if last is not None and (is_cut or last.offset >= copy.end):
+                copy.next = _original_offset(last) + 1
+            elif is_cut:
+                copy.next = min(copy.next, start)
+            copy.end = end
         elif last is not None:
             copy.next, copy.end = _original_offset(last) + 1, end
         else:
@@ -139,18 +159,20 @@ class CopyWriter:
         """Translate an offset of the original into the offset from which a consumer should read the copy."""
         if offset >= copy.next:
             return copy.end
-        # The copy's offsets lag behind the original's by at most `copy.next - copy.end`, which bounds the search.
-        low, high = max(0, offset - (copy.next - copy.end)), min(offset, copy.end)
+        guess = offset - (
+            copy.next - copy.end
+        )  # the answer, unless there is a gap or a marker after that offset
+        # Without markers, the copy's offsets lag by at most `copy.next - copy.end`, which bounds the search.
+        low, high = (0, copy.end) if copy.has_moved else (max(0, guess), min(offset, copy.end))
         if low < high:
             low = min(max(low, self._offset(copy.place, EARLIEST)), high)
-        probe = low  # the answer, unless there is a gap after that offset
         while low < high:
-            record = self._record_from(copy, probe)
+            probe = next((near for near in (guess, guess - 1) if low <= near < high), (low + high) // 2)
+            record = self._record_from(copy.place, probe)
             if record is None or _original_offset(record) >= offset:
                 high = probe
             else:
                 low = record.offset + 1
-            probe = (low + high) // 2
         return low
 
     def _confirm(self, copy: PartitionCopy) -> None:
@@ -159,7 +181,7 @@ class CopyWriter:
         A delayed batch of the previous worker with the same length may have landed instead, and looks like success.
         """
         if copy.place not in self._confirmed:
-            last = self._record_from(copy, copy.end - 1)
+            last = self._record_from(copy.place, copy.end - 1)
             if last is not None and _original_offset(last) + 1 != copy.next:
                 raise RetriableError(f"{copy.place} has changed unexpectedly")
             self._confirmed.add(copy.place)
@@ -231,9 +253,20 @@ class CopyWriter:
                 return Record(*row)
         return None
 
-    def _record_from(self, copy: PartitionCopy, offset: int) -> Record | None:
+    def _last_before_markers(self, partition: TopicPartition, start: int, end: int) -> Record | None:
+        """Like `_last_record`, for a log from `start` to `end` that may end with markers or erased records."""
+        low, high, step = start, end, 1
+        while low < high:  # search backwards in growing steps, and by bisection once a record is known
+            probe = max(high - step, (low + high) // 2)
+            if (record := self._record_from(partition, probe)) is None:
+                high, step = probe, 2 * step
+            else:
+                low = record.offset + 1
+        return self._last_record(partition, low) if low > start else None
+
+    def _record_from(self, partition: TopicPartition, offset: int) -> Record | None:
         row = self._perform(
-            [copy.place], lambda topology: next_record(topology, copy.place, offset, self._codecs)
+            [partition], lambda topology: next_record(topology, partition, offset, self._codecs)
         )
         return None if row is None else Record(*row)
 

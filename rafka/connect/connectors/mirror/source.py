@@ -29,7 +29,7 @@ from rafka.client.errors import (
     is_retriable,
 )
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
-from rafka.client.positions import Continuity, behind_message
+from rafka.client.positions import Continuity, TopicAncestry, behind_message
 from rafka.connect import (
     ConnectorContext,
     ConnectRecord,
@@ -42,7 +42,11 @@ from rafka.connect import (
     UnexplainedError,
 )
 from rafka.connect.cluster import ConnectCluster
-from rafka.connect.connectors.mirror.checkpoints import checkpoint_position, look_up_checkpoints
+from rafka.connect.connectors.mirror.checkpoints import (
+    checkpoint_position,
+    look_up_checkpoints,
+    require_histories,
+)
 from rafka.connect.connectors.mirror.copies import CopyWriter, PartitionCopy
 from rafka.connect.connectors.mirror.settings import MirrorSettings, matches
 from rafka.connect.connectors.mirror.topics import MirroredTopic, conform, create_copy
@@ -99,6 +103,8 @@ class MirrorSource(SourceConnector):
         self._topics: dict[str, MirroredTopic] = {}
         self._conformed: dict[str, object] = {}
         """By topic, the partition count and settings of the original that its copy was last made to match."""
+        self._copy_histories: dict[str, TopicAncestry] = {}
+        """The ancestry of each copy, by its name in the target cluster."""
         self._copies: dict[TopicPartition, PartitionCopy] = {}
         self._fetched: deque[ConsumerBatch] = deque()
         self._group_offsets: dict[str, dict[TopicPartition, int]] = {}
@@ -237,6 +243,7 @@ class MirrorSource(SourceConnector):
         for partition in reads:
             copy = self._copies[partition]
             moved[_position_name(partition)] = self._positions[_position_name(partition)] | {
+                "copy": self._copy_histories[copy.place.topic].topic_id.hex(),
                 "next": copy.next,
                 "end": copy.end,
                 "epoch": [copy.next, self._consumer.leader_epoch_before(partition, copy.next)],
@@ -270,12 +277,12 @@ class MirrorSource(SourceConnector):
         unverified: list[TopicPartition] = []
         for name, original in self._topics.items():
             copy_name = self.settings.prefix + name
-            created = create_copy(self._target, copy_name, original)
-            ids = {"source": original.description.topic_id.hex(), "copy": created.topic_id.hex()}
+            history = self._copy_history(copy_name, create_copy(self._target, copy_name, original).topic_id)
+            ids = {"source": original.description.topic_id.hex(), "copy": history.topic_id.hex()}
             for index in range(len(original.description.partitions)):
                 partition = TopicPartition(name, index)
                 checkpoint = self._positions.get(_position_name(partition))
-                if checkpoint is None or checkpoint["copy"] != ids["copy"]:
+                if checkpoint is None or checkpoint["copy"] not in history.identities(bytes.hex):
                     claims[_position_name(partition)] = ids | {"next": 0, "end": 0}
                     self._copies.pop(partition, None)
                     self._conformed.pop(name, None)
@@ -283,6 +290,18 @@ class MirrorSource(SourceConnector):
                 elif checkpoint["source"] != ids["source"] or partition not in self._copies:
                     unverified.append(partition)
         return claims | self._verify(unverified)
+
+    def _copy_history(self, copy_name: str, topic_id: bytes) -> TopicAncestry:
+        """Return the history of a copy, which has earlier ids if a built-in mirror has moved it to this cluster."""
+        history = self._copy_histories.get(copy_name)
+        if history is None or history.topic_id != topic_id or history.is_mirrored:
+            self._copy_histories |= self._target.perform(
+                lambda cluster: require_histories(cluster.topology, {copy_name}), f"describing {copy_name}"
+            )
+            history = self._copy_histories[copy_name]
+            if history.topic_id != topic_id:
+                raise RetriableError(f"{copy_name} has changed unexpectedly")
+        return history
 
     def _verify(self, partitions: list[TopicPartition]) -> dict[str, Any]:
         """Check that the originals still have the records that were copied, and return the checkpoints that change.
@@ -370,6 +389,9 @@ class MirrorSource(SourceConnector):
         )
         target = TopicPartition(self.settings.prefix + topic_partition.topic, topic_partition.partition)
         copy = PartitionCopy(target, original.batch_bytes_max, checkpoint["next"], checkpoint["end"])
+        history = self._copy_histories[target.topic]
+        copy.has_moved = bool(history.earlier_ids)
+        copy.may_be_cut = history.failover_epoch > 0 and checkpoint["copy"] != history.topic_id.hex()
         self._writer.resume(copy, first, self.settings.pad_max if original.can_be_padded else 0)
         if copy.next > end:
             raise FatalError(
