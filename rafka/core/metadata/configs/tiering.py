@@ -12,12 +12,10 @@ from rafka.core.config.remote.tiering import (
     is_tiered,
 )
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.capabilities import TIERING_ENDS, capability_refusal
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.topics.extents_topic import refusal_of_configs
 from rafka.core.metadata.topics.kinds import refusal_of_operation
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
-from rafka.core.metadata.topics.tiering_ends import needs_late_end
 
 
 def refusal_of_tiering(topic: str, own: Mapping[str, str], context: ControllerContext) -> Refusal | None:
@@ -40,12 +38,6 @@ def refusal_of_tiering(topic: str, own: Mapping[str, str], context: ControllerCo
             f"Switching {IS_TIERED} off deletes the records in the object store. To do that, also set "
             f"{DELETE_ON_DISABLE}=true. To keep them and upload no more, set {COPY_DISABLE}=true instead."
         )
-    elif needs_late_end(topic, own, context.image) and (refusal := capability_refusal(TIERING_ENDS, context)):
-        reason = (
-            f"{topic} may have been tiered before, and tiering it again could bring deleted records back. "
-            f"For now it must stay local, and keep {DELETE_ON_DISABLE}=true."
-        )
-        return Refusal(refusal.code, f"{reason} {refusal.message}")
     else:
         # The last check concerns only the audit log's topic, which refuses changes that could lose its records.
         return refusal_of_configs(topic, own, context)

@@ -8,9 +8,9 @@ So the controller begins a new leader epoch when tiering ends, and stores that e
 not a known setting, which every version preserves. A list that a leader last opened in an earlier epoch is
 obsolete.
 
-The record is written only while the capability TIERING_ENDS is available. Until then, tiering can be switched off but
-not on again. `remote.log.delete.on.disable=true`, without which tiering cannot be switched off, then is the only sign
-that an old list may exist. So the record is written later, when that sign is removed or tiering is switched on.
+The record is written only while the capability TIERING_ENDS is available. Until then,
+`remote.log.delete.on.disable=true`, without which tiering cannot be switched off, is the only sign that an old list
+may exist. So the record is written later, when that sign is removed or tiering is switched on.
 """
 
 from collections.abc import Mapping
@@ -31,7 +31,7 @@ _PARENT_ENDED: Final = "rafka.fork.parent.ended"
 """The name of a record on each fork that existed when its parent's tiering ended. Only those may copy the old list."""
 
 
-def needs_late_end(name: str, overrides: Mapping[str, str], image: Image) -> bool:
+def _needs_late_end(name: str, overrides: Mapping[str, str], image: Image) -> bool:
     """Return whether a topic's new overrides are safe only once an earlier end of its tiering has been recorded."""
     before = image.own_config(name)
     if is_tiered(before) or before.get(DELETE_ON_DISABLE) != "true" or REMOTE_EXTENTS not in image.topics:
@@ -47,7 +47,7 @@ def tiering_end_records(name: str, overrides: Mapping[str, str], image: Image) -
     The value of TIERING_END is the new leader epoch and the number of partitions, separated by a comma.
     """
     ends_tiering = is_tiered(image.own_config(name)) and not is_tiered(overrides)
-    if not (ends_tiering or needs_late_end(name, overrides, image)) or not is_available(TIERING_ENDS, image):
+    if not (ends_tiering or _needs_late_end(name, overrides, image)) or not is_available(TIERING_ENDS, image):
         return []
     topic = image.topics[name]
     epoch = 1 + max([partition.leader_epoch for partition in topic.partitions], default=0)

@@ -198,9 +198,23 @@ def test_the_old_list_ends_although_the_shard_has_missed_the_time_without_tierin
     assert world.fetch(0).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
+def test_tiering_can_be_switched_off_and_on_before_the_upgrade_is_finalized():
+    world = Tiered().fill()
+    world.node.image.apply(release_record(RELEASE_0_2))
+    stored = dict(world.node.image.carried)
+    assert world.alter(remote_storage_enable="false", remote_log_delete_on_disable="true") is None
+    assert world.delete_before(10) == 10
+    assert world.alter(remote_storage_enable="true") is None
+    world.wait(10 * CHECK_MS)
+    assert (world.listed(EARLIEST), world.read(10)) == (10, VALUES[10:])
+    assert world.node.image.carried == stored
+
+
 @pytest.mark.pure
 @pytest.mark.parametrize("drops_consent_first", [False, True])
-def test_tiering_is_switched_on_again_only_after_the_upgrade_is_finalized(monkeypatch, drops_consent_first):
+def test_an_end_of_tiering_before_the_upgrade_is_finalized_is_recorded_afterwards(
+    monkeypatch, drops_consent_first
+):
     world = Tiered().fill()
     image = world.node.image
     image.apply(release_record(RELEASE_0_2))
@@ -209,8 +223,6 @@ def test_tiering_is_switched_on_again_only_after_the_upgrade_is_finalized(monkey
         unavailable.setattr(ExtentShard, "_tidied", lambda *_: [])
         assert world.alter(remote_storage_enable="false", remote_log_delete_on_disable="true") is None
         assert world.delete_before(10) == 10
-        assert "run `rafka upgrade finalize` first" in world.alter(remote_storage_enable="true")
-        assert "run `rafka upgrade finalize` first" in world.alter(remote_log_delete_on_disable=None)
         assert world.alter(segment_ms="3600000") is None
         assert image.carried == stored
 
