@@ -372,7 +372,8 @@ class NetworkClient:
         if link.waiting:
             for call in [call for call in link.waiting if call.due <= now.mono]:
                 link.waiting.remove(call)
-                self._fail(call, Unanswered(f"node {link.node} could not be reached in time"))
+                reason = f"node {link.node} could not be reached in time"
+                self._fail(call, Unanswered(self._with_address(link, reason)))
 
     def _end(self, link: BrokerLink, reason: str, now: Now, *, must_hang_up: bool) -> None:
         """Remove a link, and fail or reroute its requests."""
@@ -387,13 +388,14 @@ class NetworkClient:
             self._unanswered_links += 1
         pause = self.backoff_ns(self._failures.get(link.node, 0))
         self._dial_after[link.node] = MonoNs(now.mono + pause)
+        message = f"node {link.node}: {self._with_address(link, reason)}"
         for call in link.in_flight:
-            self._fail(call, Unanswered(f"node {link.node}: {reason}"))
+            self._fail(call, Unanswered(message))
         for call in link.waiting:
             if call.node is None:
                 self._anywhere.append(call)
             else:
-                self._fail(call, Unanswered(f"node {link.node}: {reason}"))
+                self._fail(call, Unanswered(message))
         if self._tracked:
             self.refresh()
         self._serve_anywhere(now)

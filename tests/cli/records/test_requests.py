@@ -264,7 +264,10 @@ def test_a_batch_without_an_answer_is_sent_again_with_its_numbers(orders, monkey
     orders.answers["ProduceRequest"] = lambda request: None if next(is_lost) else accept(orders, request)
     answer = ask(orders, "produce", "--partition", "1", "a", "b")
     assert (answer.exit_code, answer.stdout) == (0, "sent 2 record(s) to orders\n")
-    assert answer.stderr == "asking again for up to 120 s: node 1: the broker closed the connection\n"
+    assert (
+        answer.stderr
+        == f"asking again for up to 120 s: node 1: {orders.bootstrap}: the broker closed the connection\n"
+    )
     sent = [r.topic_data[0].partition_data[0].records for r in orders.asked if isinstance(r, ProduceRequest)]
     assert sent[0] == sent[1]
     header = check(memoryview(sent[0]))
