@@ -134,9 +134,11 @@ $(VENV)/.collected: $(VENV)/.ready
 	@$(BIN)/python -m pytest --collect-only -qq >/dev/null || true
 	@touch $@
 
-# Four workers keep two cores busy, because many of these tests wait for processes.
+# Four workers keep two cores busy, because many of these tests wait for processes. The test that compares two
+# Pythons is left to `make test-python`.
 test-slow: $(VENV)/.collected
-	$(PYTEST) -n 4 --dist worksteal -m 'not (quick or simulator or $(SEPARATE))'
+	$(PYTEST) -n 4 --dist worksteal -m 'not (quick or simulator or $(SEPARATE))' \
+		--deselect tests/package/test_interpreter.py::test_a_seed_gives_the_same_history_as_on_the_reference_python
 
 # All workloads share these seeds in turn, so a new one does not lengthen the run. `--profile all` leaves out three
 # profiles whose runs are long, and they get a few seeds of their own. The timeout is long because `.ci/run` gives

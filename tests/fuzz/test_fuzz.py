@@ -68,6 +68,7 @@ def test_a_server_that_allocates_on_a_promise_is_found() -> None:
         bytearray(2 << 20)
 
 
+@pytest.mark.long
 def test_the_attacks_reach_what_they_are_meant_for(monkeypatch) -> None:
     effects, turn = [], frames.Harness.turn
 

@@ -105,7 +105,9 @@ def test_the_imports_of_a_released_manual_work(release):
         assert hasattr(__import__(module, fromlist=[name]), name), (module, name)
 
 
-@pytest.mark.parametrize("release", RELEASES)
+# The newest release comes first, because its API includes those of the earlier ones.
+@pytest.mark.sampled("release")
+@pytest.mark.parametrize("release", RELEASES[::-1])
 def test_the_api_of_a_release_is_kept(release, tmp_path_factory):
     released, current = package_in(source_of(release, tmp_path_factory.getbasetemp())), package_in(ROOT)
     found, compared = [], 0

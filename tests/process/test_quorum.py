@@ -3,6 +3,8 @@
 import json
 import shutil
 
+import pytest
+
 from tests.cli.members import Members
 from tests.cli.process import rafka, until
 
@@ -13,6 +15,7 @@ def asked(node, *words, code=0):
     return ended.stdout if code == 0 else ended.stderr
 
 
+@pytest.mark.long
 def test_voters_become_three_and_one_gets_a_new_disk(tmp_path):
     # No pause of a process shall cause an election.
     with Members(tmp_path, controller_quorum_fetch_timeout_ms=60_000) as members:

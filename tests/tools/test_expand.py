@@ -28,6 +28,7 @@ class Queue:
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("paths", [PATHS, [*PATHS, *SIMULATOR_PATHS]], ids=["broker", "simulator"])
 def test_every_listed_module_expands_and_its_statements_keep_their_lines(paths):
     def returns(text):

@@ -220,6 +220,7 @@ def test_a_broker_joins_gets_its_share_and_is_emptied_again_while_clients_go_on(
     assert sorted(traffic.read) == sorted(traffic.sent)
 
 
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_moves_that_are_taken_back_leave_every_replica_where_it_was(cluster) -> None:
     cluster("topic", "create", "t", "--partitions", "4", "--replication-factor", "2")

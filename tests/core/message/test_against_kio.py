@@ -148,6 +148,7 @@ def test_kio_has_no_message_that_we_lack() -> None:
     } == {}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", sorted(ENTITIES))
 def test_every_version_says_the_same_bytes_as_kio(name: str) -> None:
     random = Random(name)

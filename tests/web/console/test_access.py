@@ -49,6 +49,7 @@ def test_every_change_needs_the_token_and_the_consoles_own_origin(console):
     assert console.client.get("/", headers={"host": "rebound.example"}).status_code == 403
 
 
+@pytest.mark.sampled("text")
 @pytest.mark.parametrize("text", ["", MARKUP, "9" * 19, "\0é" * 3000], ids=range(4))
 def test_no_parameter_breaks_a_page(console, topic, text):
     token = console.go("/topics").forms["Create"][1]["token"]

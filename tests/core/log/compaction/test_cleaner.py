@@ -86,6 +86,7 @@ def test_a_crash_after_any_effect_leaves_the_log_before_or_after(power) -> None:
     assert set(after) <= set(outcomes[len(outcomes) // 2]) <= set(before)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("power", POWER_CUTS)
 def test_a_crash_while_a_crash_is_recovered_from_does_no_harm(power) -> None:
     world = Keyed(small(file_delete_delay_ms=0))

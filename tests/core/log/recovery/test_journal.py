@@ -237,6 +237,7 @@ def test_a_follower_does_not_get_back_what_it_has_truncated():
     assert site.files(1)[SEGMENT] == site.files(2)[SEGMENT]
 
 
+@pytest.mark.long
 @pytest.mark.pure
 @pytest.mark.parametrize(
     ("name", "test"),
