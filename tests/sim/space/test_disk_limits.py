@@ -18,7 +18,7 @@ def test_the_disks_get_their_limits_only_once_every_replica_has_the_first_record
     chance = RandomStream(1, "run")
     shared = SharedState(world, Ledger(SimDisk(), {}), Knobs(nodes=3, factor=3), chance)
     monkeypatch.setattr(SpaceClients, "_open_transaction", lambda *_: iter(()))
-    monkeypatch.setattr(SpaceClients, "_insist", lambda *_: iter(()))
+    monkeypatch.setattr(SpaceClients, "_insist", lambda *_, **__: iter(()))
     monkeypatch.setattr(SpaceClients, "_fill", lambda *_: iter(["filling"]))
     script = SpaceClients(world, shared, chance)._fill_and_free("operator", None, chance)
 

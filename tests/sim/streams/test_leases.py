@@ -21,7 +21,7 @@ from tests.sim.oracles.test_node_probe import Seen
 class ConfirmingCoordinator:
     """A route on which every heartbeat succeeds and changes nothing."""
 
-    def ask(self, request, _version):
+    def ask(self, request, version):
         yield from ()
         return StreamsGroupHeartbeatResponse(member_epoch=request.member_epoch, active_tasks=None)
 
