@@ -140,7 +140,7 @@ test-slow: $(VENV)/.collected
 	$(PYTEST) -n 4 --dist worksteal -m 'not (quick or simulator or $(SEPARATE))' \
 		--deselect tests/package/test_interpreter.py::test_a_seed_gives_the_same_history_as_on_the_reference_python
 
-# All workloads share these seeds in turn, so a new one does not lengthen the run. `--profile all` leaves out three
+# All workloads share these seeds in turn, so a new one does not lengthen the run. `--profile all` leaves out four
 # profiles whose runs are long, and they get a few seeds of their own. The timeout is long because `.ci/run` gives
 # this target a low priority, at which a test can take ten times its CPU time.
 WORKLOAD_SEEDS ?= 100
