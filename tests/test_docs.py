@@ -43,8 +43,8 @@ RUNBOOKS = ROOT / "docs/runbooks.md"
 """tests/docs/test_runbooks.py follows each of its sections on a new cluster."""
 PROVIDER = ROOT / "docs/provider.md"
 """tests/kubernetes/test_provider.py follows it on an API server."""
-LONG_PAGES = [ROOT / "docs/internals/replication-bugs.md"]
-"""Its examples hunt planted bugs in clusters, which takes more than a minute."""
+LONG_PAGES = [ROOT / "docs/internals/replication-bugs.md", ROOT / "docs/internals/simulation.md"]
+"""Their examples run many simulations, which takes about a minute for each page."""
 FENCE = re.compile(r"^```([\w ]*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 READY = re.compile(r"^Rafka is ready: bootstrap\.servers=(\S+)$", re.MULTILINE)
 DOCUMENTED = "127.0.0.1:9092"

@@ -154,6 +154,7 @@ def test_xmlschema_agrees_on_invented_files_and_on_each_line_that_they_may_lack(
         assert any("Element" in one for one in reasons) != judge.is_valid(lacking), lines[at]
 
 
+@pytest.mark.long
 @pytest.mark.services
 def test_the_demo_balances_and_satisfies_an_auditor(tmp_path):
     with Demo(written("payments", tmp_path), "--per-second", "5") as demo:

@@ -2,10 +2,13 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from rafka.sim.runs import campaign
 from rafka.sim.runs.campaign import Job, results_file_in, run_many
 
 
+@pytest.mark.long
 def test_each_build_runs_a_seed_itself_and_only_once(tmp_path, monkeypatch):
     job, were_new = Job("calm", time_ms=10), []
     for build in ("pure", "compiled", "pure", "compiled"):

@@ -24,6 +24,7 @@ def test_a_cluster_stands_it(nodes) -> None:
     assert sum(outcome.fired.get("clock.step", 0) for outcome in outcomes) > 1
 
 
+@pytest.mark.long
 def test_a_node_that_obeys_a_wrong_clock_is_found(monkeypatch) -> None:
     monkeypatch.setattr(ClusterClock, "take", lambda _, own: own)
     assert search(range(1, 8), lambda seed: "LV9" in run_brokers(seed, 3).violation)
