@@ -53,6 +53,18 @@ def command_of(source, *words):
     return done.stdout
 
 
+def await_erasure(topic, broker):
+    """Wait until a topic's erasure is done. The backup's copy is pending while a start interrupts a restore point."""
+    words = ("erase", topic, "--status", "--json", "-b", broker.bootstrap)
+
+    def is_done():
+        report = json.loads(in_process(*words).stdout)
+        assert report["erasures"] == 1
+        return report["done"]
+
+    until(is_done, "every copy has been erased")
+
+
 def start_nodes(source, directory, *words):
     """Run `rafka cluster`, and wait until all nodes serve. The released command does not wait for a stalled one."""
     command_of(source, "cluster", *words, "--data-dir", directory)
@@ -350,9 +362,7 @@ def test_the_journal_objects_backup_and_erasures_of_a_release_are_taken_over(rel
         with running(data, *settings, cwd=server) as broker:
             assert {topic: values_of(ROOT, topic, broker) for topic in expected} == expected
             assert values_of(ROOT, "journalled", broker) == ["first", "second", "last"]
-            assert json.loads(
-                command_of(ROOT, "erase", "visits", "--status", "--json", "-b", broker.bootstrap)
-            )
+            await_erasure("visits", broker)
             for topic, values in expected.items():
                 values.append("new")
                 command_of(ROOT, "produce", topic, "--key", "k", "new", "-b", broker.bootstrap)
