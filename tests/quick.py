@@ -44,6 +44,7 @@ ESSENTIAL_PATHS = (
     "tests/observe/test_page.py::test_names_follow_the_rules_of_prometheus",
     "tests/sim/snapshots/test_samples.py",
     "tests/test_tidy.py",
+    "tests/tools/test_ci_times.py::test_the_projects_budget_covers_every_stage_of_the_script",
     "tests/tools/test_quick.py",
 )
 """Tests that are quick whatever they cost. They need neither git nor root."""

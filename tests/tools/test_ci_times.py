@@ -1,5 +1,6 @@
 """The report at the end of `.ci/run`."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -24,6 +25,22 @@ def test_each_stage_stands_beside_its_budget(tmp_path):
         "new 1 1 has no budget",
         "total 31 40 15",
     ]
+
+
+def test_the_projects_budget_covers_every_stage_of_the_script(tmp_path):
+    root = Path(__file__).parents[2]
+    script = (root / ".ci" / "run").read_text()
+    versions = re.findall(r"3\.\d+", "".join(re.findall(r"^\w+_PYTHONS?=.*", script, re.MULTILINE)))
+    stages = re.findall(r"(?:^|\| )\s*stage ([a-z-]+) ", script, re.MULTILINE)
+    stages += [f"python-{version}" for version in versions]
+    for name in stages:
+        (tmp_path / f"{name}.time").write_text("1 1 0")
+        (tmp_path / f"{name}.status").write_text("0")
+    command = [sys.executable, "-m", "tools.ci_times", tmp_path, "1"]
+    report = subprocess.run(command, cwd=root, capture_output=True, text=True, check=True).stdout
+    assert {"test", "test-sim", "python-3.12", "total"} <= set(report.split())
+    assert "has no budget" not in report
+    assert "not run" not in report
 
 
 def test_the_tests_of_a_file_are_summed_for_each_stage(tmp_path):
