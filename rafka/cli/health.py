@@ -131,6 +131,7 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
         **({"mirrors": list(found.mirrors)} if found.mirrors else {}),
         **({"store": list(found.store)} if found.store else {}),
         **({"backup": list(found.backup)} if found.backup else {}),
+        **_nearly_full_disks(found.faults),
         **_failed_services(found),
         "unchecked": dict(found.unchecked),
     }
@@ -139,6 +140,11 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
 def _failed_services(report: ClusterHealth) -> dict[str, object]:
     rows = [attrs.asdict(failure) for failure in report.failed_services]  # type: ignore[arg-type]
     return {"failed_services": rows} if rows else {}
+
+
+def _nearly_full_disks(faults: ServiceFaults) -> dict[str, object]:
+    rows = [attrs.asdict(disk) for disk in faults.nearly_full_disks]  # type: ignore[arg-type]
+    return {"nearly_full_disks": rows} if rows else {}
 
 
 def _faults(faults: ServiceFaults) -> dict[str, object]:

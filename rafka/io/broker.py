@@ -15,6 +15,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
@@ -296,12 +297,16 @@ def _with_metrics(
     import platform
 
     from rafka.io.metrics_server import MetricsServer
+    from rafka.io.process import volume_space
     from rafka.observe.pages import Pages
 
     codecs = node.produces.codecs
     assert isinstance(codecs, MeasuredCodecs)
     build = (_version(), platform.python_version(), driver_name)
-    pages = Pages(node, server, driver.tally, codecs.work, build, node.settings.metrics_topics_max)
+    measure_volume = partial(volume_space, node.identity.data_dir)
+    pages = Pages(
+        node, server, driver.tally, codecs.work, build, node.settings.metrics_topics_max, measure_volume
+    )
     return MetricsServer(machine, server.protocol, pages, address)
 
 

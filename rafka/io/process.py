@@ -4,9 +4,11 @@ The names are those of the standard Prometheus clients. Source: proc(5).
 """
 
 import os
+import shutil
 
 from rafka.observe import catalogue as of
 from rafka.observe.catalogue import Metric
+from rafka.observe.disk import VolumeSpace
 from rafka.observe.pages import Process
 
 START_AT, VIRTUAL_AT, RESIDENT_AT = 19, 20, 21
@@ -45,3 +47,12 @@ def _booted_s() -> int:
             if line.startswith(b"btime "):
                 return int(line.split()[1])
     raise ValueError("no btime")
+
+
+def volume_space(directory: str) -> VolumeSpace | None:
+    """Measure the volume of a directory; None if that fails."""
+    try:
+        usage = shutil.disk_usage(directory)
+    except OSError:
+        return None
+    return usage.total, usage.free

@@ -40,6 +40,19 @@ ALERTS: Final = (
         "/readyz gives the reasons. The usual ones are a full or failed disk.",
     ),
     AlertRule(
+        "RafkaDiskFilling",
+        "(rafka_disk_free_bytes{JOB} - rafka_disk_min_free_bytes{JOB}) / rafka_disk_size_bytes{JOB} < 0.1"
+        " unless rafka_disk_refusing_producers{JOB} > 0",
+        "5m", "warning",
+        _NODE + " has {{ $value | humanizePercentage }} of its disk left for producers.",
+        "`rafka broker disks --topics` shows the largest topics. Shorten their retention, or enlarge the disk.",
+    ),
+    AlertRule(
+        "RafkaDiskFull", "rafka_disk_refusing_producers{JOB} > 0", "1m", "critical",
+        f"{_NODE} refuses producers, because its disk is nearly full.",
+        "`rafka broker disks --topics` shows the largest topics. Delete a topic or records, or enlarge the disk.",
+    ),
+    AlertRule(
         "RafkaNoController", "max by (job) (rafka_known_active_controllers{JOB}) == 0", "1m", "critical",
         "No node knows an active controller.",
         "Start a majority of the controllers, and check the network between them.",

@@ -121,6 +121,14 @@ SYNCS = Metric(
     kafka="`LogFlushRateAndTimeMs`",
 )
 SYNC_FAILURES = Metric("rafka_sync_failures_total", COUNTER, "Failed fsync and fdatasync calls.", ("kind",))
+DISK_SIZE = Metric("rafka_disk_size_bytes", GAUGE, "Size of the volume that holds the data directory.")
+DISK_FREE = Metric("rafka_disk_free_bytes", GAUGE, "Space on that volume that the node's user may still use.")
+DISK_MIN_FREE = Metric(
+    "rafka_disk_min_free_bytes", GAUGE, "Free space below which producers are refused (log.min.free.bytes)."
+)
+DISK_REFUSING = Metric(
+    "rafka_disk_refusing_producers", GAUGE, "1 if the free space is too low for producers, and otherwise 0."
+)
 
 TOPICS = Metric("rafka_topics", GAUGE, "Topics, internal ones included.", kafka="`GlobalTopicCount`")
 PARTITIONS = Metric("rafka_partitions", GAUGE, "Partitions that this broker leads.", kafka="`LeaderCount`")

@@ -59,6 +59,7 @@ DASHBOARDS: Final = (
         _rate("Event loop utilization", "percentunit", "rafka_turn_duration_seconds_sum"),
         _gauge("Longest event loop iteration", "s", "rafka_longest_turn_seconds"),
         _gauge("Partitions led", "short", "rafka_partitions"),
+        _gauge("Free disk space", "bytes", "rafka_disk_free_bytes"),
         _gauge("Log size", "bytes", "rafka_topic_size_bytes"),
         _rate("CPU", "percentunit", "process_cpu_seconds_total"),
         _gauge("Memory", "bytes", "process_resident_memory_bytes"),

@@ -1,6 +1,6 @@
 """The pages /metrics, /healthz and /readyz of a node, rendered on request."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
 from rafka.core.config.native import native_listeners
@@ -18,6 +18,7 @@ from rafka.observe.audit import put_audit
 from rafka.observe.authentication import put_authentication
 from rafka.observe.catalogue import Metric
 from rafka.observe.clients import put_clients
+from rafka.observe.disk import VolumeSpace, put_disk
 from rafka.observe.lag import put_lag, put_mirrors
 from rafka.observe.node import (
     LAGS_PER_TOPIC,
@@ -67,12 +68,14 @@ class Pages:
         work: CodecWork,
         build: tuple[str, str, str],
         topics_max: int,
+        measure_volume: Callable[[], VolumeSpace | None] = lambda: None,
     ) -> None:
         self._node = node
         self._server = server
         self._tally = tally
         self._work = work
         self._build = build
+        self._measure_volume = measure_volume
         self._labels = TopicLabels(topics_max)
         self._pairs_max = LAGS_PER_TOPIC * topics_max
         user, password = (node.settings.of_listener("", name) for name in (METRICS_USER, METRICS_PASSWORD))
@@ -108,6 +111,7 @@ class Pages:
         page.one(of.READY, int(not unready(self._node, now)))
         yield PARTITION_NS * len(self._node.partitions)
         self._put_driver(page)
+        put_disk(page, self._node.partitions.space, self._measure_volume())
         self._put_tls(page, now)
         put_requests(page, self._server.protocol.meters, self._node)
         self._put_native(page)

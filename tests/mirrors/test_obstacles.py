@@ -47,3 +47,15 @@ def test_a_setting_that_the_source_removes_goes_and_this_clusters_own_stays():
     east.admin("alter_configs", "t", {"max.message.bytes": None})
     west.until(lambda: west.admin("describe_configs", "t")["max.message.bytes"].value != "5000")
     assert west.admin("describe_configs", "t")["flush.messages"].value == "7"
+
+
+def test_a_mirror_waits_while_its_broker_refuses_producers():
+    east, west = mirrored()
+    (host,) = west.hosts
+    host.disk.limit(20_000)
+    host.process.machine.core.partitions.space.configure(-1, host.process.machine.core.router.stages.now)
+    end_offset = east.write("t", bytes(100_000)) + 1
+    west.until(lambda: any("nearly full" in partition.problem for _, partition in west.status().followed))
+    assert west.range("t")[1] == end_offset - 1
+    host.disk.volume = None
+    west.has("t", end_offset)

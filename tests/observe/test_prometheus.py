@@ -142,6 +142,18 @@ def connection_limit(site):
 
 
 @contextmanager
+def little_disk_space(site, share):
+    """Leave producers this share of the volume."""
+    usage = shutil.disk_usage(site.single.directory)
+    min_free_bytes = max(1, int(usage.free - share * usage.total))
+    broker = configs.ConfigTarget(configs.BROKER, "1")
+    with BrokerConnection(site.single.bootstrap) as wire:
+        configs.alter(wire, broker, {"log.min.free.bytes": str(min_free_bytes)})
+        yield
+        configs.alter(wire, broker, {"log.min.free.bytes": None})
+
+
+@contextmanager
 def leaked_connections(site):
     in_use = len(os.listdir(f"/proc/{site.single.process.pid}/fd"))  # noqa: PTH208
     with limited(site.single, resource.RLIMIT_NOFILE, in_use + 220), ExitStack() as stack:
@@ -245,6 +257,8 @@ FAULTS = {
     "RafkaFileDescriptorsLow": leaked_connections,
     "RafkaCertificateExpiring": short_certificate,
     "RafkaRevocationListOverdue": overdue_list,
+    "RafkaDiskFilling": lambda site: little_disk_space(site, 0.05),
+    "RafkaDiskFull": lambda site: little_disk_space(site, -1),
     "RafkaNotReady": failing_writes,
     "RafkaDown": lambda site: killed(site.single),
     "RafkaUnderReplicated": lambda site: lost_replica(site, (2, 3)),

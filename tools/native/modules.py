@@ -12,7 +12,7 @@ MODULES = {
     "core/log/journal": "journal queue",
     "core/log/read": "index_cache offsets search segment_reader tail time_scan",
     "core/message": "wire",
-    "core/node": "broker_client context hooks log_events node partition_events partitions purgatory",
+    "core/node": "broker_client context free_space hooks log_events node partition_events partitions purgatory",
     "core/node/receipts": "keeper prover",
     "core/node/replicas": "alter_partition fetcher manager",
     "core/node/requests": "delayed_fetch fetch fetch_results produce produce_fast_path repeated_fetches",

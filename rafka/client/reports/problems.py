@@ -87,6 +87,9 @@ def notices(found: ClusterHealth) -> Iterator[str]:
             "see `log shortened` or `log cut` in the logs, and produce them again"
         )
     yield from _receipt_lines([incident for incident in found.receipts if incident.is_past])
+    for disk in found.faults.nearly_full_disks:
+        free = f"{disk.usable_bytes >> 20} of {disk.total_bytes >> 20} MiB free in {disk.directory}"
+        yield f"the disk of broker {disk.broker} is nearly full ({free}): {SPACE_REMEDY}"
     yield from _preference_lines(found)
     yield from found.mirrors
     yield from found.store

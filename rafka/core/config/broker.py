@@ -226,6 +226,15 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         low=1,
     ),
     Setting(
+        "log.min.free.bytes",
+        ConfigType.LONG,
+        "-1",
+        "The free disk space that producers may not use, so that groups, transactions, deletions and restarts "
+        "still work. -1 means 1 % of the volume, but at most 256 MiB. 0 lets producers fill the disk. Rafka only.",
+        low=-1,
+        dynamic=True,
+    ),
+    Setting(
         "log.cleaner.backoff.ms",
         ConfigType.LONG,
         "15000",

@@ -244,6 +244,7 @@ class Node:
         )
         if member is not None:
             replicas.join(self.quorum, settings.membership.inter_broker)
+            partitions.space.hand_over = member.offline_replicas.hand_over
 
     def _controller(self, entropy: Entropy) -> Controller:
         identity = self.identity

@@ -16,6 +16,7 @@ from rafka.core.log.journal.journal import Journal
 from rafka.core.log.log import IndexCache, Log
 from rafka.core.log.traffic import Traffic
 from rafka.core.machine import Outbox
+from rafka.core.node.free_space import FreeSpaceGuard
 from rafka.core.record.batch import Batch
 from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import NO_KEYS, Keyring
@@ -63,6 +64,11 @@ class Partitions:
     """The cache of index entries that all logs share."""
     _traffic: dict[Uuid, Traffic] = field(factory=dict)
     """The counters of each topic."""
+    space: FreeSpaceGuard = field(init=False)
+    """Decides whether the disk has room for a producer's batch."""
+
+    def __attrs_post_init__(self) -> None:
+        self.space = FreeSpaceGuard(self.out, self._by_log)
 
     def __iter__(self) -> Iterator[Partition]:
         return iter(list(self._by_log.values()))

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from rafka.core.replication.partition import Partition
 
 NO_SPACE: Final = "no space"
-"""The disk is full."""
+"""The disk is full, or has no more free space than the broker keeps from producers."""
 NO_KEY: Final = "no key"
 """The topic's current encryption key is missing on this broker."""
 NO_STORE: Final = "no store"

@@ -57,6 +57,16 @@ def test_a_disk_is_full_if_a_large_batch_may_not_fit(cluster, total, usable, cod
     assert all("is full" in line and "rafka topic trim" in line for line in told["problems"])
 
 
+@pytest.mark.parametrize(
+    ("total", "usable", "is_named"),
+    [(1 << 40, 1 << 30, True), (1 << 40, 5 << 30, False), (1 << 26, 1 << 24, False)],
+)
+def test_a_nearly_full_disk_is_named_and_leaves_the_cluster_healthy(cluster, total, usable, is_named):
+    cluster.directory.total_bytes, cluster.directory.usable_bytes = total, usable
+    assert ("the disk of broker 2 is nearly full (1024 of" in cluster.ask(code=0)) == is_named
+    assert ("nearly_full_disks" in json.loads(cluster.ask("--json", code=0))) == is_named
+
+
 def test_a_leader_that_keeps_refusing_is_named(cluster):
     cluster.refused = {("orders", 1): ErrorCode.NOT_LEADER_OR_FOLLOWER}
     told = json.loads(cluster.ask("--json", code=1))

@@ -24,13 +24,15 @@ FULL_BYTES = 2 << 20
 """A disk with less free space is full, since a batch of the default largest size may not fit. For a tiny volume,
 the limit is a tenth of its size.
 """
+LOW_BYTES = 2 << 30
+"""A disk with less free space, and less than a tenth of its size, is nearly full."""
 
 DirectoriesByBroker = Mapping[int, list[DescribeLogDirsResult]]
 
 
 @value
 class FullDisk:
-    """A log directory on a volume without room."""
+    """A log directory on a volume that is full, or nearly full."""
 
     broker: int
     directory: str
@@ -71,12 +73,22 @@ def describe_directories(prober: BrokerProber, listed: set[str]) -> Steps[Direct
 
 def full_disks(directories: DirectoriesByBroker) -> list[FullDisk]:
     """Return the directories without room."""
+    return _disks_below(FULL_BYTES, directories)
+
+
+def nearly_full_disks(directories: DirectoriesByBroker) -> list[FullDisk]:
+    """Return the directories with little room, but not the full ones."""
+    full = full_disks(directories)
+    return [disk for disk in _disks_below(LOW_BYTES, directories) if disk not in full]
+
+
+def _disks_below(limit_bytes: int, directories: DirectoriesByBroker) -> list[FullDisk]:
     return [
         FullDisk(node, directory.log_dir, directory.usable_bytes, directory.total_bytes)
         for node, broker_directories in directories.items()
         for directory in broker_directories
         if not directory.error_code
-        and 0 <= directory.usable_bytes < min(FULL_BYTES, directory.total_bytes // 10)
+        and 0 <= directory.usable_bytes < min(limit_bytes, directory.total_bytes // 10)
     ]
 
 

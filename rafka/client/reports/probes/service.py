@@ -11,6 +11,7 @@ from rafka.client.reports.probes.disks import (
     ShortenedLog,
     describe_directories,
     full_disks,
+    nearly_full_disks,
     refused_appends,
     shortened_logs,
 )
@@ -40,6 +41,8 @@ class ServiceFaults:
     loading: Sequence[int] = ()
     """The brokers that have not finished loading their transactions."""
     shortened: Sequence[ShortenedLog] = ()
+    nearly_full_disks: Sequence[FullDisk] = ()
+    """A warning only. Once a broker refuses producers, its partitions are in `unserved`."""
 
     def __bool__(self) -> bool:
         if not all(log.is_final for log in self.shortened):
@@ -66,6 +69,7 @@ def service_faults(prober: BrokerProber, topics: Sequence[MetadataResponseTopic]
             unserved[partition] = UnservedPartition(*partition, node, reason)
     return ServiceFaults(
         full_disks=full_disks(directories),
+        nearly_full_disks=nearly_full_disks(directories),
         unserved=[unserved[partition] for partition in sorted(unserved)],
         stuck=sorted(stuck.values(), key=lambda transaction: transaction.transactional_id),
         hanging=(yield from hanging_below(prober, ends)),

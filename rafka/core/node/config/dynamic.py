@@ -6,6 +6,7 @@ Topic defaults and replication throttles take another path: they reach each log 
 from functools import partial
 from typing import TYPE_CHECKING
 
+from rafka.core.config.free_space import MIN_FREE_BYTES
 from rafka.core.config.resolve import broker_number
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Limit
@@ -45,6 +46,7 @@ class DynamicConfig:
         self._log_manager.map_bytes = number("log.cleaner.dedupe.buffer.size")
         self._log_manager.producer_id_expiration_ms = number("producer.id.expiration.ms")
         self._replicas.resize(number("num.replica.fetchers"))
+        self._replicas.partitions.space.configure(number(MIN_FREE_BYTES), now)
         limits = number("max.connections"), number("max.connections.per.ip")
         if limits != self._limits:
             self._limits = limits

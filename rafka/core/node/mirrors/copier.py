@@ -25,6 +25,7 @@ from rafka.core.api.fetch_response import PartitionData
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX
 from rafka.core.node.context import NodeContext
+from rafka.core.node.free_space import NEARLY_FULL
 from rafka.core.node.mirrors.copy_facts import CopyFacts
 from rafka.core.node.mirrors.copy_lag import CopyLag
 from rafka.core.node.mirrors.history_guard import HistoryGuard
@@ -273,6 +274,7 @@ class PartitionCopier:
         data = memoryview(self._unread)
         batches: list[Batch] = []
         position = 0
+        space = self.node.partitions.space
         end, epoch = self._end, self.partition.log.epochs.latest
         while batches_left > 0:
             if len(data) - position < HEADER_BYTES or size_at(data, position)[1] > len(data) - position:
@@ -285,6 +287,10 @@ class PartitionCopier:
                 break
             if not self._may_follow(header, end, epoch, now):
                 break
+            if not space.has_room(self.partition.log, position + header.size_bytes):
+                space.refused(self.partition, header.size_bytes, now)
+                self.fail(NEARLY_FULL, now)
+                break
             batches.append((data[position : position + header.size_bytes], header))
             position += header.size_bytes
             batches_left -= 1 + header.size_bytes // BATCH_BYTES
@@ -295,6 +301,7 @@ class PartitionCopier:
         if batches:
             self._notice_thinning(batches, now)
             self._append(batches, now)
+            space.spend(self.partition.log, sum(len(view) for view, _ in batches), now)
             self.is_new = False
         return batches_left
 

@@ -484,6 +484,7 @@ class ReplicaFetcher:
         if log.log_end_offset > end_before:
             self._busy[partition] = None
             self.partitions.copied(partition)
+            self.partitions.space.spend(log, len(records), now)
             # Move the partition to the end, so that the others come first when a request lists them again.
             self.followed[partition] = self.followed.pop(partition)
         elif len(records) and outcome is None:

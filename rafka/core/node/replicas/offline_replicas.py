@@ -58,6 +58,8 @@ class _OfflineReplica:
     told: Uuid | None = None
     """The directory that was last reported to the controller; None before the first report."""
     told_at: MonoNs = MonoNs(0)
+    is_handing_over: bool = False
+    """Whether it goes offline only to give up its leadership, and returns as soon as it has."""
 
 
 @mutable(repr=False)
@@ -97,6 +99,12 @@ class OfflineReplicas:
             self.out.alarms.set(self.tick, now.mono)
         else:
             replica.refused_at = now.mono
+
+    def hand_over(self, partition: Partition, now: Now) -> None:
+        """Let another in-sync replica lead a partition, because this broker refuses producers (`free_space.py`)."""
+        replica = self._replicas.setdefault((partition.topic_id, partition.index), _OfflineReplica(now.mono))
+        replica.is_handing_over = True
+        self.out.alarms.set(self.tick, now.mono)
 
     def begin(self) -> None:
         """Track the replicas that the previous incarnation left offline, now that all logs are open."""
@@ -172,6 +180,9 @@ class OfflineReplicas:
         if partition is None:
             return None  # the replica is being reopened
         log, is_lost = partition.log, image.directory_of(node_id) == LOST
+        if replica.is_handing_over and image.leader == node_id and len(image.isr) > 1:
+            return LOST
+        replica.is_handing_over = False
         may_return = (topic_id, index) not in self._probed or image.leader == NO_NODE
         is_due = may_return and now.mono >= replica.refused_at + PROBE_NS
         is_refusing = log.failed is not None and not is_due

@@ -52,8 +52,9 @@ from rafka.core.log.formats.producer_snapshot import snapshot_of
 from rafka.core.machine import Outbox, bind
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.topics.names import is_internal
+from rafka.core.metadata.topics.names import INTERNAL_TOPICS, is_internal
 from rafka.core.node.broker_client import LOCAL_CONN
+from rafka.core.node.free_space import FreeSpaceGuard
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.leader_hints import LeaderHints
@@ -336,7 +337,7 @@ class PartitionQueries:
         for partition in self.partitions:
             if requested is None or (partition.topic, partition.index) in requested:
                 topic = topics.setdefault(partition.topic, DescribeLogDirsTopic(name=partition.topic))
-                topic.partitions.append(_described(partition, now))
+                topic.partitions.append(_described(partition, self.partitions.space, now))
         result = DescribeLogDirsResult(
             log_dir=self.image.data_dir,
             topics=list(topics.values()),
@@ -453,22 +454,23 @@ class PartitionQueries:
         self.out.effects.append(Reply(event.conn, event.correlation, body))
 
 
-def _described(partition: Partition, now: Now) -> DescribeLogDirsPartition:
+def _described(partition: Partition, space: FreeSpaceGuard, now: Now) -> DescribeLogDirsPartition:
     """Describe a replica for DescribeLogDirs.
 
     Besides its size and lag, Rafka reports why it refuses appends, which committed offsets it has lost, and how
     many of its bytes are only in the object store.
     """
-    from rafka.core.replication.refusals import refusal_of
+    from rafka.core.replication.refusals import NO_SPACE, refusal_of
 
     log, following = partition.log, partition.following
     lag = 0 if following is None else max(0, following.leaders_watermark - log.log_end_offset)
+    lacks_room = space.is_low and partition.topic not in INTERNAL_TOPICS
     missing_start, missing_end = (0, 0) if partition.lost is None else partition.lost.missing_from(log)
     return DescribeLogDirsPartition(
         partition_index=partition.index,
         partition_size=log.size_bytes,
         offset_lag=lag,
-        refusal=refusal_of(partition, now),
+        refusal=NO_SPACE if lacks_room else refusal_of(partition, now),
         missing_start=missing_start,
         missing_end=missing_end,
         store_only_bytes=log.store_only_bytes,

@@ -35,7 +35,9 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.producers import Duplicate
 from rafka.core.machine import CommitWaiter, Outbox, bind
+from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.node.broker_client import BrokerClient
+from rafka.core.node.free_space import NEARLY_FULL
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import RECHECK_MS, Purgatory
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
@@ -310,7 +312,7 @@ class ProduceHandler:
         if isinstance(batch, BatchRejection):
             self._refuse(result, batch, None if validated[1] is None else partition)
             return
-        log, header = partition.log, batch[1]
+        log, header, space = partition.log, batch[1], self.partitions.space
         end_offset = log.log_end_offset
         duplicate = log.producers.check(header) if header.producer_id >= 0 else None
         if duplicate is not None:
@@ -330,8 +332,14 @@ class ProduceHandler:
             self._fail(result, ErrorCode.OFFSET_OUT_OF_RANGE)
             result.base_offset = end_offset
             return
+        elif not (space.has_room(log, len(batch[0])) or partition.topic in INTERNAL_TOPICS):
+            log.producers.refused(header, now.wall)
+            space.refused(partition, len(batch[0]), now)
+            self._refuse(result, _NO_ROOM)
+            return
         else:
             result.base_offset = self.partitions.append(partition, [batch], now)
+            space.spend(log, len(batch[0]), now)
             self.partitions.history.appended(
                 log,
                 partition.leader_epoch,
@@ -436,6 +444,7 @@ class ProduceHandler:
 
 
 _ACKS = BatchRejection(ErrorCode.INVALID_REQUIRED_ACKS, "acks must be 0, 1 or -1")
+_NO_ROOM = BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, NEARLY_FULL)
 _WITH_LOG_START = (
     ErrorCode.INVALID_RECORD,
     ErrorCode.INVALID_TIMESTAMP,

@@ -125,6 +125,7 @@ class ProduceFastPath:
             or produce.conn in self.backlog.queues
             or (head.options is not None and not head.options.allows_plain())
             or partition.append_refusal(acks=head.acks, now=now) is not None
+            or not self.partitions.space.has_room(partition.log, len(produce.records))
         ):
             return None
         config = partition.log.config
@@ -245,6 +246,7 @@ class ProduceFastPath:
         `may_join` says that the batch did not start a segment, so that it can share a write with the previous
         batch.
         """
+        self.partitions.space.spend(partition.log, len(produce.records), now)
         cohort = self._cohorts.get(partition)
         end_offset = partition.log.log_end_offset
         head = produce.head

@@ -1,0 +1,16 @@
+"""The free disk space below which a broker refuses producers (`core/node/free_space.py`)."""
+
+from typing import Final
+
+MIN_FREE_BYTES: Final = "log.min.free.bytes"
+AUTOMATIC: Final = -1
+AUTOMATIC_BYTES_MAX: Final = 256 << 20
+
+
+def threshold_bytes(setting: int, volume_bytes: int) -> int:
+    """Return the threshold for a value of log.min.free.bytes on a volume of this size.
+
+    The automatic threshold is a share, so that a small volume stays usable. It has an upper bound, so that a large
+    disk which other programs have nearly filled stays usable too.
+    """
+    return min(volume_bytes // 100, AUTOMATIC_BYTES_MAX) if setting == AUTOMATIC else setting
