@@ -1,9 +1,12 @@
-"""Cut files: copies of the batches that a follower truncates although they may have been committed.
+"""Cut files: copies of the batches that a follower truncates although they may have been committed, and of the
+sound batches that a recovery cuts off behind a torn write.
 
 A cut file is named `cut-<leader epoch>-<first offset>`, lies in the log's directory, and holds whole batches as a
 segment does. A segment that is truncated entirely is renamed instead of copied. The files stay until someone
 removes them, so that the records can still be recovered.
 """
+
+from collections.abc import Sequence
 
 from rafka.core.effects import MakeDir, Read, Rename, Sync, SyncDir, Unlink, Write
 from rafka.core.errors import StorageError
@@ -11,6 +14,7 @@ from rafka.core.log import file_deletion
 from rafka.core.log.directory import ROOT, data_of, ensure, entries_of, name_aside
 from rafka.core.log.segment import BatchLocation, Segment, file_name
 from rafka.core.log.state import LogState
+from rafka.core.record.batch import Batch
 from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER, File
 
@@ -36,6 +40,21 @@ def copy_from(log: LogState, location: BatchLocation, prefix: str) -> Script[Non
     except StorageError:
         yield Unlink(copy)
         raise
+
+
+def keep_batches(log: LogState, batches: Sequence[Batch]) -> Script[File]:
+    """Write batches to a cut file durably, and return its path. Raises StorageError."""
+    first = batches[0][1]
+    copy = File(cut_prefix(log, first.leader_epoch) + file_name(first.base_offset, ""))
+    try:
+        ensure((yield Unlink(copy)))
+        ensure((yield Write(copy, 0, [b"".join(view for view, _ in batches)])))
+        ensure((yield Sync(copy, NO_ANSWER)))
+        ensure((yield SyncDir(log.directory)))
+    except StorageError:
+        yield Unlink(copy)
+        raise
+    return copy
 
 
 def remove_segments(log: LogState, gone: list[Segment], prefix: str | None) -> Script[None]:

@@ -29,6 +29,7 @@ from rafka.core.config.log import TIER_HOLD, Hold
 from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent
 from rafka.core.log.compaction.removals import LogErasure, Removals
+from rafka.core.log.durable_ends import DurableEnds
 from rafka.core.log.epochs import Epochs
 from rafka.core.log.formats.chain import NO_PRODUCERS, seed
 from rafka.core.log.formats.producer_snapshot import TransactionSnapshot
@@ -251,6 +252,7 @@ class LogState:
         "has_durable_names": "Whether the directory entries that the previous process left were synced.",
         "attempts": "The last number given to a temporary file.",
         "points": "Recovery points that are not saved yet.",
+        "durable_ends": "The node's record of how far its logs were synced; None: there is none.",
         "start_checkpoint": "The log start offset on disk.",
         "deletions": "Files that wait for file.delete.delay.ms; None until the first.",
         # ---- compaction, and the work that excludes it -----------------------------------------------
@@ -271,6 +273,7 @@ class LogState:
         "failed": "The last write error, until a write succeeds.",
         "is_offline": "Whether appends are refused for good.",
         "is_damaged": "Whether stored data is corrupt, so that the log must be copied from a complete replica.",
+        "salvaged": "The offsets of the sound batches that recovery has cut off behind damage, and kept in a file.",
         "failed_searches": "The number of consecutive searches that ended in a disk error.",
         "failed_reads": "How often each read of a segment, by file, position and length, has failed in a row.",
         "next_verification_at": "The earliest time for the next `verify`.",
@@ -324,6 +327,7 @@ class LogState:
         self.has_durable_names = False
         self.attempts = out.last_temporary
         self.points = RecoveryPoints()
+        self.durable_ends: DurableEnds | None = None
         self.start_checkpoint = StartCheckpoint()
         self.deletions: FileDeletions | None = None
         self.first_dirty_offset = -1
@@ -340,6 +344,7 @@ class LogState:
         self.failed: ErrorCode | None = None
         self.is_offline = False
         self.is_damaged = False
+        self.salvaged: tuple[int, int] | None = None
         self.failed_searches = 0
         self.failed_reads: dict[tuple[File, int, int], int] = {}
         self.next_verification_at = 0

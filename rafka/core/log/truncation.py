@@ -133,6 +133,7 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
         # If compaction left a gap before the batch, the log ends before the gap, which has nothing to read.
         chain, before = yield from search.chain_before(log, log.segments[kept_count - 1], position)
         end = max(min(before, offset), log.log_start_offset)
+    yield from _lower_durable_end(log, end)
     if log.first_dirty_offset > end:
         yield from _reset_cleaner_offset(log)
     yield from log.removals.truncate(log.directory, end, log.attempt)
@@ -185,6 +186,8 @@ def _load_between_saves(log: LogState, segment: Segment) -> Script[None]:
 def _restart(
     log: LogState, offset: int, copies: str | None, states: dict[int, ProducerStateEntry]
 ) -> Script[None]:
+    if offset <= log.log_end_offset:
+        yield from _lower_durable_end(log, 0)
     yield from _wait_for_segment_changes(log)
     yield from log.erasure.truncate(log.directory, -1)
     yield from recovery_point.wait_for_save(log)
@@ -271,6 +274,14 @@ def _reopen_transactions(log: LogState, end: int) -> Script[None]:
         yield from search.find_header(log, segment, 0, take)
     transactions.open, transactions.settled_offset = first_offsets, end
     transactions.ended.clear()
+
+
+def _lower_durable_end(log: LogState, offset: int) -> Script[None]:
+    """Take the batches from `offset` on out of the record, so that a torn write in their place is not taken for
+    damage.
+    """
+    if log.durable_ends is not None:
+        yield from log.durable_ends.lower(log.identity, offset, log.log_end_offset)
 
 
 def _reset_cleaner_offset(log: LogState) -> Script[None]:

@@ -13,6 +13,7 @@ from rafka.core.node.replicas.manager import ReplicaManager
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.node.requests.produce import ProduceHandler
+from rafka.core.node.restart.end_recorder import EndRecorder
 from rafka.core.types import Now
 
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 class LogEvents:
     """Passes the progress of logs to the parts of a node that wait for it. `member` is None on a single node."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917 – one for each part that waits
         self,
         partitions: Partitions,
         quorum: RaftManager,
@@ -31,6 +32,7 @@ class LogEvents:
         fetches: FetchHandler,
         queries: PartitionQueries,
         hooks: Hooks,
+        ends: EndRecorder,
         member: "ClusterMembership | None",
     ) -> None:
         self._partitions = partitions
@@ -40,10 +42,13 @@ class LogEvents:
         self._fetches = fetches
         self._queries = queries
         self._hooks = hooks
+        self._ends = ends
         self._member = member
 
     def moved(self, log: Log, now: Now) -> None:
         """Raise the partition's high watermark, complete the appends below it, and wake the fetches that wait."""
+        if self._ends.awaits_move:
+            self._ends.schedule(now)
         partitions = self._partitions
         partition = partitions.of_log(log)
         if partition is None:

@@ -89,8 +89,6 @@ class MetadataPublisher:
         if self.member is not None:
             for topic, index in changes.led:
                 self.member.partition_changed(topic.topic_id, index, now)
-            for topic, index in changes.led if image.mirror_configs else ():
-                self.member.high_watermarks.partition_changed(topic.topic_id, index)
         self.events.leadership_changed(self.replicas.follow(created, now), now)
         self.coordinators.metadata_changed(now)
         self.services.metadata_changed(names, now)

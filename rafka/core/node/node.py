@@ -233,14 +233,14 @@ class Node:
             settings.log_cleaner_dedupe_buffer_size,
             settings.producer_id_expiration_ms,
         )
-        epochs, has_failed = self.startup.epochs, self.startup.has_failed
-        self.shutdown = Shutdown(out, partitions, self.control, fetches, epochs, self.hooks, has_failed)
+        epochs, ends, has_failed = self.startup.epochs, self.startup.ends, self.startup.has_failed
+        self.shutdown = Shutdown(out, partitions, self.control, fetches, epochs, ends, self.hooks, has_failed)
         dynamic = DynamicConfig(settings, self.startup, self.log_manager, replicas, member)
         self.publisher = MetadataPublisher(
             out, self.image, partitions, replicas, self.coordinators, events, dynamic, self.services, member
         )
         self.log_events = LogEvents(
-            partitions, self.quorum, replicas, produces, fetches, self.queries, self.hooks, member
+            partitions, self.quorum, replicas, produces, fetches, self.queries, self.hooks, ends, member
         )
         if member is not None:
             replicas.join(self.quorum, settings.membership.inter_broker)

@@ -12,6 +12,7 @@ from rafka.core.config import LogConfig
 from rafka.core.effects import Rename, SyncDir
 from rafka.core.history.store import HistoryStore
 from rafka.core.log.directory import ROOT, name_aside
+from rafka.core.log.durable_ends import DurableEnds
 from rafka.core.log.journal.journal import Journal
 from rafka.core.log.log import IndexCache, Log
 from rafka.core.log.traffic import Traffic
@@ -55,6 +56,8 @@ class Partitions:
     """The compression codecs, which a log needs to remove erased records from compressed batches."""
     choose_policy: Callable[[LogConfig], PartitionPolicy] | None = None
     """Returns the rules for a partition with these settings. If it is None, all partitions get the ordinary rules."""
+    durable_ends: DurableEnds = field(factory=DurableEnds)
+    """The record of how far each log of the data directory was synced and committed."""
     _dirty: list[Partition] = field(factory=list)
     """The partitions to flush at the end of this turn."""
     _by_name: dict[str, dict[int, Partition]] = field(factory=dict)
@@ -103,6 +106,7 @@ class Partitions:
         log = Log(directory, self.out, config, (topic_id, index), self._restored)
         log.keyring, log.erasure.codecs = self.keyring, self.codecs
         log.journal = None if self.journal is None else self.journal.queue
+        log.durable_ends = self.durable_ends
         log.traffic = self._traffic.setdefault(topic_id, log.traffic)
         partition = Partition(topic, topic_id, index, log)
         partition.policy = self.policy_for(config)

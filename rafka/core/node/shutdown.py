@@ -1,9 +1,9 @@
 """The shutdown of a node: accept no more requests, write and sync everything, then Stop.
 
 Parked fetches are answered with the available data. Appends in flight are committed or fail as usual, and are answered;
-the journal is removed; then the logs are closed, a few at a time. Finally a cluster broker writes its clean-shutdown
-file (`restart/clean_shutdown.py`), and a single broker its log ends (`restart/markers.py`). Work that exceeds GRACE_NS
-is left to the next start's recovery: no acknowledged record depends on a clean shutdown.
+the journal is removed; then the logs are closed, a few at a time. Finally their ends are recorded
+(`restart/end_recorder.py`), and a cluster broker writes its clean-shutdown file (`restart/clean_shutdown.py`). Work
+that exceeds GRACE_NS is left to the next start's recovery: no acknowledged record depends on a clean shutdown.
 """
 
 from collections.abc import Callable
@@ -17,8 +17,8 @@ from rafka.core.node.partitions import Partitions
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.restart.clean_shutdown import NO_EPOCH, write_clean_shutdown
+from rafka.core.node.restart.end_recorder import EndRecorder
 from rafka.core.node.restart.epochs import LeaderEpochs
-from rafka.core.node.restart.markers import write_log_ends
 from rafka.core.node.script_pool import ScriptPool
 from rafka.core.script import Script
 from rafka.core.shape import field, mutable
@@ -40,6 +40,7 @@ class Shutdown:
     control: ControllerRuntime
     fetches: FetchHandler
     epochs: LeaderEpochs
+    ends: EndRecorder
     hooks: Hooks
     has_start_failed: Callable[[], bool]
     has_begun: bool = False
@@ -48,7 +49,7 @@ class Shutdown:
     _broker_epoch: int = NO_EPOCH
     """The epoch for the clean-shutdown file; NO_EPOCH writes none."""
     _has_marker: bool = False
-    """Whether the write of the clean-shutdown file, or of the log ends, has begun."""
+    """Whether the write of the log ends and of the clean-shutdown file has begun."""
     _is_closing: bool = False
     _has_stopped: bool = False
     _until: MonoNs = MonoNs(0)
@@ -99,12 +100,11 @@ class Shutdown:
                 if log.segment_count:
                     self._pool.add(log.close(), self._finished)
         if self._is_closing and self._pool.is_idle:
-            needs_marker = self._broker_epoch != NO_EPOCH or (self.epochs.is_done and len(self.partitions))
-            if needs_marker and not self._has_marker and all(log.is_synced for log in self._logs()):
-                self._pool.add(self._write_marker(self._broker_epoch), self._finished)
-                self._has_marker = True
-            else:
+            if self._has_marker:
                 self._stop()
+            else:
+                self._has_marker = True
+                self._pool.add(self._write_markers(now), self._finished)
 
     def _may_close(self) -> bool:
         journal = self.partitions.journal
@@ -112,13 +112,17 @@ class Shutdown:
             return False
         return self.control.quorum.is_settled and all(map(_is_settled, self._logs()))
 
-    def _write_marker(self, broker_epoch: int) -> Script[None]:
+    def _write_markers(self, now: Now) -> Script[None]:
+        is_clean = all(log.is_synced for log in self._logs())
+        if is_clean:
+            self.epochs.note_clean_shutdown()
+        yield from self._attempt(self.ends.finish(now))
+        if is_clean and self._broker_epoch != NO_EPOCH:
+            yield from self._attempt(write_clean_shutdown(self._broker_epoch))
+
+    def _attempt(self, write: Script[None]) -> Script[None]:
         try:
-            yield from (
-                write_log_ends(self.partitions)
-                if broker_epoch == NO_EPOCH
-                else write_clean_shutdown(broker_epoch)
-            )
+            yield from write
         except StorageError as error:
             self.out.note("warning", "end not noted", reason=str(error))
 

@@ -59,6 +59,7 @@ from rafka.core.node.quorum.config import DIRECTORY as METADATA_DIRECTORY
 from rafka.core.node.replicas.manager import is_spare
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.restart.clean_shutdown import NO_EPOCH, take_clean_shutdown
+from rafka.core.node.restart.end_recorder import EndRecorder
 from rafka.core.node.restart.epochs import LeaderEpochs
 from rafka.core.node.script_pool import ScriptPool
 from rafka.core.raft.forced import generation_of
@@ -111,6 +112,7 @@ class Startup:
     last_epoch: int = NO_EPOCH
     """The broker epoch of the previous run, if that shut down cleanly."""
     epochs: LeaderEpochs = field(init=False)
+    ends: EndRecorder = field(init=False)
     _opening: StartedScript[str | list[Entry]] = field(init=False)
     _stored: PersistentState | None = None
     """The quorum's state as read from disk."""
@@ -120,6 +122,8 @@ class Startup:
 
     def __attrs_post_init__(self) -> None:
         self.epochs = LeaderEpochs(self.out, self.control, self.partitions)
+        shortened = None if self.member is None else self.member.log_ends.shortened
+        self.ends = EndRecorder(self.out, self.partitions, self.control.quorum, shortened)
         self._pool = ScriptPool(self.out, LOGS_AT_ONCE)
         self._opening = run(self._open(), self.out, self._opened)
 
@@ -198,11 +202,15 @@ class Startup:
             return f"the journal, which may have acknowledged records, cannot be replayed: {error}"
         try:
             self.last_epoch = yield from take_clean_shutdown(listed.entries)
-            yield from self.epochs.read(listed.entries)
+            self.epochs.read(listed.entries)
+            yield from self.ends.read(
+                listed.entries,
+                is_copy=self.control.restored.is_pending,
+                is_from_kafka=any(entry.name == KAFKA_RECOVERY_POINTS for entry in listed.entries),
+            )
             yield from _take_over(listed.entries)
             if self.member is not None and self.member.is_broker:
                 yield from self._note_start(self.member, listed.entries)
-                yield from self.member.high_watermarks.read(listed.entries)
         except StorageError as error:
             return f"the files of the last shutdown cannot be read or removed: {error}"
         for entry in listed.entries:
@@ -216,6 +224,7 @@ class Startup:
         quorum_state = yield from self.control.quorum.load()
         if isinstance(quorum_state, str):
             return quorum_state
+        self.ends.compare_metadata()
         self._stored = quorum_state
         return listed.entries
 
@@ -311,6 +320,10 @@ class Startup:
                     # A spare replica is one that no election needs, while another broker leads.
                     if is_spare(assignment, image.node_id):
                         spare_logs.add(partition.log)
+                elif self.partitions.durable_ends.of(partition.log.identity).synced:
+                    logs_on_disk.append(
+                        partition.log
+                    )  # its directory is gone, and recovery corrects the record
         restored, self._restored = self._restored, {}
         self._pool.add_each(
             log.recover(known_topics, restored=restored, is_spare=log in spare_logs) for log in logs_on_disk
@@ -366,6 +379,7 @@ class Startup:
 
     def _load(self, now: Now) -> None:
         self.stage = Stage.LOADING
+        self.ends.begin(now)
         if self.member is None:
             self.epochs.begin(now)
         self.coordinators.load(self._pool, now)

@@ -16,7 +16,9 @@ After a process crash, directory entries may be in the page cache only. They are
 because of them, and before the log shows a start offset that only the checkpoint records. Otherwise a power failure
 could undo a rename but keep the removal, or restore records whose deletion was confirmed to a client.
 
-Synced data that is missing or corrupt is never truncated: the log goes offline and reports the cause.
+Synced data that is corrupt is never truncated: the log goes offline and reports the cause. Links tell what was synced
+only every few megabytes, so the node's record of durable ends (`durable_ends.py`) covers the batches after the last
+link. Damage above both is taken for a torn write and cut off. If sound batches follow it, they are kept in a file.
 
 Source: Kafka's `LogLoader`.
 """
@@ -28,7 +30,7 @@ from itertools import pairwise
 from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord, StorageError
 from rafka.core.events import Entry
-from rafka.core.log import file_deletion
+from rafka.core.log import cut_files, file_deletion
 from rafka.core.log.compaction.swap import finish
 from rafka.core.log.directory import (
     IDENTITY,
@@ -77,8 +79,16 @@ from rafka.core.log.producers import ProducerStateEntry
 from rafka.core.log.read import index_loader
 from rafka.core.log.recovery import recovery_point, transaction_files
 from rafka.core.log.recovery.first_segment import missing_before
+from rafka.core.log.recovery.salvage import sound_batches
 from rafka.core.log.recovery.segment_scan import make_durable, make_name_durable, scan
-from rafka.core.log.segment import DERIVED_SUFFIXES, SUFFIX, Segment, base_offset_of, file_name
+from rafka.core.log.segment import (
+    DERIVED_SUFFIXES,
+    RELATIVE_OFFSET_MAX,
+    SUFFIX,
+    Segment,
+    base_offset_of,
+    file_name,
+)
 from rafka.core.log.state import NEVER, LogState
 from rafka.core.record.batch import Header
 from rafka.core.script import Script
@@ -89,6 +99,8 @@ ENDED_MAX = 1_000
 """How many of the last transaction markers a scan treats as uncommitted. The scan does not know the high watermark."""
 NEWEST_LINKS = 16
 """The number of links read at first; a crash damages only the last few."""
+SALVAGE_BYTES_MAX = 64 << 20
+"""How much of a torn tail is searched for sound batches."""
 
 
 @mutable
@@ -131,8 +143,13 @@ def recover(
     - `is_spare` says that other replicas have all committed records. A directory that names no topic then becomes a
       stray too.
     """
+    record = log.durable_ends
+    if record is not None:
+        synced = max(synced, record.of(log.identity).synced)
     try:
         yield from _LogLoader(log, synced, restored or {}).load(known, is_spare=is_spare)
+        if record is not None:  # the log may have come back shorter, or be a new one
+            yield from record.lower(log.identity, log.log_end_offset, log.log_end_offset)
     except (CorruptRecord, StorageError) as error:
         log.go_offline()
         log.is_damaged = True
@@ -201,6 +218,8 @@ class _LogLoader:
         cleaned_up_to = yield from self._offset_in(CLEANED_UP_TO, sizes)
         log.first_dirty_offset = -1 if cleaned_up_to is None else cleaned_up_to
         log.removals.load((yield from self._offset_in(REMOVED_UP_TO, sizes)), log.first_dirty_offset)
+        if self._synced <= (start or 0):
+            self._synced = 0  # deleted records may not have been synced
         yield from self._check_start(sizes, start)
         bases = yield from self._bases(sizes, start)
         if not bases and start is None:
@@ -230,7 +249,8 @@ class _LogLoader:
         if ERASED_UP_TO in sizes:
             text = yield from content(File(f"{log.directory}/{ERASED_UP_TO}"), sizes[ERASED_UP_TO])
             log.erasure.progress, log.erasure.has_file = progress_in(text), True
-            yield from log.erasure.truncate(log.directory, log.log_end_offset)
+            # A new cut file may have records of erased keys, so erasure must start over.
+            yield from log.erasure.truncate(log.directory, -1 if log.salvaged else log.log_end_offset)
 
     def _restore_identity(self) -> Script[None]:
         """Write `partition.metadata` again: a power failure can keep the first segment's name and lose this one."""
@@ -441,10 +461,32 @@ class _LogLoader:
         if corruption is not None:
             fields = {"file": segment.file, "position": corruption.position, "reason": corruption.reason}
             log.out.note("warning", "torn tail cut off", log_end_offset=log.log_end_offset, **fields)
+            yield from self._salvage(segment, size_bytes)
         if is_last and is_durable and corruption is None:
             yield from make_name_durable(segment, log.directory)
         elif is_last:
             yield from make_durable(segment, log.directory, cut=corruption is not None)
+
+    def _salvage(self, segment: Segment, size_bytes: int) -> Script[None]:
+        """Keep the sound batches of a tail that is about to be cut off.
+
+        A crash can leave them, because a disk writes in any order. But the damage may also have hit batches that
+        were synced too recently to be on record.
+        """
+        log = self.log
+        length = min(size_bytes - segment.size_bytes, SALVAGE_BYTES_MAX)
+        tail = memoryview(data_of((yield Read(segment.file, segment.size_bytes, length))))
+        batches = list(sound_batches(tail, log.log_end_offset, segment.base_offset + RELATIVE_OFFSET_MAX))
+        if not batches:
+            return
+        log.salvaged = first, end = batches[0][1].base_offset, batches[-1][1].last_offset + 1
+        try:
+            kept_in: str = yield from cut_files.keep_batches(log, batches)
+        except StorageError as error:
+            kept_in = f"no file: {error}"
+        log.out.note(
+            "error", "log cut behind damage", log=log.directory, first=first, end=end, kept_in=kept_in
+        )
 
     def _take(self, segment: Segment, header: Header, batch: memoryview) -> None:
         """Apply one scanned batch to the segment's indexes, the leader epochs, the producers and the transactions."""

@@ -4,7 +4,6 @@
                   reports replicas that its disk cannot write                        replicas/offline_replicas.py
                   reports replicas on a replaced disk                                replicas/directory_assignments.py
                   reports its logs of partitions without a leader                    replicas/log_ends.py
-                  saves its high watermarks                                          restart/high_watermarks.py
                   disconnects its clients if it is cut off from the cluster          network_isolation.py
     controller    registers its listeners and feature levels                         controller_registration.py
                   while active, probes brokers that appear to be dead                broker_liveness.py
@@ -42,8 +41,6 @@ from rafka.core.node.quorum.raft_manager import SUPERSEDED, RaftManager
 from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
 from rafka.core.node.replicas.log_ends import ReportedLogs
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
-from rafka.core.node.restart.high_watermarks import HighWatermarks
-from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, Uuid
@@ -70,7 +67,6 @@ class ClusterMembership:
     assignments: DirectoryAssignments = field(init=False)
     offline_replicas: OfflineReplicas = field(init=False)
     log_ends: ReportedLogs = field(init=False)
-    high_watermarks: HighWatermarks = field(init=False)
     clock: ClusterClock = field(init=False)
     lifecycle: BrokerLifecycle | None = None
     """None until the node listens, and without the broker role."""
@@ -96,9 +92,6 @@ class ClusterMembership:
             self.out, self.quorum.image, self.partitions, self.quorum, self.controller.directory
         )
         self.log_ends = ReportedLogs(self.quorum.image, self.partitions)
-        self.high_watermarks = HighWatermarks(
-            self.out, self.partitions, self._rewind_of, shortened=self.log_ends.shortened
-        )
         self.clock = ClusterClock(self.out)
 
     @property
@@ -236,7 +229,6 @@ class ClusterMembership:
         """Ask to be unfenced and start reporting, now that the logs are open."""
         if self.lifecycle is not None:
             assert self.isolation is not None
-            self.high_watermarks.begin(now)  # before a heartbeat reports the logs
             self.report_cordon(now)
             self.lifecycle.request_unfence(now)
             self.isolation.tick(now)
@@ -249,15 +241,6 @@ class ClusterMembership:
         self.offline_replicas.learned(topic_id, index)
         if self.log_ends.learned(topic_id, index) and self.lifecycle is not None:
             self.lifecycle.heartbeat_now(now)
-
-    def _rewind_of(self, partition: Partition) -> tuple[int, ...]:
-        """Return the offset to which a mirrored partition is being truncated, as a tuple that is empty otherwise."""
-        image = self.quorum.image
-        if not image.mirror_configs:
-            return ()
-        from rafka.core.metadata.mirrors.model import MirrorFact, fact
-
-        return fact(image, partition.topic, partition.index, MirrorFact.REWIND)
 
     def report_cordon(self, now: Now) -> None:
         """Make the broker's heartbeats say whether its data directory is cordoned."""

@@ -25,7 +25,7 @@ class ReportedLogs:
     partitions: Partitions
     _watched: dict[TopicIdPartition, None] = field(factory=dict)
     shortened: dict[TopicIdPartition, int] = field(factory=dict)
-    """The logs that have lost committed records; shared with `HighWatermarks`."""
+    """The logs that have lost committed records; shared with `EndRecorder`."""
 
     def begin(self) -> None:
         """Look at the whole image, now that all logs are open."""

@@ -36,18 +36,13 @@ def take_clean_shutdown(entries: Iterable[Entry]) -> Script[int]:
 
     `entries` is the listing of the data directory. Raises StorageError.
     """
-    return epoch_in((yield from take_marker(FILE, entries)))
-
-
-def take_marker(file: File, entries: Iterable[Entry]) -> Script[bytes]:
-    """Read a file that holds for one start, and remove it durably; empty if there is none. Raises StorageError."""
-    marker = next((entry for entry in entries if entry.name == file), None)
+    marker = next((entry for entry in entries if entry.name == FILE), None)
     if marker is None:
-        return b""
-    text = yield from content(file, min(marker.size, BYTES_MAX))
-    ensure((yield Unlink(file)))
+        return NO_EPOCH
+    text = yield from content(FILE, min(marker.size, BYTES_MAX))
+    ensure((yield Unlink(FILE)))
     ensure((yield SyncDir(ROOT)))
-    return text
+    return epoch_in(text)
 
 
 def epoch_in(text: bytes) -> int:

@@ -13,6 +13,7 @@ reads and deletions, and tries again.
 """
 
 from collections.abc import Sequence
+from struct import pack
 from typing import Final
 
 from rafka.core.events import Entry
@@ -22,10 +23,8 @@ from rafka.core.metadata.image import Image
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.quorum.restored_copy import RESTORED
 from rafka.core.node.requests.controller import ControllerRuntime
-from rafka.core.node.restart.clean_shutdown import take_marker
-from rafka.core.node.restart.markers import LOG_ENDS, digest_of
+from rafka.core.record.crc64 import summed
 from rafka.core.replication.partition import Partition
-from rafka.core.script import Script
 from rafka.core.shape import field, mutable
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.core.types import Now
@@ -51,32 +50,29 @@ class LeaderEpochs:
     """Whether the records have been given to the metadata log, and the result is still awaited."""
     is_done: bool = False
     """Whether every log is safe to append to in its present epoch."""
-    _log_ends: bytes = b""
-    """The content of `.log-ends`: a digest of where the last clean shutdown left the logs."""
     _held: list[Partition] = field(factory=list)
     """The partitions that refuse appends until the new epochs are committed."""
     _retry_at: int = 0
     _has_ended: bool = False
 
-    def read(self, entries: Sequence[Entry]) -> Script[None]:
-        """Take the markers from a listing of the data directory. Raises StorageError."""
+    def read(self, entries: Sequence[Entry]) -> None:
+        """Look for the marker of a restored copy in a listing of the data directory."""
         self.control.restored.is_pending = any(entry.name == RESTORED for entry in entries)
-        self._log_ends = yield from take_marker(LOG_ENDS, entries)
 
     def measure_age(self, now: Now) -> None:
         """Take the age of a restored copy, before this start appends any metadata."""
         self.control.restored.measure_age(now)
 
     def begin(self, now: Now) -> None:
-        """Compare the opened logs with the markers."""
+        """Compare the opened logs with the digest of the last clean shutdown, if there was one."""
         if self._has_ended:
             return
         is_restored = self.control.restored.is_pending
-        digest = digest_of(self.partitions)
-        if is_restored or self._log_ends != digest:
+        recorded, digest = self.partitions.durable_ends.digest, _digest_of(self.partitions)
+        if is_restored or recorded != digest:
             self._held = list(self.partitions)
         # A digest of full length shows that the last shutdown was clean, so no crash explains the difference.
-        if self._held and not is_restored and len(self._log_ends) == len(digest):
+        if self._held and not is_restored and len(recorded) == len(digest):
             self.out.note("warning", "log ends changed", reason=CHANGED)
         for partition in self._held:
             partition.log.hold_appends(is_held=True)
@@ -109,6 +105,11 @@ class LeaderEpochs:
         self.is_pending = self.is_writing = False
         self._has_ended = True
 
+    def note_clean_shutdown(self) -> None:
+        """Put the digest of the closed and synced logs into the record, so that the next start keeps the epochs."""
+        if self.is_done and len(self.partitions):
+            self.partitions.durable_ends.put_digest(_digest_of(self.partitions))
+
     def _finish(self) -> None:
         self.is_pending = False
         self.is_done = True
@@ -120,6 +121,15 @@ class LeaderEpochs:
             reason = "the data directory is a copy" if copy.is_pending else "logs may have lost their ends"
             self.out.note("info", "leader epochs raised", partitions=len(held), reason=reason)
         copy.finish()
+
+
+def _digest_of(partitions: Partitions) -> bytes:
+    """Return a line of text that identifies the end offsets of all logs."""
+    ends = sorted(
+        partition.topic_id + pack(">iq", partition.index, partition.log.log_end_offset)
+        for partition in partitions
+    )
+    return b"%016x\n" % summed(b"".join(ends), 0)
 
 
 def _records(image: Image, partitions: Sequence[Partition]) -> list[Message]:

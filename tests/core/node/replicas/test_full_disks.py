@@ -1,6 +1,6 @@
 """Replicas on full disks get to the point at which space is freed."""
 
-from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS
+from rafka.core.log.formats.log_ends import LOG_ENDS
 from tests.core.node.replicas.test_power_cuts import Site, lose_two_records
 from tests.core.node.requests.test_outdated_logs import Compacted
 
@@ -8,7 +8,7 @@ from tests.core.node.requests.test_outdated_logs import Compacted
 def test_a_follower_without_room_for_a_copy_cuts_records_that_it_did_not_know_to_be_committed():
     site = Site(replicas=(1, 2))
     lose_two_records(site)
-    site.hosts[2].disk.inode(HIGH_WATERMARKS).flip(9, 0)
+    site.put_back(2, site.files(2) | {LOG_ENDS: b""})
     site.hosts[2].disk.limit(0)
     site.start(2)
     site.until(lambda: site.replica(2) and site.replica(2).log.log_end_offset == 1)

@@ -16,9 +16,9 @@ from rafka.core.api.describe_log_dirs_request import DescribeLogDirsRequest
 from rafka.core.api.elect_leaders_request import ElectLeadersRequest
 from rafka.core.events import Terminated
 from rafka.core.log.directory import IDENTITY
+from rafka.core.log.formats.log_ends import LOG_ENDS
 from rafka.core.metadata.image import RECOVERED
 from rafka.core.node.quorum.config import DIRECTORY
-from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS
 from rafka.core.node.restart.incarnations import INCARNATIONS
 from rafka.core.node.startup import Stage
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
@@ -242,7 +242,7 @@ def test_a_follower_keeps_the_committed_records_that_its_leader_lacks(knows):
     site = Site(replicas=(1, 2))
     lost = lose_two_records(site)
     if not knows:
-        site.hosts[2].disk.inode(HIGH_WATERMARKS).flip(9, 0)
+        site.put_back(2, site.files(2) | {LOG_ENDS: b""})
     site.start(2)
     site.until(lambda: len(site.state.isr) == 2)
     (note,) = site.notes(2, "log cut")
@@ -406,7 +406,7 @@ def test_a_shortened_replica_that_was_alone_in_sync_waits_for_the_others():
     site.write()
     site.wait(6_000)
     site.cut_power()
-    site.put_back(1, copy | {HIGH_WATERMARKS: site.files(1)[HIGH_WATERMARKS]})
+    site.put_back(1, copy | {LOG_ENDS: site.files(1)[LOG_ENDS]})
     site.start(1, 3)
     site.wait(30_000)
     assert (site.state.leader, missing(site, 1)) == (-1, (1, 4))

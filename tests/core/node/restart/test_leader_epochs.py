@@ -9,8 +9,8 @@ import pytest
 from rafka.core.effects import Write
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Failed, Terminated
+from rafka.core.log.formats.log_ends import LOG_ENDS, digest_in
 from rafka.core.node.quorum.restored_copy import RESTORED
-from rafka.core.node.restart.markers import LOG_ENDS
 from rafka.core.record.builder import Record, build_batch
 from tests.core.node.requests.test_fetch import Topic, rows, values
 from tests.core.node.requests.test_partition_queries import LATEST, ended, listed
@@ -117,7 +117,7 @@ def test_a_shutdown_before_the_epoch_is_recorded_does_not_hide_the_crash():
     fill_disk(topic.world, "__cluster_metadata-0/")
     start(topic)
     stop(topic)
-    assert LOG_ENDS not in topic.world.disk.files
+    assert not digest_in(topic.world.disk.durable(LOG_ENDS) or b"")
     del topic.world.perform
     start(topic)
     assert epoch(topic) == 1
