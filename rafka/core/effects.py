@@ -78,6 +78,19 @@ class Read:
 
 
 @value
+class ReadDirect:
+    """Read like `Read`, but from the device, and leave the page cache as it is. No write to this range may be pending.
+
+    It fails with another error than EIO where that is not supported.
+    """
+
+    file: File
+    position: int
+    length: int
+    token: Token = NO_ANSWER
+
+
+@value
 class HashBatches:
     """Read like `Read`, and hash the batches there outside the event loop. No write to this range may be pending.
 
@@ -426,7 +439,18 @@ class Stop:
 
 
 DiskEffect = (
-    Write | Sync | Read | HashBatches | Truncate | Rename | Unlink | MakeDir | SyncDir | List | Measure
+    Write
+    | Sync
+    | Read
+    | ReadDirect
+    | HashBatches
+    | Truncate
+    | Rename
+    | Unlink
+    | MakeDir
+    | SyncDir
+    | List
+    | Measure
 )
 StoreEffect = PutObject | GetObject | DeleteObjects | ListObjects
 NetEffect = Listen | Dial | Upgrade | Send | Fill | Pause | Unread | Resume | Close

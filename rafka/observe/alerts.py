@@ -110,6 +110,11 @@ ALERTS: Final = (
         "Its logs name the object and the offsets. Restore the object, or add the key.",
     ),
     AlertRule(
+        "RafkaDamageNotRepaired", "rafka_scrub_unrepaired{JOB} > 0", "10m", "critical",
+        _NODE + " has {{ $value }} damaged {{ $labels.target }} that no sound copy has replaced.",
+        "`rafka health` names them, and says what to do.",
+    ),
+    AlertRule(
         "RafkaDisklessStalled", "rafka_diskless_wait_seconds{JOB} > 3", "1m", "critical",
         f"{_NODE} has diskless partitions whose writes have waited for seconds.",
         "`rafka health` names the topics and the cause. Check the object store, and the replicas of __remote_extents.",

@@ -530,6 +530,30 @@ DAMAGED_READS = Metric(
     COUNTER,
     "Reads from the object store that found an object missing or damaged, or could not decrypt it.",
 )
+SCRUB_BYTES = Metric(
+    "rafka_scrub_checked_bytes_total",
+    COUNTER,
+    "Bytes that the scrub has found sound. The target is logs or objects.",
+    ("target",),
+)
+SCRUB_FINDINGS = Metric(
+    "rafka_scrub_findings_total",
+    COUNTER,
+    "Damaged logs, and damaged or missing objects, that the scrub has found.",
+    ("target",),
+)
+SCRUB_UNREPAIRED = Metric(
+    "rafka_scrub_unrepaired",
+    GAUGE,
+    "Logs or objects that are known to be damaged, and have not been replaced by a sound copy yet.",
+    ("target",),
+)
+SCRUB_OVERDUE = Metric(
+    "rafka_scrub_overdue_seconds",
+    GAUGE,
+    "How much longer than its interval the scrub's current pass has taken. Above 0, the rate limit is too low.",
+    ("target",),
+)
 DISKLESS_WAIT = Metric(
     "rafka_diskless_wait_seconds",
     GAUGE,

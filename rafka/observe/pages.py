@@ -35,6 +35,7 @@ from rafka.observe.page import SAMPLE_NS, Page, wants_openmetrics
 from rafka.observe.quotas import put_quotas
 from rafka.observe.readiness import out_of_sync, unready
 from rafka.observe.receipts import put_receipts
+from rafka.observe.scrub import put_scrub
 from rafka.observe.services import put_service_failures
 from rafka.observe.share_groups import put_share_groups
 from rafka.observe.tally import CodecCounters, Tally
@@ -136,6 +137,7 @@ class Pages:
         self._put_store(page)
         yield from put_tiering(page, self._node, now)
         put_backup(page, self._node, now)
+        put_scrub(page, self._node, now)
         for metric, number in process:
             page.one(metric, number)
         return page

@@ -27,6 +27,7 @@ from rafka.core.api.delete_records_request import (
 )
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.fetch_response import FetchResponse
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.observe.alerts import ALERTS
 from rafka.tls.authority import init_directory, replace_file
@@ -233,6 +234,21 @@ def damaged_object(site):
 
 
 @contextmanager
+def damaged_only_replica(site):
+    with Topic(site.single) as topic:
+        topic.produce(size=100)
+        (segment,) = (site.single.directory / f"{topic.name}-0").glob("*.log")
+        with segment.open("r+b") as file:
+            file.seek(100)
+            file.write(b"rot")
+        wanted = FetchTopic(topic_id=topic.id, partitions=[FetchPartition(partition_max_bytes=1000)])
+        with BrokerConnection(site.single.bootstrap) as wire:
+            for _ in range(2):  # a repeated fetch has the batch checked at once
+                wire.call(FetchRequest(topics=[wanted]), FetchResponse)
+        yield
+
+
+@contextmanager
 def backup_of_a_damaged_object(site):
     with damaged_object(site), BrokerConnection(site.single.bootstrap) as wire:
         everyone = configs.ConfigTarget(configs.BROKER, "")
@@ -243,6 +259,7 @@ def backup_of_a_damaged_object(site):
 
 FAULTS = {
     "RafkaStoredRecordsUnreadable": damaged_object,
+    "RafkaDamageNotRepaired": damaged_only_replica,
     "RafkaBackupBehind": backup_of_a_damaged_object,
     "RafkaStoreFailing": unmounted_store,
     "RafkaUploadsBehind": too_few_brokers_for_the_lists,

@@ -18,6 +18,7 @@ from rafka.core.config.quotas import QUOTA_ROWS
 from rafka.core.config.racks import RACK_ROWS
 from rafka.core.config.remote.store import BACKUP_ROWS, STORE_ROWS
 from rafka.core.config.remote.tiering import TIERING_ROWS
+from rafka.core.config.scrub import SCRUB_ROWS
 from rafka.core.config.security.audit import AUDIT_ROWS
 from rafka.core.config.security.authorization import AUTHORIZATION_ROWS
 from rafka.core.config.security.encryption import ENCRYPTION_ROWS
@@ -512,6 +513,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     *OBSERVABILITY_ROWS,
     *STORE_ROWS,
     *TIERING_ROWS,
+    *SCRUB_ROWS,
     *BACKUP_ROWS,
     *QUOTA_ROWS,
     *AUDIT_ROWS,

@@ -30,7 +30,7 @@ from operator import lt
 
 from rafka.core.log import appender, file_deletion, log_start, retention, shutdown, truncation, writer
 from rafka.core.log.compaction import swap
-from rafka.core.log.read import batches, offsets, replay, verification
+from rafka.core.log.read import batches, offsets, replay, trust, verification
 from rafka.core.log.read.batch_scan import BatchScan, ScannedBatch
 from rafka.core.log.read.batches import ON_LOOP_BYTES, HashedBatch
 from rafka.core.log.read.index_cache import IndexCache
@@ -66,7 +66,8 @@ class Log(LogState):
     completed = writer.completed
     tick = file_deletion.tick
 
-    # Reads by offset: `find` in memory, else `lookup` on disk, then `slices`.
+    # Reads by offset: `review_trust`, then `find` in memory, else `lookup` on disk, then `slices`.
+    review_trust = trust.review_trust
     find = offsets.find
     lookup = offsets.lookup
     is_current = offsets.is_current
@@ -77,6 +78,7 @@ class Log(LogState):
     aborted_in = offsets.aborted_in
     verify = verification.verify
     verified_lookup = verification.verified_lookup
+    scrub = verification.scrub
 
     # Reads into memory. `load` and `recall` take slices; the others take offsets.
     load = tiered.load

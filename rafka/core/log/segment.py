@@ -60,6 +60,7 @@ class Segment:
         "base_offset",
         "begun_ms",
         "chain",
+        "check_ends",
         "checked",
         "dense",
         "file",
@@ -133,9 +134,11 @@ class Segment:
         """The last link that was written to the chain file, if any."""
         self.links_saved = 0
         self.trusted_from = 0
-        """The position from which this process has written or checked all batches."""
+        """The position from which all batches were recently written or checked (`read/trust.py`)."""
         self.checked = 0
-        """One bit per link: the batches since the previous link were checked against it."""
+        """One bit per link: the batches since the previous link were recently checked against it."""
+        self.check_ends: tuple[tuple[int, int], ...] = ()
+        """The position and the chain at which each of the latest checks after the last link ended."""
         self._indexed_bytes = 0
         """The position of the last indexed batch, from which the index interval is measured."""
         self.dense: array[int] | None = None
@@ -240,6 +243,11 @@ class Segment:
         if self.spans is None:
             self.spans = []
 
+    def distrust_before(self, position: int) -> None:
+        """Forget the earlier checks, and require a check of the batches before `position` too."""
+        self.trusted_from = max(self.trusted_from, min(position, self.size_bytes))
+        self.checked = 0
+
     def is_link_due(self) -> bool:
         """Return whether the segment has grown enough for another link."""
         return self.size_bytes >= self.link_at
@@ -268,6 +276,7 @@ class Segment:
         kept_count = bisect_right(self.link_positions, position)
         del self.link_positions[kept_count:], self.link_offsets[kept_count:], self.link_chains[kept_count:]
         self.checked &= (1 << (self.first_link + kept_count)) - 1
+        self.check_ends = ()
         self.size_bytes = position
         self.dense = None
         if self.spans:

@@ -277,6 +277,8 @@ class LogState:
         "failed_searches": "The number of consecutive searches that ended in a disk error.",
         "failed_reads": "How often each read of a segment, by file, position and length, has failed in a row.",
         "next_verification_at": "The earliest time for the next `verify`.",
+        "trust_review_at": "The time from which `review_trust` is due.",
+        "reviewed_end": "Where the written batches ended at the last review: a segment's base offset and a position.",
     }
 
     def __init__(
@@ -348,6 +350,8 @@ class LogState:
         self.failed_searches = 0
         self.failed_reads: dict[tuple[File, int, int], int] = {}
         self.next_verification_at = 0
+        self.trust_review_at = 0
+        self.reviewed_end = (-1, 0)
 
     @abstractmethod
     def completed(self, event: DiskEvent, now: Now) -> None:

@@ -20,6 +20,7 @@ from rafka.core.events import DiskEvent, Failed, Synced, Written
 from rafka.core.log import disk_errors
 from rafka.core.log.directory import make
 from rafka.core.log.journal.queue import WRITE_BYTES_MAX
+from rafka.core.log.read.trust import review_trust
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.state import KeptWrite, LogState, PendingWrite
 from rafka.core.script import run_inline
@@ -32,6 +33,7 @@ KEPT_BYTES_MAX = 8 << 10
 def flush(log: LogState, now: Now) -> None:
     """Issue the Write and, under flush=fsync, the Sync for the appended batches; once a turn."""
     if not log.is_offline and not log.rollback_token:
+        review_trust(log, now)
         _write(log, now)
         _sync(log, now)
 

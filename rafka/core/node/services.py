@@ -28,10 +28,11 @@ from typing import TYPE_CHECKING, Any, Final, TypedDict
 
 from rafka.core.api_rules import API_KEYS, ApiRule, Family
 from rafka.core.client_identity import ANONYMOUS, ClientIdentity
+from rafka.core.config import scrub
 from rafka.core.config.log import LogConfig
 from rafka.core.config.loggers import REQUEST_LOGGER, LoggerLevels
 from rafka.core.config.observability import LAG_INTERVAL_ROW, LOGGER_LEVELS, number_of
-from rafka.core.config.quorum import TRANSPORT, UCX
+from rafka.core.config.quorum import BROKER, TRANSPORT, UCX
 from rafka.core.config.remote.store import STORE_URL, is_backed_up
 from rafka.core.config.remote.tiering import is_diskless, is_tiered
 from rafka.core.config.resolve import broker_number
@@ -64,6 +65,7 @@ if TYPE_CHECKING:
     from rafka.core.node.mirrors.service import MirrorService
     from rafka.core.node.quota.service import QuotaService
     from rafka.core.node.receipts.service import ReceiptService
+    from rafka.core.node.scrub.service import ScrubService
     from rafka.core.node.share.handler import ShareFetchHandler
     from rafka.core.node.tenants.manager import TenantManager
     from rafka.core.node.tiering.diskless.service import DisklessService
@@ -122,6 +124,11 @@ def _logs_requests(settings: Settings) -> bool:
 
 def _measures_lag(settings: Settings) -> bool:
     return settings.metrics_listen is not None and int(number_of(LAG_INTERVAL_ROW, settings.given)) > 0
+
+
+def _scrubs(settings: Settings) -> bool:
+    scrubs_store = STORE_URL in settings.given and settings.number(scrub.STORE_INTERVAL) > 0
+    return BROKER in settings.membership.roles and (scrubs_store or settings.number(scrub.LOG_INTERVAL) > 0)
 
 
 def _asks_for_proof(request: Any) -> bool:
@@ -215,6 +222,7 @@ SERVICES: Final = {
         uses=("tiering",),
         modules=("tiering.diskless",),
     ),
+    "scrub": ServiceRow("scrub.service:ScrubService", if_set=_scrubs, modules=("scrub",)),
     "storage": ServiceRow(
         "tiering.descriptions:StorageDescriber", families=(Family.STORAGE,), modules=("tiering.descriptions",)
     ),
@@ -279,6 +287,7 @@ class VisibleServices(TypedDict):
     protections: "ProtectionMonitor | None"
     quotas: "QuotaService | None"
     receipts: "ReceiptService | None"
+    scrub: "ScrubService | None"
     shares: "ShareFetchHandler | None"
     telemetry: "TelemetryHandler | None"
     tenants: "TenantManager | None"

@@ -37,6 +37,7 @@ from rafka.core.effects import (
     Listen,
     Note,
     Pause,
+    ReadDirect,
     Resume,
     Send,
     Stop,
@@ -70,6 +71,7 @@ from rafka.observe.tally import Tally
 
 if TYPE_CHECKING:
     from rafka.io.storage.batch_hasher import BatchHasher
+    from rafka.io.storage.direct_reader import DirectReader
     from rafka.io.tls.handshakes import Handshakes
     from rafka.io.tls.listeners import TlsListeners
     from rafka.io.ucx.transport import UcxTransport
@@ -145,11 +147,13 @@ class Engine:
         self._connector = Connector(self.events, self._has_room, poller.soon, self._dialled)
         self._tls = tls
         self._hasher: BatchHasher | None = None
+        self._direct_reader: DirectReader | None = None
         self._ucx: UcxTransport | None = None
         self._handshakes = None if tls is None else self._start_tls(tls)
         self._perform: dict[type[Effect], Callable[..., None]] = {
             **self.disk.perform,
             HashBatches: self._hash_batches,
+            ReadDirect: self._read_direct,
             Send: self._send,
             Fill: self._fill,
             Pause: self._pause,
@@ -541,6 +545,13 @@ class Engine:
             self._hasher = BatchHasher(self.disk, self.poller.soon)
         self._hasher.perform(effect)
 
+    def _read_direct(self, effect: ReadDirect) -> None:
+        if self._direct_reader is None:
+            from rafka.io.storage.direct_reader import DirectReader
+
+            self._direct_reader = DirectReader(self.disk, self.poller.soon)
+        self._direct_reader.perform(effect)
+
     def _start_tls(self, tls: "TlsListeners | None") -> "Handshakes":
         from rafka.io.tls.handshakes import Handshakes
 
@@ -614,6 +625,8 @@ class Engine:
         self._acceptor.close()
         if self._hasher is not None:
             self._hasher.close()
+        if self._direct_reader is not None:
+            self._direct_reader.close()
         self._reclaimer.close()
         self.files.close()
         if self._tls is not None:

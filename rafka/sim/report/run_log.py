@@ -23,6 +23,7 @@ from rafka.core.effects import (
     MakeDir,
     Note,
     Read,
+    ReadDirect,
     Rename,
     Send,
     Stop,
@@ -59,7 +60,7 @@ LANES = ("broker", "faults", "disk: writes", "disk: syncs", "disk: names", "disk
 """The lanes of a single broker. In a cluster each node has three: process, disk and syncs."""
 LANE_OF = {
     Write: WRITES, Sync: SYNCS, Read: READS, SyncDir: NAMES, Rename: NAMES, Unlink: NAMES, MakeDir: NAMES,
-    HashBatches: READS,
+    HashBatches: READS, ReadDirect: READS,
     Truncate: NAMES,
 }  # fmt: skip
 """The lane of each kind of disk operation, for a single broker."""
@@ -510,7 +511,7 @@ def _disk_words(effect: Any) -> str:
     name = type(effect).__name__
     if isinstance(effect, Write):
         return f"Write {effect.file} at {effect.position}, {sum(map(len, effect.buffers))} bytes"
-    if isinstance(effect, Read | HashBatches):
+    if isinstance(effect, Read | ReadDirect | HashBatches):
         return f"{type(effect).__name__} {effect.file} at {effect.position}, {effect.length} bytes"
     if isinstance(effect, Rename):
         return f"Rename {effect.file} to {effect.to}"

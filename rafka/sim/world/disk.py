@@ -18,6 +18,7 @@ from rafka.core.effects import (
     MakeDir,
     Measure,
     Read,
+    ReadDirect,
     Rename,
     Sync,
     SyncDir,
@@ -39,6 +40,7 @@ OPS = {
     Write: "write",
     Sync: "sync",
     Read: "read",
+    ReadDirect: "read",
     HashBatches: "read",
     Truncate: "truncate",
     Rename: "rename",
@@ -116,6 +118,7 @@ class SimDisk:
             Write: self._write,
             Sync: self._sync,
             Read: self._read,
+            ReadDirect: self._read,
             HashBatches: self._hash_batches,
             Truncate: self._truncate,
             Rename: self._rename,
@@ -285,7 +288,7 @@ class SimDisk:
         inode.unsynced = []
         return Synced(effect.file, effect.token)
 
-    def _read(self, effect: Read) -> DiskEvent:
+    def _read(self, effect: Read | ReadDirect) -> DiskEvent:
         inode = self.inode(effect.file)
         if inode.is_bad(effect.position, effect.length):
             raise OSError(errno.EIO, "a bad sector")

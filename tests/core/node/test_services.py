@@ -92,7 +92,7 @@ def test_a_visible_service_has_the_type_that_its_row_builds():
 
 
 def test_a_node_without_optional_parts_calls_no_hook():
-    hooks = World().node.hooks
+    hooks = World(log_scrub_interval_ms="0").node.hooks
     assert [name for name in dir(hooks) if name.startswith("on_") and getattr(hooks, name)] == []
 
 

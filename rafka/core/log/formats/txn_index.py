@@ -80,3 +80,9 @@ class AbortIndex:
 
     def _marker_at(self, position: int) -> int:
         return int(_entry.unpack_from(self.data, position)[3])
+
+
+def merged_entries(first: bytes, second: bytes) -> bytes:
+    """Return the encoded entries that are in either argument, once each and in the order of their markers."""
+    entries = {*_entry.iter_unpack(first), *_entry.iter_unpack(second)}
+    return b"".join(_entry.pack(*entry) for entry in sorted(entries, key=lambda entry: entry[3]))

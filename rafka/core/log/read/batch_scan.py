@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.formats.txn_index import AbortedRange
-from rafka.core.log.read import index_loader, search, segment_reader
+from rafka.core.log.read import search, segment_reader
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import Header, check
 from rafka.core.script import Script
@@ -52,14 +52,8 @@ def _scan(log: LogState, offset: int, end: int) -> Script[BatchScan]:
     offset, end = max(offset, log.log_start_offset), min(end, log.written_offset)
     if offset >= end:
         return BatchScan([], offset, log.generation)
-    # `log.tail` has the positions of the newest batches. For older ones, start from the nearest index entry.
-    segment, tail_index = log.segment_of(offset), log.tail.find(offset)
-    if tail_index >= 0 and log.tail.offsets[tail_index] >= segment.base_offset:
-        position = log.tail.positions[tail_index]
-    else:
-        if not segment.knows(offset):
-            yield from index_loader.load(log, segment)
-        position = segment.near(offset)
+    segment = log.segment_of(offset)
+    position = yield from search.position_near(log, segment, offset)
     batches: list[ScannedBatch] = []
     reached = offset
 

@@ -7,6 +7,7 @@ those of all replicas, so damage must not reach it.
 
 from rafka.core.effects import PutObject
 from rafka.core.errors import CorruptRecord, ErrorCode
+from rafka.core.log.formats.txn_index import merged_entries
 from rafka.core.log.read import offsets, search, segment_reader, timestamps
 from rafka.core.log.read.segment_reader import Moved
 from rafka.core.log.segment import Segment
@@ -23,13 +24,13 @@ from rafka.core.types import FileSlice
 
 @value
 class Excerpt:
-    """Consecutive batches of one segment that are checked, indexed and ready for upload.
+    """Consecutive batches that are checked, indexed and ready for upload.
 
-    The fields are those of the `Extent` that will describe them. `piece` is valid as long as any other slice of the
-    log.
+    The fields are those of the `Extent` that will describe them. `pieces` has one slice for each segment, and they
+    are valid as long as any other slice of the log.
     """
 
-    piece: FileSlice
+    pieces: list[FileSlice]
     index: ExtentIndex
     start_offset: int
     end_offset: int
@@ -48,7 +49,7 @@ class Excerpt:
         extent = Extent(
             start_offset=self.start_offset,
             end_offset=self.end_offset,
-            size_bytes=self.piece.length,
+            size_bytes=self.index.chunks[-1].end_position,
             first_timestamp=self.first_timestamp,
             max_timestamp=self.max_timestamp,
             last_epoch=self.last_epoch,
@@ -60,7 +61,28 @@ class Excerpt:
             version=version,
             nonce=nonce,
         )
-        return extent, PutObject(extent.object_id.name, [self.piece, index])
+        return extent, PutObject(extent.object_id.name, [*self.pieces, index])
+
+    def joined(self, later: "Excerpt") -> "Excerpt":
+        """Return the excerpt that has these batches, and then those of `later`, which must follow them."""
+        size_bytes = self.index.chunks[-1].end_position
+        later_chunks = [
+            chunk._replace(end_position=size_bytes + chunk.end_position) for chunk in later.index.chunks
+        ]
+        index = ExtentIndex(
+            has_wrong_headers=self.index.has_wrong_headers or later.index.has_wrong_headers,
+            chunks=self.index.chunks + later_chunks,
+            aborted=merged_entries(self.index.aborted, later.index.aborted),
+        )
+        return Excerpt(
+            pieces=self.pieces + later.pieces,
+            index=index,
+            start_offset=self.start_offset,
+            end_offset=later.end_offset,
+            first_timestamp=self.first_timestamp,
+            max_timestamp=max(self.max_timestamp, later.max_timestamp),
+            last_epoch=later.last_epoch,
+        )
 
 
 def checked_excerpt(
@@ -146,7 +168,7 @@ class _Chunker:
         piece = FileSlice(segment.file, self.position, self._size_bytes)
         # Retention needs a time also for records without one.
         latest = segment.modified_ms if latest < 0 else latest
-        return Excerpt(piece, index, start, end, self._first_ms, latest, self._epoch)
+        return Excerpt([piece], index, start, end, self._first_ms, latest, self._epoch)
 
     @property
     def _chunked(self) -> int:

@@ -2,7 +2,7 @@
 
 The newest batches are found in memory, in the log's `tail`. So are those that this process appended and that are
 large enough to have an index entry each. Others are found through the segment's sparse index and then header by
-header.
+header, and so are all batches that must be checked before they are served (`trust.py`).
 
 A slice is valid only while the log starts at or before its offset, and keeps its generation. The generation changes
 when segments are truncated or replaced.
@@ -12,7 +12,7 @@ from bisect import bisect_left
 
 from rafka.core.errors import ErrorCode
 from rafka.core.log.formats.txn_index import AbortedRange
-from rafka.core.log.read import index_loader, search
+from rafka.core.log.read import search
 from rafka.core.log.segment import BatchLocation
 from rafka.core.log.state import LogState
 from rafka.core.script import Script
@@ -28,16 +28,20 @@ Only transaction markers come before it.
 
 
 def find(log: LogState, offset: int) -> BatchLocation | None:
-    """Locate the batch that holds `offset` without a read; None: use `lookup`."""
+    """Locate the batch that holds `offset` without a read; None: use `lookup`, which also checks old batches."""
     if not log.log_start_offset <= offset < log.written_offset:
         return None
     tail = log.tail
     index = tail.find(offset)
     if index < 0:
-        return log.segment_of(offset).locate(offset, log.generation)
+        segment = log.segment_of(offset)
+        location = segment.locate(offset, log.generation)
+        return location if location is not None and location.position >= segment.trusted_from else None
     base = tail.offsets[index]
     position = tail.positions[index]
     segment = log.segment_of(base)
+    if position < segment.trusted_from:
+        return None
     end = segment.size_bytes
     # The batch ends where the next one begins, unless that is in the next segment and has a lower position.
     if index + 1 < len(tail.offsets) and tail.positions[index + 1] > position:
@@ -58,10 +62,9 @@ def lookup_once(log: LogState, offset: int) -> Script[BatchLocation | ErrorCode]
     if not log.log_start_offset <= offset < log.written_offset:
         return ErrorCode.OFFSET_OUT_OF_RANGE
     segment = log.segment_of(offset)
-    if not segment.knows(offset):
-        yield from index_loader.load(log, segment)
+    start = yield from search.position_near(log, segment, offset)
     position_and_header = yield from search.find_header(
-        log, segment, segment.near(offset), lambda batch: batch.last_offset >= offset
+        log, segment, start, lambda batch: batch.last_offset >= offset
     )
     if position_and_header is None:
         return ErrorCode.CORRUPT_MESSAGE

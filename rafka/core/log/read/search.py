@@ -1,8 +1,8 @@
 """The steps that searches on disk share: checks for corruption, the scan of batch headers, and retries.
 
 The chain is a running checksum over a segment's batch headers, and a link is its stored value at one position
-(`formats/chain.py`). Batches that this process has neither written nor checked are compared with the chain before a
-reader gets them, which verifies their CRC, position and order. That is done once for each range between two links.
+(`formats/chain.py`). Batches that were not recently written or checked (`trust.py`) are compared with the chain before
+a reader gets them, which verifies their CRC, position and order. A check covers the ranges between some links.
 A mismatch is CORRUPT_MESSAGE, and marks the log as damaged.
 """
 
@@ -13,7 +13,7 @@ from rafka.core.errors import CorruptRecord, ErrorCode, StorageError
 from rafka.core.log.formats.chain import chained
 from rafka.core.log.read import index_loader, segment_reader
 from rafka.core.log.read.segment_reader import UNREADABLE, Moved
-from rafka.core.log.segment import UNBOUNDED, Segment
+from rafka.core.log.segment import LINK_BYTES_APART, UNBOUNDED, Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, Header
 from rafka.core.record.encryption import DecryptionError, MissingKey
@@ -21,6 +21,8 @@ from rafka.core.script import Script, T
 
 LOOKUP_BYTES = 16 << 10
 ATTEMPTS = 8
+CHECK_ENDS_MAX = 8
+"""The most entries of `Segment.check_ends`. Each serves one reader that returns after a pause."""
 
 
 def with_retries(log: LogState, attempt: Callable[[], Script[T]]) -> Script[T | ErrorCode]:
@@ -48,6 +50,17 @@ def with_retries(log: LogState, attempt: Callable[[], Script[T]]) -> Script[T | 
         log.failed_searches = 0
         return result
     return ErrorCode.KAFKA_STORAGE_ERROR
+
+
+def position_near(log: LogState, segment: Segment, offset: int) -> Script[int]:
+    """Return the position of a batch at or before the one that holds `offset`, which lies in `segment`."""
+    # `log.tail` has the positions of the newest batches. For older ones, take the nearest index entry.
+    tail_index = log.tail.find(offset)
+    if tail_index >= 0 and log.tail.offsets[tail_index] >= segment.base_offset:
+        return log.tail.positions[tail_index]
+    if not segment.knows(offset):
+        yield from index_loader.load(log, segment)
+    return segment.near(offset)
 
 
 def find_header(
@@ -89,11 +102,17 @@ def checked_end(log: LogState, segment: Segment, position: int) -> Script[int]:
         return UNBOUNDED
     yield from index_loader.load(log, segment)
     index = bisect_right(segment.link_positions, position)
-    end = segment.link_positions[index]
+    links = segment.link_positions
+    if index == len(links) or links[index] > segment_reader.written_end(log, segment):
+        yield from _check_newest(log, segment, index, position)
+        return UNBOUNDED
     # `checked` is a bit set: bit i says that the range which ends at link i has been checked.
+    end = links[index]
     if not segment.checked >> index & 1:
-        yield from check_range(log, segment, index, end, segment.link_chains[index])
-        segment.checked |= 1 << index
+        first_index, index = index, last_range_of_check(log, segment, index)
+        end = links[index]
+        yield from check_range(log, segment, first_index, end, segment.link_chains[index])
+        segment.checked |= (1 << (index + 1)) - (1 << first_index)
     # Extend the result over the following ranges that are checked already.
     while segment.is_restored and segment.checked >> (index + 1) & 1:
         index += 1
@@ -101,24 +120,82 @@ def checked_end(log: LogState, segment: Segment, position: int) -> Script[int]:
     return end
 
 
-def check_range(log: LogState, segment: Segment, index: int, end: int, expected: int) -> Script[None]:
-    """Check the batches after the first `index` links, up to `end`, where the chain must be `expected`."""
-    start, chain = 0, segment.start
-    if index > 0:
-        start, chain = segment.link_positions[index - 1], segment.link_chains[index - 1]
+def last_range_of_check(log: LogState, segment: Segment, index: int) -> int:
+    """Return the last range that a check should cover if it begins with range `index`.
+
+    A log with little traffic has a link every few seconds. Its ranges are checked together, up to the usual distance
+    of links, or a reader would get only a few records from each fetch.
+    """
+    start_position = _range_start(segment, index)[0]
+    end_max = min(start_position + LINK_BYTES_APART, segment_reader.written_end(log, segment))
+    return max(index, bisect_right(segment.link_positions, end_max) - 1)
+
+
+def range_end(log: LogState, segment: Segment, index: int) -> tuple[int, int]:
+    """Return the position and the chain at link `index`, or at the end of the written batches if that comes first."""
+    end = segment_reader.written_end(log, segment)
+    if index < len(segment.link_positions) and segment.link_positions[index] <= end:
+        return segment.link_positions[index], segment.link_chains[index]
+    return end, segment.chain if end == segment.size_bytes else log.written_chain
+
+
+def _range_start(segment: Segment, index: int) -> tuple[int, int]:
+    """Return the position and the chain after the first `index` links."""
+    if index == 0:
+        return 0, segment.start
+    return segment.link_positions[index - 1], segment.link_chains[index - 1]
+
+
+def _check_newest(log: LogState, segment: Segment, index: int, position: int) -> Script[None]:
+    """Check the batches from `position` to the written end, which no link follows yet.
+
+    The check begins where an earlier one ended, if possible. Otherwise a consumer that returns every minute for a few
+    new records would have everything since the last link checked each time.
+    """
+    known_starts = [check_end for check_end in segment.check_ends if check_end[0] <= position]
+    known_starts.append(_range_start(segment, index))
+    start = max(known_starts)
+    end = range_end(log, segment, index)
+    yield from _check_between(log, segment, start, end, is_direct=False)
+    segment.trusted_from = min(segment.trusted_from, start[0])
+    if end not in segment.check_ends:
+        segment.check_ends = (*segment.check_ends, end)[-CHECK_ENDS_MAX:]
+
+
+def check_range(
+    log: LogState, segment: Segment, index: int, end: int, expected: int, *, is_direct: bool = False
+) -> Script[int]:
+    """Check the batches after the first `index` links, up to `end`, where the chain must be `expected`.
+
+    Returns their number. `is_direct` bypasses the page cache.
+    """
+    return _check_between(log, segment, _range_start(segment, index), (end, expected), is_direct=is_direct)
+
+
+def _check_between(
+    log: LogState, segment: Segment, start: tuple[int, int], end: tuple[int, int], *, is_direct: bool
+) -> Script[int]:
+    """Check and count the batches between two positions, each of which is given with the chain there."""
+    start_position, chain = start
+    end_position, end_chain = end
+    batch_count = 0
 
     def take(header: Header, batch: memoryview) -> None:
-        nonlocal chain
+        nonlocal chain, batch_count
         del header
         chain = chained(chain, batch)
+        batch_count += 1
 
     try:
-        yield from segment_reader.each_batch(log, segment, start, end, take)
-        index_loader.require_chain(chain, expected, start)
+        yield from segment_reader.each_batch(
+            log, segment, start_position, end_position, take, is_direct=is_direct
+        )
+        index_loader.require_chain(chain, end_chain, start_position)
     except CorruptRecord as error:
         fields = {"file": segment.file, "position": error.position, "reason": error.reason}
         log.out.note("error", "corrupt batches", **fields)
         raise
+    return batch_count
 
 
 def chain_before(log: LogState, segment: Segment, position: int) -> Script[tuple[int, int]]:

@@ -2,8 +2,9 @@
 
 from collections.abc import Callable
 from contextlib import suppress
+from errno import EIO
 
-from rafka.core.effects import Read
+from rafka.core.effects import Read, ReadDirect
 from rafka.core.errors import CorruptRecord
 from rafka.core.events import DiskEvent, Failed
 from rafka.core.log.directory import data_of
@@ -29,12 +30,20 @@ class _LimitReached(Exception):
     """Ends `some_batches`."""
 
 
-def read(log: LogState, segment: Segment, position: int, length: int) -> Script[bytes]:
-    """Read a range of a segment's file. Raises Moved, StorageError."""
+def read(
+    log: LogState, segment: Segment, position: int, length: int, *, is_direct: bool = False
+) -> Script[bytes]:
+    """Read a range of a segment's file; with `is_direct`, past the page cache. Raises Moved, StorageError."""
     while segment.is_moving:
         yield Read(segment.file, 0, 1)  # only waits for the rename; the result does not matter
     generation, file = log.generation, segment.file
-    loaded = yield Read(file, position, length)
+    if is_direct:
+        loaded = yield ReadDirect(file, position, length)
+        if isinstance(loaded, Failed) and loaded.errno != EIO:
+            # The file system has no direct reads, or no descriptor was free. Neither says anything about the data.
+            loaded = yield Read(file, position, length)
+    else:
+        loaded = yield Read(file, position, length)
     is_here = bool(log.segments) and log.segment_of(segment.base_offset) is segment
     if not is_here or generation != log.generation or segment.file != file:
         raise Moved
@@ -74,12 +83,19 @@ def read_batch(log: LogState, segment: Segment, position: int, header: Header) -
 
 
 def each_batch(
-    log: LogState, segment: Segment, position: int, end: int, take: Callable[[Header, memoryview], None]
+    log: LogState,
+    segment: Segment,
+    position: int,
+    end: int,
+    take: Callable[[Header, memoryview], None],
+    *,
+    is_direct: bool = False,
 ) -> Script[None]:
     """Check every batch from `position` to `end`, a batch boundary, and pass it to `take`."""
     length = CHECK_BYTES
     while position < end:
-        data = memoryview((yield from read(log, segment, position, min(length, end - position))))
+        loaded = yield from read(log, segment, position, min(length, end - position), is_direct=is_direct)
+        data = memoryview(loaded)
         used = 0
         while used + HEADER_BYTES <= len(data):
             size = size_at(data, used)[1]

@@ -1,7 +1,7 @@
-"""Checks of batches that a reader suspects to be corrupt.
+"""Checks of batches that happen even if the batches are trusted (`trust.py`), or if nobody reads them.
 
-Batches that this process wrote are not read back otherwise. A reader that fetches the same batches again may have
-found them corrupt, so `verify` checks their CRCs in the background.
+A reader that fetches the same batches again may have found them corrupt, so `verify` checks their CRCs in the
+background. `scrub` checks what the disk holds, for the service that goes through all logs (`node/scrub`).
 
 No CRC covers a batch's offset or leader epoch. For these, a follower can ask for `verified_lookup`, which first
 compares the batches with the chain: a running checksum of all batch headers. The chain's value is stored at
@@ -16,7 +16,7 @@ from rafka.core.log.read import index_loader, offsets, search, segment_reader
 from rafka.core.log.segment import BatchLocation
 from rafka.core.log.state import LogState
 from rafka.core.script import Script, run_inline
-from rafka.core.shape import evolve
+from rafka.core.shape import evolve, value
 from rafka.core.types import Now
 
 INTERVAL_NS = 1_000_000_000
@@ -67,11 +67,42 @@ def _verified_location(
         return evolve(location, limit=last.limit)
     segment = log.segment_of(offset)
     yield from index_loader.load(log, segment)
-    # The check ends at the next link, or at the end of the written batches if that comes first.
     index = bisect_right(segment.link_positions, location.position)
-    end = segment_reader.written_end(log, segment)
-    chain = segment.chain if end == segment.size_bytes else log.written_chain
-    if index < len(segment.link_positions) and segment.link_positions[index] < end:
-        end, chain = segment.link_positions[index], segment.link_chains[index]
+    end, chain = search.range_end(log, segment, index)
     yield from search.check_range(log, segment, index, end, chain)
     return evolve(location, limit=end)
+
+
+@value
+class ScrubbedRange:
+    """Consecutive batches that `scrub` has found sound."""
+
+    end_offset: int
+    size_bytes: int
+    batch_count: int
+
+
+def scrub(log: LogState, offset: int) -> Script[ScrubbedRange | ErrorCode]:
+    """Check about a megabyte of batches, from the last link before `offset` on, reading past the page cache.
+
+    The errors are those of `lookup`. Corruption sets `is_damaged`.
+    """
+    return (yield from search.with_retries(log, lambda: _scrub_range(log, offset)))
+
+
+def _scrub_range(log: LogState, offset: int) -> Script[ScrubbedRange | ErrorCode]:
+    if not log.log_start_offset <= offset < log.written_offset:
+        return ErrorCode.OFFSET_OUT_OF_RANGE
+    segment = log.segment_of(offset)
+    yield from index_loader.load(log, segment)
+    if not log.segments or log.segment_of(offset) is not segment:
+        raise segment_reader.Moved
+    index = bisect_right(segment.link_offsets, offset - segment.base_offset)
+    end_offset = min(log.end_of(segment), log.written_offset)
+    last_index = search.last_range_of_check(log, segment, index)
+    if last_index < len(segment.link_offsets):
+        end_offset = min(end_offset, segment.base_offset + segment.link_offsets[last_index])
+    start = segment.link_positions[index - 1] if index else 0
+    end, chain = search.range_end(log, segment, last_index)
+    batch_count = yield from search.check_range(log, segment, index, end, chain, is_direct=True)
+    return ScrubbedRange(end_offset, end - start, batch_count)

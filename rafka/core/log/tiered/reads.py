@@ -24,7 +24,7 @@ from rafka.core.shape import evolve
 from rafka.core.types import Buffer, File, FileSlice
 
 if TYPE_CHECKING:
-    from rafka.core.log.read.excerpt import Excerpt
+    from rafka.core.log.read.excerpt import Excerpt as Excerpt  # noqa: PLC0414  # callers of `excerpt` name it
     from rafka.core.log.tiered.chunk import RemoteChunk
 
 _CHUNK: Final = "@"

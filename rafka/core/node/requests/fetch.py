@@ -411,6 +411,7 @@ class FetchHandler:
                     return data
         if requested.fetch_offset >= end:
             return data
+        log.review_trust(attempt.at)
         # A follower that has received corrupt batches sets `verify`. Only a lookup on disk checks them.
         location_in_memory = None if requested.verify else log.find(requested.fetch_offset)
         location = location_in_memory or self._locate(fetch, key, partition, requested)

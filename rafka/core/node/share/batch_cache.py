@@ -1,7 +1,7 @@
 """Caches the positions of the batches that a share group can be given next from one partition.
 
-The cache reaches from the group's start offset to a little past its last delivery. Each batch header is read once,
-however often and to however many members the batch is delivered.
+The cache reaches from the group's start offset to a little past its last delivery. A batch header is read again
+only after some seconds, however often and to however many members the batch is delivered.
 """
 
 from bisect import bisect_left
@@ -39,6 +39,8 @@ class BatchCache:
     _generation: int = -1
     """The log's generation when the batches were scanned. Their positions are invalid in another generation."""
     _is_read_committed: bool = False
+    _trust_review_at: int = 0
+    """The log's `trust_review_at` at the last `refresh`."""
     _scan: StartedScript[BatchScan | ErrorCode] | None = None
 
     @property
@@ -51,11 +53,15 @@ class BatchCache:
         """The offset up to which the group may read."""
         return self.partition.last_stable_offset if self._is_read_committed else self.partition.high_watermark
 
-    def refresh(self, start_offset: int, *, is_read_committed: bool) -> None:
-        """Drop the batches that are consumed, deleted or moved. The others can be sent in this turn."""
+    def refresh(self, start_offset: int, now: Now, *, is_read_committed: bool) -> None:
+        """Drop the batches that are consumed, deleted, moved or due for a check. The others can be sent now."""
         log = self.partition.log
+        log.review_trust(now)
+        # A scan checks old batches for corruption, and the log trusts that check only until its next review.
+        needs_check = bool(self.batches) and self._trust_review_at != log.trust_review_at
+        self._trust_review_at = log.trust_review_at
         has_other_view = (self._generation, self._is_read_committed) != (log.generation, is_read_committed)
-        if self._has_left_disk() or has_other_view:
+        if self._has_left_disk() or has_other_view or needs_check:
             self._generation, self._is_read_committed = log.generation, is_read_committed
             self.batches, self.end_offset = [], 0
             self.cancel()

@@ -317,7 +317,7 @@ class ShareFetchHandler:
             size = (
                 leader
                 if isinstance(leader, ShareError)
-                else leader.prepare(fetch.max_records, rules, is_committed)
+                else leader.prepare(fetch.max_records, rules, is_committed, now)
             )
             if isinstance(size, ShareError):
                 delayed.outcomes.setdefault(key, ShareOutcome()).fetched = size

@@ -72,7 +72,9 @@ class SharePartitionLeader:
         if self._dead_letters is not None:
             self._dead_letters.stop()
 
-    def prepare(self, max_records: int, rules: DeliveryRules, is_read_committed: bool) -> int | ShareError:
+    def prepare(
+        self, max_records: int, rules: DeliveryRules, is_read_committed: bool, now: Now
+    ) -> int | ShareError:
         """Return about how many bytes `acquire` can give in this turn, and scan the log if it has more."""
         share, cache = self.share, self.cache
         if share is not None:
@@ -86,7 +88,7 @@ class SharePartitionLeader:
             return ShareError(ErrorCode.KAFKA_STORAGE_ERROR)
         if share is None:
             return 0
-        cache.refresh(share.start_offset, is_read_committed=is_read_committed)
+        cache.refresh(share.start_offset, now, is_read_committed=is_read_committed)
         offset = share.next_offset()
         if offset is None:
             return 0

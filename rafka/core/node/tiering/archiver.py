@@ -18,7 +18,7 @@ A cluster that was restored from a backup borrows extents: it reads the backup's
 """
 
 from collections.abc import Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from rafka.core.api.update_extents_request import UpdateExtentsRequest
 from rafka.core.api.update_extents_response import UpdateExtentsResponse
@@ -33,6 +33,7 @@ from rafka.core.machine import Entropy, Outbox, bind
 from rafka.core.message.base import replaced
 from rafka.core.node.script_pool import ScriptPool
 from rafka.core.node.tiering.client import ExtentCall, ExtentClient
+from rafka.core.node.tiering.damage import DamagedObjects
 from rafka.core.node.tiering.eraser import StoreEraser
 from rafka.core.node.tiering.reader import RemoteReader
 from rafka.core.node.tiering.tails import TailWait
@@ -43,6 +44,9 @@ from rafka.core.shape import field, mutable, value
 from rafka.core.store.extents import Extent, Extents, extents_in
 from rafka.core.store.failures import backoff_ns
 from rafka.core.types import MonoNs, Now
+
+if TYPE_CHECKING:
+    from rafka.core.log.tiered.reads import Excerpt
 
 _OnTrimmed = Callable[[ErrorCode | None, Now], None]
 _FAILURES_REPORTED: Final = 4
@@ -96,6 +100,8 @@ class Archiver:
     """The request to the shard that is in flight."""
     eraser: StoreEraser | None = None
     """Set with the first list, if the store may have erased records or the list borrows objects."""
+    damaged: DamagedObjects = field(factory=DamagedObjects)
+    """What the scrub has found. These objects are uploaded again if the local log still has their records."""
     _tail: TailWait | None = None
     """Set while a fork waits for its parent's newest records to be uploaded."""
     _has_tail: bool = False
@@ -193,7 +199,9 @@ class Archiver:
         return UploadLag(max(size_bytes, 0), 0 if self._due_ms is None else max(wall_ms - self._due_ms, 0))
 
     def problem(self, now: Now) -> str:
-        """Return why uploads keep failing, or reads have failed; "" if neither is so."""
+        """Return which objects are lost, or why uploads keep failing, or reads have failed; "" if none of it is so."""
+        if lost := self.damaged.problem(self.extents, self.partition.log.log_start_offset):
+            return lost
         if self._tail is not None and now.mono > self._tail.began_at + _TAIL_REPORTED_NS:
             return (
                 f"the fork waits until the leader of {self._tail.parent_name} has uploaded its newest records"
@@ -351,6 +359,8 @@ class Archiver:
         """Apply a committed append or trim to the local copy of the list."""
         if added is not None:
             self._uploaded = self._due_ms = None
+            if any(extent.end_offset == added.end_offset for extent in self.damaged.listed(self.extents)):
+                self.tools.out.note("info", "object replaced", object=added.object_id.name)
             # The extent is either new, or a rewritten one that replaces the extent with the same offsets.
             if added.end_offset > self.end_offset or (
                 self.extents.spans(added) and self.extents.pop(added.end_offset)
@@ -441,7 +451,7 @@ class Archiver:
         )
 
     def _upload_next(self, now: Now) -> None:
-        """Begin the upload that is due. Without one, let failed uploads be collected, or rewrite an object."""
+        """Begin the upload that is due. Without one, let failed uploads be collected, or replace an object."""
         due = self._due_range(now.wall)
         self._due_ms = (self._due_ms or now.wall) if due.start < due.stop else None
         if due.start < due.stop:
@@ -449,6 +459,9 @@ class Archiver:
             self.tools.uploads.add(until(lambda: not self.is_current, self._upload(due)), self._put)
         elif self._has_strays:
             self._ask(ExtentOperation.APPEND, bind(self._changed, None))
+        elif (damaged := self._repairable_extent()) is not None:
+            self._is_uploading = True
+            self.tools.uploads.add(until(lambda: not self.is_current, self._upload_again(damaged)), self._put)
         elif self.eraser is not None and self._must_rewrite and now.mono >= self.eraser.retry_at:
             self._is_uploading = True
             self.tools.uploads.add(until(lambda: not self.is_current, self._erase(self.eraser)), self._erased)
@@ -478,7 +491,41 @@ class Archiver:
             return None
         if isinstance(excerpt, ErrorCode):
             return f"the log cannot be read: {excerpt.name}"
-        partition, nonce = self.partition, tools.entropy.below(1 << 32)
+        return (yield from self._store(excerpt, head))
+
+    def _repairable_extent(self) -> Extent | None:
+        """Return an extent whose object is damaged, and whose records are all in a sound local log."""
+        log = self.partition.log
+        damaged = self.damaged.listed(self.extents)
+        if not damaged or log.is_damaged or log.has_erased_records():
+            return None
+        local = range(log.log_start_offset, self.partition.last_stable_offset + 1)
+        return next(
+            (extent for extent in damaged if extent.start_offset in local and extent.end_offset in local),
+            None,
+        )
+
+    def _upload_again(self, damaged: Extent) -> Script[Extent | str | None]:
+        """Upload the records of a damaged object from the local log. The result is as in `_upload`."""
+        log, head = self.partition.log, self._list
+        whole: Excerpt | None = None
+        offset = damaged.start_offset
+        # The leader that uploaded the object may have rolled its segments at other offsets than this one.
+        while whole is None or offset < damaged.end_offset:
+            excerpt = yield from log.excerpt(
+                offset, damaged.end_offset, self.reader.cache.chunk_bytes, self.tools.codecs
+            )
+            if isinstance(excerpt, ErrorCode):
+                return f"the log cannot be read: {excerpt.name}"
+            whole = excerpt if whole is None else whole.joined(excerpt)
+            offset = excerpt.end_offset
+        if offset != damaged.end_offset:
+            return f"no batch of the log ends at offset {damaged.end_offset}"
+        return None if head is None else (yield from self._store(whole, head))
+
+    def _store(self, excerpt: "Excerpt", head: UpdateExtentsResponse) -> Script[Extent | str]:
+        """Put an excerpt's object into the store. Return its extent, or the reason for a failure."""
+        partition, nonce = self.partition, self.tools.entropy.below(1 << 32)
         extent, put = excerpt.upload(head.home, partition.topic_id, partition.index, head.list_version, nonce)
         answer = yield put
         return answer.text if isinstance(answer, Failed) else extent

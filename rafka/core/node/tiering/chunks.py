@@ -124,17 +124,15 @@ class ChunkCache:
         self, extent: Extent, part: tuple[int, int, int], is_live: Callable[[], bool]
     ) -> Script[bytes | ErrorCode]:
         """Read and check a part of an extent's object, which is given as position, length and CRC."""
-        position, length, crc = part
-        for _ in range(READS_MAX):
-            answer = yield GetObject(extent.object_id.name, position, length)
-            if isinstance(answer, Failed):
-                self.last_failure = answer.text
-                if answer.errno == StoreFailure.NOT_FOUND and is_live():
-                    self._report(extent, "object missing", "the store does not have it")
-                return ErrorCode.KAFKA_STORAGE_ERROR
-            assert isinstance(answer, Loaded)
-            if len(answer.data) == length and crc32c(answer.data) == crc:
-                return answer.data
+        answer = yield from read_checked(extent, part)
+        if isinstance(answer, Failed):
+            self.last_failure = answer.text
+            if answer.errno == StoreFailure.NOT_FOUND and is_live():
+                self._report(extent, "object missing", "the store does not have it")
+            return ErrorCode.KAFKA_STORAGE_ERROR
+        if answer is not None:
+            return answer
+        position, length, _ = part
         self._report(extent, "object damaged", f"the {length} bytes at position {position} fail their CRC")
         return ErrorCode.CORRUPT_MESSAGE
 
@@ -165,6 +163,19 @@ class ChunkCache:
         # The last two entries stay, because a chunk can only be found through its index.
         while self.size_bytes > self.bytes_max and len(self._entries) > 2:
             self.size_bytes -= self._entries.pop(next(iter(self._entries)))[1]
+
+
+def read_checked(extent: Extent, part: tuple[int, int, int]) -> Script[bytes | Failed | None]:
+    """Read a part of an extent's object, given as position, length and CRC; None if it keeps failing that CRC."""
+    position, length, crc = part
+    for _ in range(READS_MAX):
+        answer = yield GetObject(extent.object_id.name, position, length)
+        if isinstance(answer, Failed):
+            return answer
+        assert isinstance(answer, Loaded)
+        if len(answer.data) == length and crc32c(answer.data) == crc:
+            return answer.data
+    return None
 
 
 def _key(log: Log, extent: Extent, number: int) -> ChunkKey:

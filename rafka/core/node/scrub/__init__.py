@@ -1,0 +1,1 @@
+"""The scrub: a slow background check of the stored records that nobody reads."""

@@ -1,0 +1,107 @@
+"""Batches that may have left the page cache are checked before a client gets them. New batches are not."""
+
+import pytest
+
+from rafka.core.effects import Read
+from rafka.core.errors import ErrorCode
+from rafka.core.log.read.trust import TRUST_NS
+from rafka.core.record.builder import Record, build_batch
+from tests.core.node.requests.test_fetch import Topic, rows, values
+from tests.core.node.share.sharing import results
+from tests.core.node.share.test_share_consumers import Queue
+
+TRUST_MS = TRUST_NS // 1_000_000
+
+
+class Payments(Queue):
+    """A single broker with one partition. `read_bytes` counts what it reads from segments, apart from slices."""
+
+    want = Topic.want
+    read_bytes = 0
+
+    def __init__(self, **topic):
+        super().__init__(topic=topic)
+        self.id = self.topic_id
+
+    def perform(self, effect):
+        if isinstance(effect, Read) and effect.file.endswith(".log"):
+            self.read_bytes += effect.length
+        super().perform(effect)
+
+    @property
+    def log(self):
+        return self.node.partitions.find("jobs", 0).log
+
+    def write(self, value):
+        assert not self.admin.produce(build_batch([Record(None, value)], timestamp=self.now.wall), 0)
+
+    def fetch(self, offset):
+        (row,) = rows(self.connect().ask(self.want((0, offset))))
+        return row
+
+    def change(self, old, new):
+        data = self.disk.files[self.log.segments[0].file].data
+        position = data.index(old)
+        data[position : position + len(new)] = new
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+@pytest.mark.parametrize("padding_bytes", [0, 300_000], ids=["before the first link", "between links"])
+@pytest.mark.parametrize("was_checked", [False, True])
+def test_a_changed_value_is_not_served(is_busy, padding_bytes, was_checked):
+    world = Payments()
+    for amount in range(500, 1000, 100):
+        world.write(b"amount=%d" % amount + bytes(padding_bytes))
+    if was_checked:
+        world.wait(3 * TRUST_MS)
+        assert values(world.fetch(2))[0].startswith(b"amount=700")
+    for _ in range(10):
+        world.wait(3 * TRUST_MS // 10)
+        if is_busy:
+            world.write(b"other")
+    world.change(b"amount=700", b"amount=600")
+    row = world.fetch(2)
+    assert (row.error_code, bytes(row.records)) == (ErrorCode.CORRUPT_MESSAGE, b"")
+    assert ("error", "corrupt batches") in world.notes
+    assert world.log.is_damaged
+
+
+@pytest.mark.parametrize("pause_ms", [1_000, TRUST_MS + 1, 100 * TRUST_MS])
+def test_a_consumer_at_the_end_causes_no_read(pause_ms):
+    world = Payments()
+    for offset in range(25):
+        world.wait(pause_ms)
+        world.write(b"%d" % offset)
+        world.wait(100)
+        assert values(world.fetch(offset)) == [b"%d" % offset]
+    assert world.read_bytes == 0
+
+
+def test_a_consumer_that_comes_seldom_has_only_its_new_batches_checked():
+    world = Payments(flush="os")  # without syncs, there is only one link for each megabyte
+    for offset in range(20):
+        world.write(bytes(10_000))
+        world.wait(3 * TRUST_MS)
+        assert len(values(world.fetch(offset))) == 1
+    # Each batch is read once for the check, and once to find its header.
+    assert world.read_bytes == 2 * world.log.size_bytes
+
+
+def test_one_fetch_gets_the_old_batches_of_many_small_ranges():
+    world = Payments()
+    for offset in range(20):
+        world.write(b"%d" % offset)
+        world.wait(3 * TRUST_MS)
+    assert world.log.segments[0].links_saved > 5
+    assert len(values(world.fetch(0))) >= 18
+
+
+def test_a_share_group_does_not_deliver_a_value_that_has_changed_since_its_first_delivery():
+    world = Payments()
+    world.write(b"amount=700")
+    worker = world.join()
+    assert worker.fetch() == {0: 1}
+    world.change(b"amount=700", b"amount=600")
+    world.wait(3 * TRUST_MS + 1_000)  # the record's lock expires
+    (row,) = results(worker.client.ask(worker.fetch_request()))
+    assert (row.error_code, row.acquired_records) == (ErrorCode.CORRUPT_MESSAGE, [])
