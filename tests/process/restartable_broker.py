@@ -3,6 +3,7 @@
 import signal
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 from rafka.hosting.ports import steady_port
@@ -13,15 +14,25 @@ class RestartableBroker:
     """Successive processes of one broker, each with its own file of log output.
 
     Every life uses the same data directory and the same port, so clients find it again. config: a file that
-    has the listeners.
+    has the listeners. prefix: a program that runs the broker, with its options.
     """
 
-    def __init__(self, directory: Path, settings: dict[str, str], config: Path | None = None) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        settings: dict[str, str],
+        config: Path | None = None,
+        *,
+        prefix: Sequence[str] = (),
+        may_log_errors: bool = False,
+    ) -> None:
         self.directory = directory
         self.count = 0
         self.address = f"127.0.0.1:{steady_port()}"
         self._words = [word for name, text in settings.items() for word in ("--set", f"{name}={text}")]
         self._config = config
+        self._prefix = prefix
+        self._may_log_errors = may_log_errors
         self._ready = directory / "ready"
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -34,7 +45,15 @@ class RestartableBroker:
         assert self._process is None
         self.count += 1
         self._ready.unlink(missing_ok=True)
-        command = [sys.executable, "-m", "rafka", "run", "--data-dir", str(self.directory / "data")]
+        command = [
+            *self._prefix,
+            sys.executable,
+            "-m",
+            "rafka",
+            "run",
+            "--data-dir",
+            str(self.directory / "data"),
+        ]
         command += ["--listen", self.address] if self._config is None else ["--config", str(self._config)]
         command += ["--ready-file", str(self._ready), "--driver", driver]
         with self.log_output.open("wb") as output:
@@ -58,7 +77,7 @@ class RestartableBroker:
         assert self._process.poll() is None, f"life {self.count} ended:\n{self.log_output.read_text()}"
         text = self.log_output.read_text()
         assert "Traceback" not in text, text
-        assert " error " not in text, text
+        assert self._may_log_errors or " error " not in text, text
 
     def signal(self, number: signal.Signals) -> None:
         assert self._process is not None
