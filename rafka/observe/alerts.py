@@ -110,7 +110,7 @@ ALERTS: Final = (
         "Its logs name the object and the offsets. Restore the object, or add the key.",
     ),
     AlertRule(
-        "RafkaDamageNotRepaired", "rafka_scrub_unrepaired{JOB} > 0", "10m", "critical",
+        "RafkaDamageNotRepaired", "rafka_scrub_unrepaired_items{JOB} > 0", "10m", "critical",
         _NODE + " has {{ $value }} damaged {{ $labels.target }} that no sound copy has replaced.",
         "`rafka health` names them, and says what to do.",
     ),

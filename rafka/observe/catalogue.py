@@ -543,7 +543,7 @@ SCRUB_FINDINGS = Metric(
     ("target",),
 )
 SCRUB_UNREPAIRED = Metric(
-    "rafka_scrub_unrepaired",
+    "rafka_scrub_unrepaired_items",
     GAUGE,
     "Logs or objects that are known to be damaged, and have not been replaced by a sound copy yet.",
     ("target",),

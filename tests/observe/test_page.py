@@ -72,7 +72,7 @@ UNITS = ("seconds", "bytes", "records", "offsets", "info", "fds", "ready")
 BANNED = re.compile(r"(milli|micro|nano)|(_ms|_us|_ns|_kb|_mb|_count|_sum|_bucket)$")
 LABELS = {"tenant", "limit",
           "entity", "quota", "listener", "result", "metric", "attributes", "client_id", "client_instance_id",
-    "mechanism", "command", "mirror", "service",
+    "mechanism", "command", "mirror", "service", "target",
     "version", "python", "driver", "api", "error", "kind", "topic", "codec", "operation", "state", "type", "group",
 }  # fmt: skip
 """Each has a bounded number of values: a new one needs its bound, and a word in docs/metrics.md."""
