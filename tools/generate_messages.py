@@ -59,7 +59,10 @@ LOG_END: list[Json] = [
         **dict.fromkeys(("StartOffset", "EndOffset"), "int64"),
         "IsSynced": "bool",
     }.items()
-] + [{"name": "IsShortened", "type": "bool", "versions": "0+", "tag": 0, "taggedVersions": "0+"}]
+] + [
+    {"name": "IsShortened", "type": "bool", "versions": "0+", "tag": 0, "taggedVersions": "0+"},
+    {"name": "WrittenEnd", "type": "int64", "versions": "0+", "tag": 1, "taggedVersions": "0+"},
+]
 TRANSPORT = {"name": "Transport", "type": "string", "tag": 10_000, "versions": "3+", "ignorable": True}
 OURS: dict[str, list[Json]] = {
     "ApiVersionsRequest": [TRANSPORT],
@@ -84,6 +87,8 @@ OURS: dict[str, list[Json]] = {
         {"name": "MissingStart", "type": "int64", "tag": 10_001, "versions": "2+", "ignorable": True},
         {"name": "MissingEnd", "type": "int64", "tag": 10_002, "versions": "2+", "ignorable": True},
         {"name": "StoreOnlyBytes", "type": "int64", "tag": 10_003, "versions": "2+", "ignorable": True},
+        {"name": "Damage", "type": "string", "tag": 10_004, "versions": "2+", "ignorable": True},
+        {"name": "IsUnloaded", "type": "bool", "tag": 10_005, "versions": "2+", "ignorable": True},
     ],
     "DescribeUserScramCredentialsRequest": [{"name": "WithSalts", "type": "bool", "tag": 10_000}],
     "FetchRequest.FetchPartition": [

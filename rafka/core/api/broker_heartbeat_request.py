@@ -18,6 +18,7 @@ class LogEnd(Message):
         "end_offset",
         "is_synced",
         "is_shortened",
+        "written_end",
     )
     VERSIONS = range(0, 3)
     FLEXIBLE_FROM = 0
@@ -30,6 +31,7 @@ class LogEnd(Message):
         ("end_offset", "int64", None, "0+", "", "", 0, False),
         ("is_synced", "bool", None, "0+", "", "", False, False),
         ("is_shortened", "bool", None, "0+", "", "0:0+", False, False),
+        ("written_end", "int64", None, "0+", "", "1:0+", 0, False),
     )
 
     def __init__(
@@ -43,6 +45,7 @@ class LogEnd(Message):
         end_offset: int = 0,
         is_synced: bool = False,
         is_shortened: bool = False,
+        written_end: int = 0,
     ) -> None:
         self.topic_id: Uuid = topic_id
         self.partition_index: int = partition_index
@@ -52,6 +55,7 @@ class LogEnd(Message):
         self.end_offset: int = end_offset
         self.is_synced: bool = is_synced
         self.is_shortened: bool = is_shortened
+        self.written_end: int = written_end
 
 
 class BrokerHeartbeatRequest(Message):

@@ -17,6 +17,8 @@ class DescribeLogDirsPartition(Message):
         "missing_start",
         "missing_end",
         "store_only_bytes",
+        "damage",
+        "is_unloaded",
     )
     VERSIONS = range(1, 6)
     FLEXIBLE_FROM = 2
@@ -29,6 +31,8 @@ class DescribeLogDirsPartition(Message):
         ("missing_start", "int64", None, "2+", "", "10001:2+", 0, True),
         ("missing_end", "int64", None, "2+", "", "10002:2+", 0, True),
         ("store_only_bytes", "int64", None, "2+", "", "10003:2+", 0, True),
+        ("damage", "string", None, "2+", "", "10004:2+", "", True),
+        ("is_unloaded", "bool", None, "2+", "", "10005:2+", False, True),
     )
 
     def __init__(
@@ -42,6 +46,8 @@ class DescribeLogDirsPartition(Message):
         missing_start: int = 0,
         missing_end: int = 0,
         store_only_bytes: int = 0,
+        damage: str = "",
+        is_unloaded: bool = False,
     ) -> None:
         self.partition_index: int = partition_index
         self.partition_size: int = partition_size
@@ -51,6 +57,8 @@ class DescribeLogDirsPartition(Message):
         self.missing_start: int = missing_start
         self.missing_end: int = missing_end
         self.store_only_bytes: int = store_only_bytes
+        self.damage: str = damage
+        self.is_unloaded: bool = is_unloaded
 
 
 class DescribeLogDirsTopic(Message):

@@ -274,6 +274,7 @@ class LogState:
         "is_offline": "Whether appends are refused for good.",
         "is_damaged": "Whether stored data is corrupt, so that the log must be copied from a complete replica.",
         "salvaged": "The offsets of the sound batches that recovery has cut off behind damage, and kept in a file.",
+        "written_end": "The last leader epoch and the end offset of a log that cannot be opened; None: unknown.",
         "failed_searches": "The number of consecutive searches that ended in a disk error.",
         "failed_reads": "How often each read of a segment, by file, position and length, has failed in a row.",
         "next_verification_at": "The earliest time for the next `verify`.",
@@ -347,6 +348,7 @@ class LogState:
         self.is_offline = False
         self.is_damaged = False
         self.salvaged: tuple[int, int] | None = None
+        self.written_end: tuple[int, int] | None = None
         self.failed_searches = 0
         self.failed_reads: dict[tuple[File, int, int], int] = {}
         self.next_verification_at = 0

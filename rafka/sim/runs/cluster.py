@@ -473,7 +473,8 @@ class ReplicatedRun(MultiHostRun):
             self.monitor.replication.partition(state.key).replica(number).is_corrupt = number in corrupt
         eligible = core.intersection(state.elr)
         if state.leader >= 0 or not eligible:
-            return not self._ledger.has_corrupt_leader(state)
+            # A corrupt leader hands the partition over to a sound eligible replica.
+            return not self._ledger.has_corrupt_leader(state) or not eligible <= corrupt
         may_open = any(
             node_id not in corrupt or not self.monitor.probes[node_id].is_offline(state.key)
             for node_id in eligible

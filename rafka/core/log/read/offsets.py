@@ -69,7 +69,7 @@ def lookup_once(log: LogState, offset: int) -> Script[BatchLocation | ErrorCode]
     if position_and_header is None:
         return ErrorCode.CORRUPT_MESSAGE
     position, header = position_and_header
-    limit = yield from search.checked_end(log, segment, position)
+    limit = yield from search.readable_end(log, segment, position)
     return BatchLocation(segment.file, position, header.size_bytes, header.base_offset, log.generation, limit)
 
 

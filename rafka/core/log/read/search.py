@@ -73,7 +73,7 @@ def find_header(
     limit, min_offset = 0, segment.base_offset
     while position < (end := segment_reader.written_end(log, segment)):
         if position >= limit:
-            limit = yield from checked_end(log, segment, position)
+            limit = yield from readable_end(log, segment, position)
         data = yield from segment_reader.read(
             log, segment, position, min(LOOKUP_BYTES, end - position, limit - position)
         )
@@ -196,6 +196,34 @@ def _check_between(
         log.out.note("error", "corrupt batches", **fields)
         raise
     return batch_count
+
+
+def readable_end(log: LogState, segment: Segment, position: int) -> Script[int]:
+    """Like `checked_end`, but let a reader have the batches before one that fails its CRC.
+
+    If no batch fails its CRC, only the chain has shown the damage, and any batch in the range may be the wrong one.
+    """
+    try:
+        return (yield from checked_end(log, segment, position))
+    except CorruptRecord:
+        sound_bytes = yield from _bytes_before_bad_crc(log, segment, position)
+        if not sound_bytes:
+            raise
+    log.mark_damaged()
+    return position + sound_bytes
+
+
+def _bytes_before_bad_crc(log: LogState, segment: Segment, position: int) -> Script[int]:
+    """Return the distance from `position` to the next batch that fails its CRC; 0 if there is none nearby."""
+    sizes: list[int] = []
+    end = segment_reader.written_end(log, segment)
+    try:
+        yield from segment_reader.some_batches(
+            log, segment, position, end, LINK_BYTES_APART, lambda batch: sizes.append(len(batch[0]))
+        )
+    except CorruptRecord:
+        return sum(sizes)
+    return 0
 
 
 def chain_before(log: LogState, segment: Segment, position: int) -> Script[tuple[int, int]]:

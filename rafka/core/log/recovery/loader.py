@@ -24,12 +24,12 @@ Source: Kafka's `LogLoader`.
 """
 
 from collections.abc import Container, Iterable, Sequence
-from errno import EBUSY
+from errno import EBUSY, EIO
 from itertools import pairwise
 
 from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord, StorageError
-from rafka.core.events import Entry
+from rafka.core.events import Entry, Failed
 from rafka.core.log import cut_files, file_deletion
 from rafka.core.log.compaction.swap import finish
 from rafka.core.log.directory import (
@@ -81,6 +81,7 @@ from rafka.core.log.recovery import recovery_point, transaction_files
 from rafka.core.log.recovery.first_segment import missing_before
 from rafka.core.log.recovery.salvage import sound_batches
 from rafka.core.log.recovery.segment_scan import make_durable, make_name_durable, scan
+from rafka.core.log.recovery.written_end import last_header
 from rafka.core.log.segment import (
     DERIVED_SUFFIXES,
     RELATIVE_OFFSET_MAX,
@@ -146,14 +147,16 @@ def recover(
     record = log.durable_ends
     if record is not None:
         synced = max(synced, record.of(log.identity).synced)
+    loader = _LogLoader(log, synced, restored or {})
     try:
-        yield from _LogLoader(log, synced, restored or {}).load(known, is_spare=is_spare)
+        yield from loader.load(known, is_spare=is_spare)
         if record is not None:  # the log may have come back shorter, or be a new one
             yield from record.lower(log.identity, log.log_end_offset, log.log_end_offset)
     except (CorruptRecord, StorageError) as error:
         log.go_offline()
         log.is_damaged = True
         log.out.note("error", "log offline", log=log.directory, reason=str(error))
+        yield from loader.find_written_end()
 
 
 def _is_needless(log: LogState, name: str) -> bool:
@@ -170,6 +173,7 @@ class _LogLoader:
         "_modified_ms",
         "_proof",
         "_restored",
+        "_sizes",
         "_synced",
         "_transactions",
         "log",
@@ -190,6 +194,8 @@ class _LogLoader:
         """The segment whose link identified the topic, kept to save a second read."""
         self._modified_ms: dict[str, int] = {}
         """The modification time of each file before this recovery."""
+        self._sizes: dict[str, int] = {}
+        """The size of each file, once the directory is known to be this log's."""
 
     def load(self, known: Container[Uuid | None] | None, *, is_spare: bool) -> Script[None]:
         """Run the steps of the recovery in order. `recover` explains the arguments."""
@@ -212,7 +218,7 @@ class _LogLoader:
         if (yield from finish(log.directory, entries)):
             entries = (yield from entries_of(log.directory)) or []
             self._proof, self._restored = None, {}
-        sizes = {entry.name: entry.size for entry in entries if not entry.is_dir}
+        sizes = self._sizes = {entry.name: entry.size for entry in entries if not entry.is_dir}
         self._modified_ms = {entry.name: entry.modified_ms for entry in entries}
         start = yield from self._offset_in(LOG_START, sizes)
         cleaned_up_to = yield from self._offset_in(CLEANED_UP_TO, sizes)
@@ -228,7 +234,11 @@ class _LogLoader:
         log.mark_directory_created()
         if start is not None and bases[:1] != [start]:  # only the checkpoint records this start offset
             yield from file_deletion.sync_names(log)
-        yield from self._read_all(bases, sizes, start or 0)
+        try:
+            yield from self._read_all(bases, sizes, start or 0)
+        except CorruptRecord:
+            self._keep_readable(start or 0)
+            raise
         if start is not None and start > log.log_end_offset:  # all deleted, or flush=os lost the tail
             states = yield from self._snapshot_of(start, sizes, None)
             yield from file_deletion.remove(log, _names(bases))
@@ -242,6 +252,24 @@ class _LogLoader:
         log.mark_altered(NEVER if log.needs_originals else 0)
         if IDENTITY not in sizes and log.identity[0] != ZERO_UUID:
             yield from self._restore_identity()
+
+    def _keep_readable(self, start: int) -> None:
+        """Let the batches before the damage be read, although the log goes offline."""
+        log = self.log
+        # Reads of tiered, mirrored and erased logs depend on state that has not been loaded.
+        config = log.config
+        is_plain = config.tiering is None and config.erasures is None and not config.is_mirrored
+        if is_plain and log.segments and start < log.log_end_offset:
+            log.log_start_offset = max(log.log_start_offset, start)
+            log.mark_durable()
+
+    def find_written_end(self) -> Script[None]:
+        """After a failure, set `log.written_end` if the files end with a sound batch and no later one is missing."""
+        log = self.log
+        header = yield from last_header(log, self._sizes)
+        recorded = () if log.durable_ends is None else log.durable_ends.of(log.identity)
+        if header is not None and header.last_offset + 1 >= max((self._synced, *recorded)):
+            log.written_end = header.leader_epoch, header.last_offset + 1
 
     def _read_erasure(self, sizes: dict[str, int]) -> Script[None]:
         """Load the progress of erasure, unless the log has lost batches below it."""
@@ -370,6 +398,12 @@ class _LogLoader:
         while count:
             file = self.log.file(base, CHAIN)
             loaded = yield Read(file, first * LINK_BYTES, (count - first) * LINK_BYTES)
+            if isinstance(loaded, Failed) and loaded.errno == EIO and self._synced:
+                # The recorded end tells damage from a torn write, so the batches can be checked without the links.
+                self.log.out.note(
+                    "warning", "log is read whole", log=self.log.directory, reason=f"{file}: {loaded.text}"
+                )
+                break
             links = decode(data_of(loaded), self.log.seed, base)
             for index in range(len(links) - 1, -1, -1):
                 link = links[index]
@@ -476,7 +510,8 @@ class _LogLoader:
         log = self.log
         length = min(size_bytes - segment.size_bytes, SALVAGE_BYTES_MAX)
         tail = memoryview(data_of((yield Read(segment.file, segment.size_bytes, length))))
-        batches = list(sound_batches(tail, log.log_end_offset, segment.base_offset + RELATIVE_OFFSET_MAX))
+        sound = sound_batches(tail, log.log_end_offset, segment.base_offset + RELATIVE_OFFSET_MAX)
+        batches = [(tail[position : position + header.size_bytes], header) for position, header in sound]
         if not batches:
             return
         log.salvaged = first, end = batches[0][1].base_offset, batches[-1][1].last_offset + 1

@@ -5,41 +5,41 @@ from collections.abc import Iterator
 from typing import Final
 
 from rafka.core.errors import CorruptRecord
-from rafka.core.record.batch import HEADER_BYTES, MAGIC, Batch, check, size_at
+from rafka.core.record.batch import HEADER_BYTES, MAGIC, Header, check, size_at
 
 _HEADER_START: Final = re.compile(rb"\0(?=.{15}%c)" % MAGIC, re.DOTALL)
 """A header begins with the highest byte of its offset, and has the magic byte at position 16."""
 
 
-def sound_batches(data: memoryview, start_offset: int, end_offset: int) -> Iterator[Batch]:
-    """Yield the batches in `data` that have a valid CRC and ascending offsets, from `start_offset` to `end_offset`.
+def sound_batches(data: memoryview, start_offset: int, end_offset: int) -> Iterator[tuple[int, Header]]:
+    """Yield the position and the header of each batch in `data` that has a valid CRC and is in order.
 
-    No CRC covers a batch's offset. A batch is therefore also left out if its offset has leapt past the next batch.
+    The batches' offsets ascend from `start_offset`, and stay below `end_offset`. No CRC covers an offset, so of two
+    batches that overlap, the first is kept only if it continues the batches before it.
     """
-    held: Batch | None = None
-    for batch in _checked_batches(data):
-        header = batch[1]
+    held: tuple[int, Header] | None = None
+    for position, header in _checked_batches(data):
         if header.base_offset < start_offset or header.last_offset >= end_offset:
             continue
         if held is not None and held[1].last_offset < header.base_offset:
             yield held
             start_offset = held[1].last_offset + 1
         elif held is not None and held[1].base_offset == start_offset:
-            continue  # the held batch continues the log, so the wrong offset is that of this one
-        held = batch
+            continue
+        held = position, header
     if held is not None:
         yield held
 
 
-def _checked_batches(data: memoryview) -> Iterator[Batch]:
+def _checked_batches(data: memoryview) -> Iterator[tuple[int, Header]]:
     position = 0
     while position < len(data):
-        batch = _batch_at(data, position)
-        if batch is None:
+        header = _batch_at(data, position)
+        if header is None:
             position = _after_damage(data, position)
         else:
-            yield batch
-            position += len(batch[0])
+            yield position, header
+            position += header.size_bytes
 
 
 def _after_damage(data: memoryview, damaged: int) -> int:
@@ -65,11 +65,12 @@ def _stated_end(data: memoryview, position: int) -> int | None:
     return position + size if HEADER_BYTES <= size <= len(data) - position else None
 
 
-def _batch_at(data: memoryview, position: int) -> Batch | None:
+def _batch_at(data: memoryview, position: int) -> Header | None:
+    """Return the header of the batch at `position`; None unless the batch is whole and has a valid CRC."""
     end = _stated_end(data, position)
     if end is None:
         return None
     try:
-        return data[position:end], check(data[position:end])
+        return check(data[position:end])
     except CorruptRecord:
         return None

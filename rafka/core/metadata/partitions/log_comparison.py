@@ -7,6 +7,7 @@ records.
 
     the election waits for      if                                          and is
     one candidate               flush=fsync, so a crash has lost nothing    clean
+    a copy of a corrupt one     flush=fsync, and it ends no earlier         clean
     every candidate             flush=os                                    unclean
     every replica               no candidate is left, or all are shortened  unclean
     one replica                 the topic allows unclean elections          unclean
@@ -117,6 +118,11 @@ def elect_by_logs(
         candidates = ()  # any other replica may have more
     readable = {node_id: log for node_id, log in logs.items() if log.end_offset != UNREADABLE}
     electable = [node_id for node_id in readable if draft.may_lead(node_id, partition)]
+    # A copy of all that a corrupt candidate has written has every committed record too.
+    if not any(node_id in candidates for node_id in electable):
+        corrupt = [logs[node_id] for node_id in candidates if node_id in logs and node_id not in readable]
+        copies = [node_id for node_id in electable if any(_covers(logs[node_id], log) for log in corrupt)]
+        candidates = (*candidates, *copies)
     # A candidate whose log was synced has every committed record, so no other report is needed.
     is_clean = any(node_id in candidates and logs[node_id].is_synced for node_id in electable)
     # Otherwise wait until every candidate has reported, or every replica if there is no candidate.
@@ -134,6 +140,12 @@ def elect_by_logs(
         (node_id for node_id in _longest(logs, preferred or compared) if node_id in electable), NO_LEADER
     )
     return leader != NO_LEADER and PartitionChange(draft, topic, partition).elect(leader, is_clean=is_clean)
+
+
+def _covers(log: LogEnd, corrupt: LogEnd) -> bool:
+    """Whether a log has every batch of a corrupt one. Logs that end in the same epoch differ only in length."""
+    is_known = corrupt.is_synced and log.is_synced and corrupt.last_epoch >= 0
+    return is_known and log.last_epoch == corrupt.last_epoch and 0 < corrupt.written_end <= log.end_offset
 
 
 def _longest(logs: Mapping[int, LogEnd], compared: Collection[int]) -> list[int]:

@@ -4,7 +4,8 @@ The reports go into the broker's heartbeats, and the controller compares the rep
 are sent only if the cluster's elections work that way (`compares_logs`).
 
 They also name a corrupt or shortened log that is still among the eligible leader replicas (ELR, KIP-966). Such a
-log must not lead, and a corrupt one can be copied from the leader again only once it has left the ELR.
+log must not lead, and a corrupt one can be copied from the leader again only once it has left the ELR. A corrupt log's
+report says where its batches end, if that is known, so that a replica with all of them can be elected.
 """
 
 from rafka.core.api.broker_heartbeat_request import LogEnd
@@ -83,13 +84,17 @@ def _is_at_rest(partition: Partition, state: PartitionImage) -> bool:
 def _end_of(partition: Partition, *, is_shortened: bool, is_eligible: bool) -> LogEnd:
     log = partition.log
     start, end = log.log_start_offset, log.durable_offset
+    last_epoch, written_end = log.epochs.at(end - 1) if end > start else -1, end
+    if log.is_damaged and log.is_offline:
+        last_epoch, written_end = log.written_end or (-1, 0)
     return LogEnd(
         topic_id=partition.topic_id,
         partition_index=partition.index,
         leader_epoch=partition.leader_epoch,
         start_offset=start,
         end_offset=UNREADABLE if log.is_damaged else end,
-        last_epoch=log.epochs.at(end - 1) if end > start else -1,
+        written_end=written_end if log.is_damaged else 0,
+        last_epoch=last_epoch,
         is_synced=log.config.flush_fsync and not is_shortened,
         # Without syncs, any crash may shorten a log. An eligible replica has not crashed.
         is_shortened=is_shortened and (log.config.flush_fsync or is_eligible),

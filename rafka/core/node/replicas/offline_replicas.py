@@ -5,7 +5,8 @@
 
 The controller removes a replica in LOST from the ISR, and elects another leader if needed (AssignReplicasToDirs,
 KIP-858). The replica keeps fetching, so it notices when space is free, and then rejoins the ISR like any other. The
-last ISR member stays online, so that it can at least be read. A log that has failed permanently always goes offline:
+last ISR member stays online, so that it can at least be read, unless it is corrupt and has a successor
+(`successors.py`). A log that has failed permanently always goes offline:
 it must be reopened (`manager.py`), and may lead only in a new epoch, because followers may have records that it had
 not synced. It leads again as soon as it has recovered.
 
@@ -35,6 +36,7 @@ from rafka.core.metadata.image import Image, PartitionImage
 from rafka.core.metadata.nodes.directories import LOST
 from rafka.core.node import channels
 from rafka.core.node.partitions import Partitions
+from rafka.core.node.replicas.successors import has_successor
 from rafka.core.node.reporter import ControllerLocator, ControllerReporter
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.script import run
@@ -187,7 +189,8 @@ class OfflineReplicas:
         is_due = may_return and now.mono >= replica.refused_at + PROBE_NS
         is_refusing = log.failed is not None and not is_due
         if log.is_offline or log.is_damaged or is_refusing:
-            may_stay = image.isr == (node_id,) and not log.is_offline
+            is_replaceable = log.is_damaged and has_successor(partition, image, self.image)
+            may_stay = image.isr == (node_id,) and not (log.is_offline or is_replaceable)
             return None if is_lost or may_stay else LOST
         # The log accepts writes, or is to be tested. It is tracked until the image shows it online again.
         if is_lost or replica.told == LOST:

@@ -151,7 +151,7 @@ def test_a_producer_of_old_records_is_remembered_after_a_crash() -> None:
 
 
 def test_a_log_with_an_unreadable_chain_opens_once_that_is_removed():
-    """Only the chain tells synced batches from a torn tail, so recovery does not drop it by itself."""
+    """Without a recorded end only the chain tells synced batches from a torn tail, so recovery does not drop it."""
     world = Keyed()
     for _ in range(3):
         world.append((b"k", b"v" * 300))

@@ -332,6 +332,53 @@ def test_a_candidate_takes_over_when_the_only_replica_in_sync_is_corrupt_and_sto
     site.until(lambda: site.serves(3) and len(site.state.isr) == 2)
 
 
+def damage(site, node_id, text):
+    segment = site.hosts[node_id].disk.inode(SEGMENT)
+    segment.flip(bytes(segment.data).index(text), 0)
+
+
+def test_a_corrupt_leader_that_is_alone_in_sync_hands_over_to_a_candidate():
+    site = Site(replicas=(1, 2), min_insync_replicas="2")
+    site.write(3)
+    site.cut_power(2)
+    site.until(lambda: site.state.isr == (1,))
+    leader = site.hosts[1]
+    leader.answer(produced(leader.image.topic("t"), b"uncommitted", acks=1))
+    epoch = site.state.leader_epoch
+    leader.boot()
+    site.until(lambda: site.state.leader == 1 and site.state.leader_epoch > epoch, 40_000)
+    damage(site, 1, b"uncommitted")  # the follower needs this batch to reach the new epoch, and so the ISR
+    site.start(2)
+    site.until(lambda: site.state.leader == 2 and site.serves(3) and len(site.state.isr) == 2, 40_000)
+    assert site.files(1)[SEGMENT] == site.files(2)[SEGMENT]
+
+
+@pytest.mark.parametrize(
+    ("later", "damaged", "is_elected"),
+    [([], b"first", True), ([b"later"], b"first", False), ([b"later"], b"later", False)],
+)
+def test_a_replica_outside_the_isr_replaces_a_log_that_cannot_be_opened_if_it_has_all_of_it(
+    later, damaged, is_elected
+):
+    site = Site(replicas=(1, 2))
+    site.write(value=b"first")
+    site.write(2)
+    site.cut_power(2)
+    site.until(lambda: (site.state.isr, site.state.last_known_elr) == ((1,), ()))
+    for value in later:
+        site.write(value=value)
+    site.wait(6_000)
+    site.cut_power(1)
+    damage(site, 1, damaged)
+    site.start(1, 2)
+    if is_elected:
+        site.until(lambda: site.serves(3) and len(site.state.isr) == 2, 40_000)
+        assert not site.notes(2, "elected uncleanly")
+    else:
+        site.wait(25_000)
+        assert site.state.leader == -1
+
+
 def test_a_topic_id_that_a_power_cut_has_lost_is_written_again():
     site = Site(replicas=(1, 2))
     site.write()
