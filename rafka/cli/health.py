@@ -170,6 +170,8 @@ def _faults(faults: ServiceFaults) -> dict[str, object]:
         ],
         "loading_coordinators": list(faults.loading),
         "shortened_logs": [attrs.asdict(log) for log in faults.shortened],  # type: ignore[arg-type]
+        "damaged_logs": [attrs.asdict(log) for log in faults.damaged],  # type: ignore[arg-type]
+        "unloaded_partitions": [attrs.asdict(partition) for partition in faults.unloaded],  # type: ignore[arg-type]
     }
 
 

@@ -18,7 +18,8 @@ from rafka.client.reports.replication import (
 from rafka.client.reports.transactions import TRANSACTION_LOG
 from rafka.core.config.racks import LEADER_RACK, RACK_LIMIT
 from rafka.core.grouping import grouped
-from rafka.core.replication.refusals import NO_KEY, NO_SPACE, NO_STORE
+from rafka.core.metadata.topics.names import CLUSTER_METADATA, CONSUMER_OFFSETS, SHARE_GROUP_STATE
+from rafka.core.replication.refusals import CORRUPT, CUT_BEHIND_DAMAGE, NO_KEY, NO_SPACE, NO_STORE
 from rafka.formats.address import join_address
 
 SHOWN = 3
@@ -62,6 +63,7 @@ def problems(found: ClusterHealth) -> Iterator[str]:
             "are sent: check the process, the network and advertised.listeners"
         )
     yield from _disk_lines(found)
+    yield from _damage_lines(found)
     yield from _offline_lines(found)
     if places := _shortened(found, is_final=False):
         yield (
@@ -75,6 +77,7 @@ def problems(found: ClusterHealth) -> Iterator[str]:
             yield f"{_count(len(unhealthy), 'partition')} {have} {what} ({places}): {remedy(unhealthy, found)}"
     yield from _limit_lines(found)
     yield from _unserved_lines(found)
+    yield from _unloaded_lines(found)
     yield from _transaction_lines(found)
     yield from _receipt_lines([incident for incident in found.receipts if not incident.is_past])
 
@@ -85,6 +88,11 @@ def notices(found: ClusterHealth) -> Iterator[str]:
         yield (
             f"committed records are lost ({places}), and new ones take their offsets: "
             "see `log shortened` or `log cut` in the logs, and produce them again"
+        )
+    if places := _damaged(found, CUT_BEHIND_DAMAGE):
+        yield (
+            f"a start has cut off sound records behind a torn or damaged batch ({places}); they may have been "
+            "acknowledged: `log cut behind damage` in the logs names the file that has them"
         )
     yield from _receipt_lines([incident for incident in found.receipts if incident.is_past])
     for disk in found.faults.nearly_full_disks:
@@ -103,8 +111,44 @@ def _shortened(health: ClusterHealth, *, is_final: bool) -> str:
     return _some(
         f"offsets {log.start_offset} to {log.end_offset - 1} of {log.topic}-{log.partition} on broker {log.broker}"
         for log in health.faults.shortened
-        if log.is_final == is_final
+        if log.is_final == is_final and log.topic != CLUSTER_METADATA
     )
+
+
+def _damaged(health: ClusterHealth, damage: str) -> str:
+    return _some(
+        f"{log.topic}-{log.partition} on broker {log.broker}"
+        for log in health.faults.damaged
+        if log.damage == damage
+    )
+
+
+def _damage_lines(health: ClusterHealth) -> Iterator[str]:
+    for log in health.faults.shortened:
+        if log.topic == CLUSTER_METADATA:
+            yield (
+                f"the metadata log of node {log.broker} has lost offsets {log.start_offset} to {log.end_offset - 1}: "
+                "check topics, settings and users, and get the records of lost topics back with `rafka log adopt`; "
+                "a restart clears this line"
+            )
+    if places := _damaged(health, CORRUPT):
+        yield (
+            f"a log is damaged ({places}): it is copied again if another replica has its records; otherwise restore "
+            "a backup, or stop the broker and run `rafka log repair --drop-damaged` on the partition's directory"
+        )
+
+
+def _unloaded_lines(health: ClusterHealth) -> Iterator[str]:
+    for topic, unloaded in grouped(
+        (partition.topic, partition) for partition in health.faults.unloaded
+    ).items():
+        places = _some(
+            f"{topic}-{partition.partition} on broker {partition.broker}" for partition in unloaded
+        )
+        yield (
+            f"{COORDINATED.get(topic, 'coordinators')} are not loaded ({places}), so their requests fail: "
+            "wait, or look for `not loaded` and `log offline` in the logs if it lasts"
+        )
 
 
 def _disk_lines(health: ClusterHealth) -> Iterator[str]:
@@ -294,6 +338,8 @@ REFUSALS = {
     "OFFSET_NOT_AVAILABLE": ("to tell the end offset", "a new leader waits for its followers, so start them"),
 }
 """What is refused, and the remedy, by the reason of an `UnservedPartition`."""
+COORDINATED = {CONSUMER_OFFSETS: "groups", TRANSACTION_LOG: "transactions", SHARE_GROUP_STATE: "share groups"}
+"""What the coordinator of each internal topic keeps."""
 RECEIPT_TEXTS = {
     "differs": (
         "a replica's hash tree differs from its leader's ({}): one of the two has altered records; "

@@ -191,7 +191,9 @@ class Node:
         self.fetches = FetchHandler(
             out, partitions, purgatory, sessions, settings.fetch_max_bytes, hints, selector, access
         )
-        self.queries = PartitionQueries(out, partitions, codecs, self.image, purgatory, hints)
+        self.queries = PartitionQueries(
+            out, partitions, codecs, self.image, purgatory, hints, self.coordinators, self.quorum
+        )
         controller = self._controller(self.entropy)
         self.control = ControllerRuntime(out, controller, self.quorum, self.hooks, stage, self._reply_decided)
         try_plain = self.produces.fast_path.try_plain

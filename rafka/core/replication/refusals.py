@@ -1,6 +1,6 @@
-"""The reasons why a replica refuses appends although it can be read.
+"""The reasons why a replica refuses appends although it can be read, and the kinds of damage in its log.
 
-DescribeLogDirs reports them in a tagged field of Rafka's own.
+DescribeLogDirs reports them in tagged fields of Rafka's own.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -16,6 +16,10 @@ NO_KEY: Final = "no key"
 """The topic's current encryption key is missing on this broker."""
 NO_STORE: Final = "no store"
 """The object store of a diskless topic is failing or stalled."""
+CORRUPT: Final = "corrupt"
+"""The log has corrupt or unreadable batches, or cannot be opened."""
+CUT_BEHIND_DAMAGE: Final = "cut behind damage"
+"""The log's recovery has cut off sound batches behind what it took for a torn write."""
 REMEMBERED_NS: Final = 10_000_000_000
 """How long NO_SPACE is reported after a failed write. An idle log has no later write to show that space is back."""
 
@@ -28,3 +32,13 @@ def refusal_of(partition: "Partition", now: Now) -> str:
     if stored is not None and (stored.is_failing or stored.is_stalled(now)):
         return NO_STORE
     return NO_KEY if log.lacks_key else ""
+
+
+def damage_of(partition: "Partition") -> str:
+    """Return CORRUPT, CUT_BEHIND_DAMAGE, or "" if no damage is known.
+
+    A cut counts only in the sole replica, because any other gets committed batches back from its leader.
+    """
+    if partition.log.is_damaged:
+        return CORRUPT
+    return CUT_BEHIND_DAMAGE if partition.log.salvaged and partition.role is None else ""

@@ -118,6 +118,23 @@ def test_lost_records_are_a_problem_until_their_replica_is_in_sync_and_then_a_no
     assert [one["is_final"] for one in told["shortened_logs"]] == [True, True, False]
 
 
+@pytest.mark.parametrize(
+    ("topic", "fields", "code", "words"),
+    [
+        ("orders", {"damage": "corrupt"}, 1, "a log is damaged (orders-0 on broker 1, "),
+        ("orders", {"damage": "cut behind damage"}, 0, "a start has cut off sound records"),
+        ("__consumer_offsets", {"is_unloaded": True}, 1, "groups are not loaded (__consumer_offsets-0 on"),
+        ("__transaction_state", {"is_unloaded": True}, 1, "transactions are not loaded"),
+        ("__share_group_state", {"is_unloaded": True}, 1, "share groups are not loaded"),
+        ("__cluster_metadata", {"missing_end": 9}, 1, "the metadata log of node 1 has lost offsets 0 to 8"),
+    ],
+)
+def test_damage_and_unloaded_coordinators_are_named(cluster, topic, fields, code, words):
+    replica = DescribeLogDirsPartition(partition_index=0, **fields)
+    cluster.directory.topics = [DescribeLogDirsTopic(name=topic, partitions=[replica])]
+    assert words in cluster.ask(code=code)
+
+
 def test_a_transaction_that_stays_prepared_is_named_with_its_partition(cluster):
     prepare(cluster, itertools.repeat(7), "bill\ning")
     cluster.refused = {("orders", 1): ErrorCode.KAFKA_STORAGE_ERROR}

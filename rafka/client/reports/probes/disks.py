@@ -1,7 +1,8 @@
 """Whether the brokers can store records, found out without writing any.
 
 Every broker tells its free space (KIP-827). Rafka's also say which of their logs refuse appends, which covers what free
-space does not show: a quota, a lack of inodes, a missing key. And they say which logs have lost committed records.
+space does not show: a quota, a lack of inodes, a missing key. And they say which logs have lost committed records,
+are damaged, or have not been loaded by their coordinator.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -51,6 +52,26 @@ class ShortenedLog:
     end_offset: int
     is_final: bool
     """Whether the replica is in sync without them, so that no other replica will give them back."""
+
+
+@value
+class DamagedLog:
+    """A replica in which its broker has found damage."""
+
+    topic: str
+    partition: int
+    broker: int
+    damage: str
+    """CORRUPT or CUT_BEHIND_DAMAGE."""
+
+
+@value
+class UnloadedPartition:
+    """A partition of an internal topic that its leader's coordinator does not serve."""
+
+    topic: str
+    partition: int
+    broker: int
 
 
 def describe_directories(prober: BrokerProber, listed: set[str]) -> Steps[DirectoriesByBroker]:
@@ -117,6 +138,34 @@ def shortened_logs(
         for partition, node, replica in _replicas(directories)
         if replica.missing_end
     ]
+
+
+def damaged_logs(directories: DirectoriesByBroker) -> list[DamagedLog]:
+    """Return the damaged replicas."""
+    return [
+        DamagedLog(*partition, node, replica.damage)
+        for partition, node, replica in _replicas(directories)
+        if replica.damage
+    ]
+
+
+def unloaded_partitions(directories: DirectoriesByBroker) -> list[UnloadedPartition]:
+    """Return the partitions that their coordinators are still loading, or have failed to load."""
+    return [
+        UnloadedPartition(*partition, node)
+        for partition, node, replica in _replicas(directories)
+        if replica.is_unloaded
+    ]
+
+
+def still_unloaded(prober: BrokerProber, earlier: list[UnloadedPartition]) -> Steps[list[UnloadedPartition]]:
+    """Ask the brokers again, and return those of the partitions that are not loaded yet."""
+    if not earlier:
+        return []
+    requests = dict.fromkeys((partition.broker for partition in earlier), DescribeLogDirsRequest(topics=None))
+    responses = yield from prober.ask(requests, DescribeLogDirsResponse)
+    unloaded = unloaded_partitions({node: response.results for node, response in responses.items()})
+    return [partition for partition in unloaded if partition in earlier]
 
 
 def _replicas(

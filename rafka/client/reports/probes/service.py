@@ -7,13 +7,18 @@ these findings are checked again after each of PAUSES_MS, and only those that la
 from collections.abc import Sequence
 
 from rafka.client.reports.probes.disks import (
+    DamagedLog,
     FullDisk,
     ShortenedLog,
+    UnloadedPartition,
+    damaged_logs,
     describe_directories,
     full_disks,
     nearly_full_disks,
     refused_appends,
     shortened_logs,
+    still_unloaded,
+    unloaded_partitions,
 )
 from rafka.client.reports.probes.leaders import UnservedPartition, log_ends, partitions_of, still_unserved
 from rafka.client.reports.probes.prober import BrokerProber
@@ -21,6 +26,7 @@ from rafka.client.reports.probes.transactions import ending_transactions, hangin
 from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
 from rafka.client.script import Sleep, Steps
 from rafka.core.api.metadata_response import MetadataResponseTopic
+from rafka.core.replication.refusals import CORRUPT
 from rafka.core.shape import value
 
 PAUSES_MS = (50, 150, 400, 800, 1_600)
@@ -41,11 +47,15 @@ class ServiceFaults:
     loading: Sequence[int] = ()
     """The brokers that have not finished loading their transactions."""
     shortened: Sequence[ShortenedLog] = ()
+    damaged: Sequence[DamagedLog] = ()
+    unloaded: Sequence[UnloadedPartition] = ()
     nearly_full_disks: Sequence[FullDisk] = ()
     """A warning only. Once a broker refuses producers, its partitions are in `unserved`."""
 
     def __bool__(self) -> bool:
         if not all(log.is_final for log in self.shortened):
+            return True
+        if self.unloaded or any(log.damage == CORRUPT for log in self.damaged):
             return True
         return bool(self.full_disks or self.unserved or self.stuck or self.hanging or self.loading)
 
@@ -55,11 +65,13 @@ def service_faults(prober: BrokerProber, topics: Sequence[MetadataResponseTopic]
     directories = yield from describe_directories(prober, {topic.name or "" for topic in topics})
     ends, unserved = yield from log_ends(prober, partitions_of(topics))
     stuck, loading = yield from ending_transactions(prober)
+    unloaded = unloaded_partitions(directories)
     for pause_ms in PAUSES_MS:
-        if not (unserved or stuck or loading):
+        if not (unserved or stuck or loading or unloaded):
             break
         yield Sleep(pause_ms)
         unserved = yield from still_unserved(prober, unserved)
+        unloaded = yield from still_unloaded(prober, unloaded)
         if stuck or loading:
             ending, still_loading = yield from ending_transactions(prober)
             stuck = {key: transaction for key, transaction in ending.items() if key in stuck}
@@ -75,4 +87,6 @@ def service_faults(prober: BrokerProber, topics: Sequence[MetadataResponseTopic]
         hanging=(yield from hanging_below(prober, ends)),
         loading=sorted(loading),
         shortened=shortened_logs(directories, topics),
+        damaged=damaged_logs(directories),
+        unloaded=unloaded,
     )

@@ -66,6 +66,11 @@ class Coordinators:
         """Return the runtime of a topic's coordinator, if it has been built."""
         return self._by_topic.get(topic)
 
+    def is_unloaded(self, partition: Partition) -> bool:
+        """Return whether this node leads a coordinator's partition, and is still loading it or has failed to."""
+        runtime = self._by_topic.get(partition.topic)
+        return runtime is not None and partition.following is None and partition.index not in runtime.shards
+
     def marker_refusal(self, partition: Partition) -> ErrorCode | None:
         """Return the retriable error for a transaction marker that a partition's shard would miss."""
         runtime = self._by_topic.get(partition.topic)

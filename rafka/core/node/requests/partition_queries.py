@@ -54,9 +54,11 @@ from rafka.core.message import Message
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS, is_internal
 from rafka.core.node.broker_client import LOCAL_CONN
+from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.free_space import FreeSpaceGuard
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
+from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.time_lookups import TimeLookups, TimestampLookupResult
 from rafka.core.record.compression import Codecs
@@ -152,6 +154,8 @@ class PartitionQueries:
     """The committed metadata, which is only read here."""
     purgatory: Purgatory
     hints: LeaderHints
+    coordinators: Coordinators
+    quorum: RaftManager
     _lookups: TimeLookups = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -334,10 +338,16 @@ class PartitionQueries:
         if request.topics is not None:
             requested = {(topic.topic, index): None for topic in request.topics for index in topic.partitions}
         topics: dict[str, DescribeLogDirsTopic] = {}
-        for partition in self.partitions:
+        partitions = list(self.partitions)
+        # The metadata log is listed only to report a loss that no other voter can make good.
+        if self.quorum.partition.lost is not None and self.quorum.is_alone:
+            partitions.append(self.quorum.partition)
+        for partition in partitions:
             if requested is None or (partition.topic, partition.index) in requested:
                 topic = topics.setdefault(partition.topic, DescribeLogDirsTopic(name=partition.topic))
-                topic.partitions.append(_described(partition, self.partitions.space, now))
+                described = _described(partition, self.partitions.space, now)
+                described.is_unloaded = self.coordinators.is_unloaded(partition)
+                topic.partitions.append(described)
         result = DescribeLogDirsResult(
             log_dir=self.image.data_dir,
             topics=list(topics.values()),
@@ -457,10 +467,10 @@ class PartitionQueries:
 def _described(partition: Partition, space: FreeSpaceGuard, now: Now) -> DescribeLogDirsPartition:
     """Describe a replica for DescribeLogDirs.
 
-    Besides its size and lag, Rafka reports why it refuses appends, which committed offsets it has lost, and how
-    many of its bytes are only in the object store.
+    Besides its size and lag, Rafka reports why it refuses appends, which committed offsets it has lost, whether
+    it is damaged, and how many of its bytes are only in the object store.
     """
-    from rafka.core.replication.refusals import NO_SPACE, refusal_of
+    from rafka.core.replication.refusals import NO_SPACE, damage_of, refusal_of
 
     log, following = partition.log, partition.following
     lag = 0 if following is None else max(0, following.leaders_watermark - log.log_end_offset)
@@ -471,6 +481,7 @@ def _described(partition: Partition, space: FreeSpaceGuard, now: Now) -> Describ
         partition_size=log.size_bytes,
         offset_lag=lag,
         refusal=NO_SPACE if lacks_room else refusal_of(partition, now),
+        damage=damage_of(partition),
         missing_start=missing_start,
         missing_end=missing_end,
         store_only_bytes=log.store_only_bytes,
@@ -493,7 +504,12 @@ def _refusal(
     """Return the error with which one partition of a ListOffsets is refused, if any."""
     if partition.following is not None:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
-    refusal = _offline_refusal(partition) or partition.epoch_refusal(requested.current_leader_epoch)
+    # An offline log's start is known if it has readable records.
+    is_start_known = (
+        requested.timestamp == EARLIEST and partition.log.log_start_offset < partition.high_watermark
+    )
+    refusal = None if is_start_known else _offline_refusal(partition)
+    refusal = refusal or partition.epoch_refusal(requested.current_leader_epoch)
     if refusal is not None:
         return refusal
     timestamp = requested.timestamp

@@ -6,8 +6,10 @@ from zlib import crc32
 
 import pytest
 
+from rafka.core.api.describe_log_dirs_request import DescribeLogDirsRequest
 from rafka.core.config.log import LogConfig
 from rafka.core.effects import Sync, Write
+from rafka.core.errors import ErrorCode
 from rafka.core.log.formats.log_ends import LOG_ENDS, SLOT_BYTES, decode_entries
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.node.quorum.restored_copy import RESTORED
@@ -17,8 +19,9 @@ from rafka.core.record.batch import split
 from rafka.core.sweep import SWEEP_NS
 from rafka.core.types import ZERO_UUID, MonoNs
 from tests.core.node.replicas.test_power_cuts import SEGMENT, Site, missing, remove_partition
-from tests.core.node.requests.test_fetch import Topic
-from tests.core.node.restart.test_leader_epochs import fill_disk, start
+from tests.core.node.requests.test_fetch import Topic, rows, values
+from tests.core.node.requests.test_partition_queries import EARLIEST, listed
+from tests.core.node.restart.test_leader_epochs import fill_disk, start, stop
 
 VALUES = [b"first", b"second", b"third", b"fourth"]
 METADATA_SEGMENT = f"{DIRECTORY}/{0:020}.log"
@@ -45,6 +48,12 @@ def quiet_topic(**configs):
     return topic
 
 
+def described(topic):
+    """Return what DescribeLogDirs says about the first partition of each topic."""
+    (directory,) = topic.reader.ask(DescribeLogDirsRequest(topics=None)).results
+    return {entry.name: entry.partitions[0] for entry in directory.topics}
+
+
 def disk_effects(world, wait_ms):
     """Return the writes and syncs during a wait."""
     effects, perform = [], world.perform
@@ -66,6 +75,30 @@ def test_damage_in_a_quiet_log_is_not_cut_off_after_a_crash(value):
         assert topic.world.disk.durable(SEGMENT) == damaged
 
 
+@pytest.mark.parametrize(
+    ("is_clean", "code"), [(True, ErrorCode.CORRUPT_MESSAGE), (False, ErrorCode.KAFKA_STORAGE_ERROR)]
+)
+def test_the_records_before_damage_stay_readable_and_the_damage_is_reported(is_clean, code):
+    topic = quiet_topic()
+    if is_clean:
+        stop(topic)
+    flip(topic.world.disk, SEGMENT, b"third")
+    start(topic)
+    assert listed(topic, EARLIEST).offset == 0
+    assert values(rows(topic.fetch((0, 0)))[0]) == VALUES[:2]
+    assert rows(topic.fetch((0, 2)))[0].error_code == code
+    assert described(topic)["t"].damage == "corrupt"
+
+
+def test_a_log_opens_without_its_unreadable_chain():
+    topic = quiet_topic()
+    stop(topic)
+    topic.world.disk.inode(SEGMENT.replace(".log", ".chain")).bad.add(0)
+    start(topic)
+    assert values(rows(topic.fetch((0, 0)))[0]) == VALUES
+    topic.write(b"fifth")
+
+
 def test_damage_in_the_metadata_log_stops_the_start_and_changes_nothing():
     topic = quiet_topic()
     topic.world.create("quiet-topic", 1)
@@ -83,6 +116,8 @@ def test_a_single_broker_reports_a_directory_that_is_gone_after_a_crash(director
     remove(topic.world.disk, directory)
     start(topic)
     assert ("error", "log shortened") in topic.world.notes
+    replica = described(topic)[directory.removesuffix("-0")]
+    assert replica.missing_start == 0 < replica.missing_end
     topic.world.wait(6_000)
     start(topic)
     assert ("error", "log shortened") not in topic.world.notes
@@ -114,7 +149,7 @@ def test_sound_batches_behind_damage_that_is_not_on_record_are_kept():
     start(topic)
     assert ("error", "log cut behind damage") in topic.world.notes
     assert topic.world.disk.durable(f"t-0/cut-0-{2:020}") == b"".join(batches[2:])
-    assert log_of(topic).log_end_offset == 1
+    assert (log_of(topic).log_end_offset, described(topic)["t"].damage) == (1, "cut behind damage")
 
 
 def test_the_record_of_a_copied_directory_may_be_newer_than_its_logs():
