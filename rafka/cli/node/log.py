@@ -1,17 +1,18 @@
-"""`rafka log dump|verify|repair`: work on a log's files without a broker.
+"""`rafka log dump|verify|repair|adopt`: work on a log's files without a broker.
 
 A path is a partition directory (`data/orders-0`), a segment file or a data directory. `dump` and `verify` only
-read, so they work on copies, on another user's files and on Kafka's. `repair` needs the directory's lock, and
-refuses while a broker holds it.
+read, so they work on copies, on another user's files and on Kafka's. `repair` and `adopt` need the directory's
+lock, and refuse while a broker holds it.
 
 After a crash, acknowledged records may be only in the data directory's journal, its shared write-ahead log. Only
-`repair` replays the journal. The other commands refuse a log that lacks such records.
+`repair` and `adopt` replay the journal. The other commands refuse a log that lacks such records.
 """
 
 import os
+import re
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,12 +27,17 @@ from rafka.core.record.encryption import NO_KEYS, Keyring, MissingKey
 from rafka.formats.timestamps import iso
 
 if TYPE_CHECKING:
+    from rafka.core.log.durable_ends import DurableEnds
+    from rafka.core.log.log import Log
     from rafka.core.log.recovery.inspection import LogFinding, LogReport
     from rafka.core.machine import Outbox
+    from rafka.core.metadata.image import TopicImage
     from rafka.core.record.batch import Header
+    from rafka.io.storage.datadir import DataDir
 
 CODECS = {0: "none", 1: "gzip", 2: "snappy", 3: "lz4", 4: "zstd", 7: "encrypted"}
 COLUMNS = ["file", "position", "base", "last", "count", "bytes", "codec", "epoch", "timestamp", "producer"]
+STRAY_NAME = re.compile(r"(?P<topic>.+)-(?P<partition>[0-9]+)\.[0-9a-f]{32}-stray")
 PATH = click.argument("path", type=click.Path(exists=True, path_type=Path))
 JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON, one object a line.")
 KEY_FILE = click.option("--key-file", metavar="FILE", help="The keys of encrypted batches.")
@@ -133,7 +139,12 @@ def verify(
     keyring = keyring_from(key_file, key_provider)
     directories = [directory for path in paths for directory in logs_in(path)]
     need_replayed(directories)
-    reports = [inspected(directory, codecs=codecs, keyring=keyring) for directory in directories]
+    data_dirs = [directory.resolve().parent for directory in directories]
+    records = {data_dir: recorded_ends(data_dir) for data_dir in set(data_dirs)}
+    reports = [
+        inspected(directory, codecs=codecs, keyring=keyring, record=records[data_dir])
+        for directory, data_dir in zip(directories, data_dirs, strict=True)
+    ]
     if as_json:
         for report in reports:
             show_json(report_data(report))
@@ -150,34 +161,42 @@ def verify(
     examples=[
         "rafka log repair ./data",
         "rafka log repair ./data/orders-0",
+        "rafka log repair ./data/orders-0 --drop-damaged --keep-in ./damaged",
         "rafka log repair ./data/orders-0 --cut --keep-in ./damaged",
     ],
 )
 @click.argument("path", type=click.Path(exists=True, file_okay=False, path_type=Path))
+@click.option(
+    "--drop-damaged", is_flag=True, help="Remove only the damaged batches, and keep those behind them."
+)
 @click.option("--cut", is_flag=True, help="Truncate the log at the first damage.")
 @click.option(
     "--keep-in",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Copy the original files here before --cut changes them.",
+    help="Copy the original files here before they are changed.",
 )
 @JSON
-def repair(path: Path, *, cut: bool, keep_in: Path | None, as_json: bool) -> None:
+def repair(path: Path, *, drop_damaged: bool, cut: bool, keep_in: Path | None, as_json: bool) -> None:
     """Recover a partition directory as a starting broker does: truncate a torn tail and rebuild missing indexes.
 
-    Damage in acknowledged records is removed only by --cut, which loses every record from there on. If only the
-    oldest segments are missing, --cut makes the log start at the first remaining segment.
+    Damage in acknowledged records is removed only on request, and the command names the lost offsets.
+    --drop-damaged keeps every sound batch at its offset. --cut loses every record from the damage on. If the oldest
+    segments are missing, both make the log start at the first remaining segment.
 
     After a crash, the command first writes any acknowledged records that are missing from their segments. If PATH is
     a data directory, it does nothing else: Apache Kafka and older Rafka versions can then open the directory.
     """
     from rafka.io.storage.datadir import META
 
-    if cut and keep_in is None:
-        raise click.UsageError("--cut needs --keep-in DIR, for a copy of the original files")
+    if cut and drop_damaged:
+        raise click.UsageError("give either --drop-damaged or --cut")
+    option = "--cut" if cut else "--drop-damaged" if drop_damaged else None
+    if option and keep_in is None:
+        raise click.UsageError(f"{option} needs --keep-in DIR, for a copy of the original files")
     path = path.resolve()  # "." has no parent to lock
     if (path / META).exists():
-        if cut:
-            raise click.UsageError("--cut needs a partition directory, which has a name such as orders-0")
+        if option:
+            raise click.UsageError(f"{option} needs a partition directory, which has a name such as orders-0")
         with held(path):
             replay(path)
         if as_json:
@@ -188,22 +207,72 @@ def repair(path: Path, *, cut: bool, keep_in: Path | None, as_json: bool) -> Non
     with held(path.parent):
         replay(path.parent)
         report = inspected(path)
+        if report.is_damaged and not option:
+            show_findings(report.findings)
+            raise RafkaError(
+                f"{path} is damaged in acknowledged records: restore it from a replica or a backup, or discard the "
+                "damaged batches with --drop-damaged --keep-in DIR, or all records from the damage on with --cut "
+                "--keep-in DIR; if only the oldest segments are missing, both keep the others"
+            )
+        lost: list[range] = []
         if report.is_damaged:
-            if not cut:
-                show_findings(report.findings)
-                raise RafkaError(
-                    f"{path} is damaged in acknowledged records: restore it from a replica or a backup, or discard "
-                    "all records from the damage on with --cut --keep-in DIR; if only the oldest segments are missing, "
-                    "that keeps the others"
-                )
             assert keep_in is not None
-            shutil.copytree(path, keep_in / path.name)
-            cut_at_damage(path, report)
-        reopen(path)
+            lost = (cut_log if cut else drop_batches)(path, report, keep_in)
+        else:
+            reopen(path)
     if as_json:
-        show_json({"log": path.resolve().name, "is_cut": report.is_damaged})
+        result: dict[str, Any] = {"log": path.name, "is_cut": report.is_damaged and cut}
+        if option:
+            result["lost"] = [{"first_offset": offsets[0], "last_offset": offsets[-1]} for offsets in lost]
+        show_json(result)
     else:
+        show_lost(lost)
         click.echo(f"{path} can be opened")
+
+
+@log.command(
+    short_help="Make a -stray directory a topic's partition again.",
+    examples=[
+        "rafka log adopt ./data/orders-0.5f1c0e3b9a7d4c2e8b6a1d0f3e5c7a9b-stray",
+        "rafka log adopt ./data/orders-0.5f1c0e3b9a7d4c2e8b6a1d0f3e5c7a9b-stray --topic old-orders",
+    ],
+)
+@click.argument("path", type=click.Path(exists=True, file_okay=False, path_type=Path))
+@click.option(
+    "--topic", metavar="NAME", help="The topic that gets the records, if not the one in PATH's name."
+)
+@JSON
+def adopt(path: Path, *, topic: str | None, as_json: bool) -> None:
+    """Make PATH, a directory that the broker has renamed to end in -stray, the log of a partition again.
+
+    First create the topic, with one replica of the partition, on this broker. Write nothing to it, and stop the broker.
+    The records keep their offsets. Transactions that were open in them are aborted.
+    """
+    from rafka.cli.node.log_repair import give_to_topic, move_into_place, reset_producers
+    from rafka.io.storage.datadir import META, open_data_dir
+
+    path = path.resolve()
+    name = STRAY_NAME.fullmatch(path.name)
+    if name is None or not (path.parent / META).exists():
+        raise RafkaError(f"{path} is not a directory whose name ends in -stray, inside a data directory")
+    topic, index = topic or name["topic"], int(name["partition"])
+    with closing(open_data_dir(str(path.parent), None)) as data_dir:
+        replay(path.parent)
+        owner = adopting_topic(data_dir, topic, index)
+        target = path.with_name(f"{topic}-{index}")
+        if any(file.stat().st_size for pattern in ("*.log", "cut-*") for file in target.glob(pattern)):
+            raise RafkaError(f"{target} has records: adopt the directory into a new topic, with --topic")
+        epoch = owner.partitions[index].leader_epoch
+        check_stray(path, owner)
+        give_to_topic(path, owner.topic_id, epoch)
+        adopted = reopen(path)
+        reset_producers(path, adopted, epoch)
+        move_into_place(path, target)
+    end = adopted.log_end_offset
+    if as_json:
+        show_json({"log": target.name, "start_offset": adopted.log_start_offset, "end_offset": end})
+    else:
+        click.echo(f"{target} now has offsets {adopted.log_start_offset} to {end - 1}")
 
 
 # ---- keys ------------------------------------------------------------------------------------------
@@ -230,7 +299,7 @@ def decrypted(keyring: Keyring, batch: memoryview, header: "Header") -> memoryvi
 
 def logs_in(path: Path) -> list[Path]:
     """Return a partition's directory, or every one in a data directory. Raises RafkaError if there is none."""
-    if is_log(path):
+    if is_log(path) or is_stray(path):
         return [path]
     directories = sorted(entry for entry in path.iterdir() if entry.is_dir() and is_log(entry))
     if not directories:
@@ -247,27 +316,54 @@ def is_log(path: Path) -> bool:
     return bool(topic and dash) and number.isdecimal() and not (real / META).exists()
 
 
+def is_stray(path: Path) -> bool:
+    """Whether a directory is a log that a broker has put aside."""
+    return STRAY_NAME.fullmatch(path.resolve().name) is not None
+
+
 def inspected(
-    directory: Path, see: Any = None, codecs: Any = None, keyring: Keyring = NO_KEYS
+    directory: Path,
+    see: Any = None,
+    codecs: Any = None,
+    keyring: Keyring = NO_KEYS,
+    record: "DurableEnds | None" = None,
 ) -> "LogReport":
     """Read and check all files of a partition's directory. Raises RafkaError.
 
     `see` is called with the file name, position, header and bytes of each batch. With `codecs`, the records in each
-    batch are checked too.
+    batch are checked too. `record` saves reading the data directory's record of durable ends again.
     """
     from rafka.core.log.recovery.inspection import inspect
     from rafka.core.types import File
     from rafka.io.storage.script_runner import ReadOnlyRunner
 
     real = directory.resolve()
-    if not is_log(real):
+    if not (is_log(real) or is_stray(real)):
         raise RafkaError(f"{directory} is not a partition directory, which has a name such as orders-0")
+    record = record or recorded_ends(real.parent)
     report = ReadOnlyRunner(str(real.parent)).run(
-        inspect(File(real.name), partition_of(real), see, codecs, keyring)
+        inspect(File(real.name), partition_of(real), see, codecs, keyring, record)
     )
     if report is None:
         raise RafkaError(f"{directory} does not exist")
     return report
+
+
+def recorded_ends(data_dir: Path) -> "DurableEnds":
+    """Return the durable ends that a broker would trust in this directory; none if they cannot be read."""
+    from rafka.core.errors import StorageError
+    from rafka.core.log.directory import ROOT, entries_of
+    from rafka.core.log.durable_ends import DurableEnds
+    from rafka.core.node.quorum.restored_copy import RESTORED
+    from rafka.core.node.startup import KAFKA_RECOVERY_POINTS
+    from rafka.io.storage.script_runner import ReadOnlyRunner
+
+    record, files = DurableEnds(), ReadOnlyRunner(str(data_dir))
+    with suppress(StorageError):
+        entries = files.run(entries_of(ROOT)) or []
+        if not any(entry.name in (RESTORED, KAFKA_RECOVERY_POINTS) for entry in entries):
+            files.run(record.read(entries))
+    return record
 
 
 def need_replayed(directories: list[Path]) -> None:
@@ -296,7 +392,8 @@ def has_journal(path: Path) -> bool:
 
 def partition_of(directory: Path) -> int:
     """Return the number of the partition whose directory this is."""
-    return int(directory.name.rpartition("-")[2])
+    stray = STRAY_NAME.fullmatch(directory.name)
+    return int(stray["partition"] if stray else directory.name.rpartition("-")[2])
 
 
 # ---- repairing -------------------------------------------------------------------------------------
@@ -327,19 +424,46 @@ def replay(data_dir: Path) -> None:
         show_notes(out)
 
 
+def drop_batches(path: Path, report: "LogReport", keep_in: Path) -> list[range]:
+    """Copy a damaged log to `keep_in`, remove its damaged batches, and return the lost offsets. Raises RafkaError."""
+    from rafka.cli.node.log_repair import RepairPlan
+    from rafka.core.metadata.topics.names import CLUSTER_METADATA
+
+    if path.name == f"{CLUSTER_METADATA}-0":
+        raise RafkaError(
+            "each record of the metadata log depends on those before it: use --cut, and then `rafka log adopt` for "
+            "the topics that are lost"
+        )
+    plan = RepairPlan(path, report)
+    shutil.copytree(path, keep_in / path.name)
+    plan.apply()
+    reopen(path)
+    return plan.lost
+
+
+def cut_log(path: Path, report: "LogReport", keep_in: Path) -> list[range]:
+    """Copy a damaged log to `keep_in`, truncate it, and return the lost offsets. Raises RafkaError."""
+    shutil.copytree(path, keep_in / path.name)
+    cut_at_damage(path, report)
+    opened = reopen(path)
+    oldest = range(0) if report.missing_from is None else range(report.missing_from, opened.log_start_offset)
+    newest = range(opened.log_end_offset, max(report.synced_offset, report.segments[-1].end_offset))
+    return [offsets for offsets in (oldest, newest) if offsets]
+
+
 def cut_at_damage(path: Path, report: "LogReport") -> None:
     """Truncate the log at the first damage, and delete all later segments.
 
     If segments before the first remaining one are missing, move the log start offset up to that segment.
     """
-    from rafka.core.log.formats.checkpoint import LOG_START, log_start_text
+    from rafka.cli.node.log_repair import write_log_start
+    from rafka.core.log.formats.checkpoint import LOG_START
     from rafka.core.log.recovery.inspection import DAMAGE
-    from rafka.core.types import File
 
     # The names of the damaged files without their suffixes. For a segment and its indexes that is the base offset.
     damaged = {Path(finding.file).name.split(".")[0] for finding in report.findings if finding.kind == DAMAGE}
     if LOG_START in damaged:
-        (path / LOG_START).write_bytes(log_start_text(File(path.name), report.segments[0].base_offset))
+        write_log_start(path, report.segments[0].base_offset)
     is_past_damage = False
     for segment in report.segments:
         stem = segment.file.split(".")[0]
@@ -368,8 +492,8 @@ def cut_at_damage(path: Path, report: "LogReport") -> None:
     (path / "leader-epoch-checkpoint").unlink(missing_ok=True)
 
 
-def reopen(path: Path) -> None:
-    """Open a log as the broker does, and close it. Raises RafkaError if that cannot be done."""
+def reopen(path: Path) -> "Log":
+    """Open a log as the broker does, close it, and return it. Raises RafkaError if that cannot be done."""
     from rafka.core.config import LogConfig
     from rafka.core.log.directory import IDENTITY, topic_id_in
     from rafka.core.log.log import Log
@@ -389,9 +513,64 @@ def reopen(path: Path) -> None:
     show_notes(out)
     if opened.is_offline:
         raise RafkaError(f"{path} cannot be opened: the line above says why")
+    return opened
+
+
+# ---- adopting --------------------------------------------------------------------------------------
+
+
+def adopting_topic(data_dir: "DataDir", name: str, index: int) -> "TopicImage":
+    """Return a topic from the stopped node's metadata, if one of its partitions can take a log. Raises RafkaError."""
+    from rafka.cli.node.voters import quorum_of
+    from rafka.core.node.quorum import rewrite
+    from rafka.io.storage.script_runner import ReadWriteRunner
+
+    quorum = quorum_of(data_dir)
+    ReadWriteRunner(data_dir.path).run(rewrite.read(quorum))
+    topic = quorum.image.topic(name)
+    if topic is None or index >= len(topic.partitions):
+        raise RafkaError(
+            f"there is no partition {index} of a topic {name!r}: start the broker, create the topic with enough "
+            "partitions, and stop the broker again"
+        )
+    if topic.partitions[index].replicas != (data_dir.node_id,):
+        raise RafkaError(
+            f"{name}-{index} must have one replica, on broker {data_dir.node_id}, or another replica's empty log "
+            "could replace the records: add the other replicas afterwards"
+        )
+    config = quorum.image.log_config(name)
+    if config.tiering is not None or config.is_mirrored or config.erasures is not None:
+        raise RafkaError(
+            f"{name} is tiered, diskless or mirrored, or has erased keys: adopt the directory into an ordinary new "
+            "topic, with --topic"
+        )
+    return topic
+
+
+def check_stray(path: Path, owner: "TopicImage") -> None:
+    """Raise RafkaError unless a stray directory has sound records that a topic could serve."""
+    from rafka.core.record.batch import ENCRYPTED
+
+    codecs: set[int] = set()
+    report = inspected(path, lambda _file, _position, header, _batch: codecs.add(header.codec))
+    if report.is_damaged or any(segment.whole_bytes < segment.size_bytes for segment in report.segments):
+        show_findings(report.findings)
+        raise RafkaError(f"{path} is torn or damaged: run `rafka log repair` on it first")
+    if not codecs:
+        raise RafkaError(f"{path} has no segment with records")
+    if ENCRYPTED in codecs and report.topic_id != owner.topic_id:
+        raise RafkaError(
+            f"{path} has encrypted batches, which no other topic can decrypt: read them with `rafka log dump --records`"
+        )
 
 
 # ---- output ----------------------------------------------------------------------------------------
+
+
+def show_lost(lost: list[range]) -> None:
+    """Print the offsets that a repair has given up to standard error."""
+    for offsets in lost:
+        click.echo(f"lost: offsets {offsets[0]} to {offsets[-1]}", err=True)
 
 
 def show_notes(out: "Outbox") -> None:

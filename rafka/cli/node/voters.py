@@ -86,7 +86,7 @@ def rewrite(*, data_dir: str, voters: Addresses | None, yes: bool, as_json: bool
         raise RafkaError(f"{data_dir} is not a data directory: give the node's own with --data-dir")
     with closing(open_data_dir(data_dir, None)) as directory:
         files = ReadWriteRunner(directory.path)
-        quorum = _quorum_of(directory)
+        quorum = quorum_of(directory)
         files.run(offline.read(quorum))
         stored = _stored_voters(quorum)
         plan = _plan(quorum, stored, voters)
@@ -107,7 +107,8 @@ def rewrite(*, data_dir: str, voters: Addresses | None, yes: bool, as_json: bool
         raise RafkaError("nothing was changed: add --yes to confirm")
 
 
-def _quorum_of(directory: "DataDir") -> "RaftManager":
+def quorum_of(directory: "DataDir") -> "RaftManager":
+    """Return a manager into which the metadata of a stopped node can be read."""
     from rafka.core.machine import Outbox
     from rafka.core.metadata.image import Image
     from rafka.core.node.quorum.config import QuorumConfig

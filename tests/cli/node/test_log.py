@@ -10,6 +10,7 @@ from click.testing import CliRunner, Result
 import rafka.testing
 from rafka.cli.main import rafka as command
 from rafka.cli.node.log import record_of
+from rafka.client import Producer
 from rafka.formats.timestamps import iso
 from rafka.testing.client import produce
 
@@ -208,3 +209,87 @@ def test_wrong_paths_say_what_is_wrong(tmp_path: Path) -> None:
     file = tmp_path / "text.txt"
     file.write_text("x")
     assert ran("dump", file).exit_code == 2
+
+
+def flip(file: Path, position: int) -> None:
+    content = bytearray(file.read_bytes())
+    content[position] ^= 1
+    file.write_bytes(content)
+
+
+def offsets_in(path: Path) -> list[int]:
+    result = ran("dump", path, "--json")
+    assert result.exit_code == 0, result.output
+    return [json.loads(line)["base_offset"] for line in result.stdout.splitlines()]
+
+
+@pytest.mark.parametrize(
+    ("segment", "batch", "position", "lost"),
+    [
+        pytest.param(1, 1, 1_000, 5, id="a value"),
+        pytest.param(1, 1, 10, 5, id="a length"),
+        pytest.param(2, 1, 6, 9, id="an offset that rises"),
+        pytest.param(1, 1, 7, 5, id="an offset that falls"),
+        pytest.param(0, 0, 1_000, 0, id="the first batch"),
+        pytest.param(1, 3, 1_000, 7, id="the end of a segment"),
+        pytest.param(2, 3, 1_000, 11, id="the end of the log"),
+    ],
+)
+def test_a_repair_drops_only_the_damaged_batch(
+    data: Path, tmp_path: Path, segment, batch, position, lost
+) -> None:
+    victim = segments_of(data)[segment]
+    flip(victim, batch * (int.from_bytes(victim.read_bytes()[8:12], "big") + 12) + position)
+    original = victim.read_bytes()
+    result = ran("repair", data / "orders-0", "--drop-damaged", "--keep-in", tmp_path / "kept", "--json")
+    assert result.exit_code == 0, result.output
+    assert json.loads(result.stdout)["lost"] == [{"first_offset": lost, "last_offset": lost}]
+    assert offsets_in(data / "orders-0") == [offset for offset in range(12) if offset != lost]
+    assert (tmp_path / "kept" / "orders-0" / victim.name).read_bytes() == original
+
+
+def test_a_broker_serves_the_records_on_both_sides_of_a_missing_segment(data: Path, tmp_path: Path) -> None:
+    segments_of(data)[1].unlink()
+    result = ran("repair", data / "orders-0", "--drop-damaged", "--keep-in", tmp_path / "kept")
+    assert "lost: offsets 4 to 7" in result.stderr
+    with rafka.testing.broker(data_dir=str(data)) as b:
+        assert [key for key, _ in b.records("orders")] == [b"k%d" % n for n in (0, 1, 2, 3, 8, 9, 10, 11)]
+
+
+def test_damage_that_only_the_recorded_end_reveals_is_no_torn_tail(data: Path, tmp_path: Path) -> None:
+    last = segments_of(data)[-1]
+    last.with_suffix(".chain").unlink()  # as after a crash
+    flip(last, 300_000)
+    assert ran("verify", data / "orders-0").exit_code == 1
+    assert ran("repair", data / "orders-0").exit_code == 1
+    result = ran("repair", data / "orders-0", "--cut", "--keep-in", tmp_path / "kept")
+    assert "lost: offsets 9 to 11" in result.stderr
+
+
+def test_a_stray_log_becomes_the_partition_of_a_new_topic(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    with rafka.testing.broker(data_dir=str(data)) as b:
+        b.create_topic("orders")
+    (data / ".log-ends").unlink()  # the next start raises the leader epoch, as after a crash
+    with rafka.testing.broker(data_dir=str(data)) as b, Producer(b.bootstrap) as producer:
+        producer.send("orders", b"old")
+    shutil.rmtree(data / "__cluster_metadata-0")
+    with rafka.testing.broker(data_dir=str(data)) as b:
+        b.create_topic("orders")
+        b.create_topic("used")
+        b.produce("used", b"taken")
+    (stray,) = data.glob("orders-0.*-stray")
+    assert "create the topic" in ran("adopt", stray, "--topic", "absent").output
+    assert "has records" in ran("adopt", stray, "--topic", "used").output
+    assert "ends in -stray" in ran("adopt", data / "used-0").output
+    result = ran("adopt", stray, "--json")
+    assert json.loads(result.stdout) == {"log": "orders-0", "start_offset": 0, "end_offset": 1}, result.output
+    with rafka.testing.broker(data_dir=str(data)) as b:
+        with Producer(b.bootstrap) as producer:  # it gets the old producer's id
+            producer.send("orders", b"new")
+        assert [value for _, value in b.records("orders")] == [b"old", b"new"]
+    batches = map(json.loads, ran("dump", data / "orders-0", "--json").stdout.splitlines())
+    assert [(batch["leader_epoch"], batch["producer"]) for batch in batches][:2] == [
+        (0, "0/0/0"),
+        (0, "control"),
+    ]

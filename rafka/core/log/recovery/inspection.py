@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.directory import IDENTITY, content, entries_of, topic_id_in
+from rafka.core.log.durable_ends import DurableEnds
 from rafka.core.log.formats.chain import (
     BEGINS_ANEW,
     CHAIN,
@@ -43,6 +44,8 @@ from rafka.core.shape import field, mutable, value
 from rafka.core.types import File, Uuid
 
 DAMAGE, NOTICE = "damage", "notice"
+DIFFERS = "the batches up to here differ from those written"
+"""The finding for batches that have valid CRCs, but not the chain's checksum."""
 
 BatchObserver = Callable[[str, int, Header, memoryview], None]
 """Gets the file, position, header and bytes of each batch."""
@@ -86,6 +89,10 @@ class LogReport:
     """None if the directory names no topic."""
     segments: list[SegmentReport] = field(factory=list)
     findings: list[LogFinding] = field(factory=list)
+    synced_offset: int = 0
+    """The offset up to which the log is known to have been synced."""
+    missing_from: int | None = None
+    """The first offset of the oldest segments, if those are missing."""
 
     @property
     def is_damaged(self) -> bool:
@@ -99,17 +106,19 @@ def inspect(
     see: BatchObserver | None = None,
     codecs: Codecs | None = None,
     keyring: Keyring = NO_KEYS,
+    record: DurableEnds | None = None,
 ) -> Script[LogReport | None]:
     """Inspect a log; None if there is no such directory. Raises StorageError when a file cannot be read.
 
-    `see` is called for every batch. With `codecs`, the records are decompressed and parsed too.
+    `see` is called for every batch. With `codecs`, the records are decompressed and parsed too. `record` has the
+    durable ends of the log's data directory.
     """
     entries = yield from entries_of(directory)
     if entries is None:
         return None
     sizes = {entry.name: entry.size for entry in entries if not entry.is_dir}
     inspector = _Inspector(directory, sizes, see, codecs, keyring)
-    yield from inspector.all(partition)
+    yield from inspector.all(partition, record)
     return inspector.report
 
 
@@ -139,8 +148,10 @@ class _Inspector:
     def __attrs_post_init__(self) -> None:
         self.report = LogReport(self.directory)
 
-    def all(self, partition: int) -> Script[None]:
+    def all(self, partition: int, record: DurableEnds | None) -> Script[None]:
         yield from self._identity(partition)
+        if record is not None and self.report.topic_id is not None:
+            self.report.synced_offset = record.of((self.report.topic_id, partition)).synced
         bases = sorted(base for name in self.sizes if (base := base_offset_of(name)) is not None)
         for base in bases:
             yield from self._segment(base, is_last=base == bases[-1])
@@ -169,6 +180,7 @@ class _Inspector:
         """Report records that are missing before the first segment, which begins at the offset `base`."""
         start = log_start_in((yield from self._content(LOG_START))) if LOG_START in self.sizes else None
         if missing := missing_before(base, self._last_link, start, self.sizes):
+            self.report.missing_from = start or 0
             self._found(DAMAGE, LOG_START, -1, missing)
 
     # ---- one segment -------------------------------------------------------------------------------
@@ -201,6 +213,7 @@ class _Inspector:
             )
         if last_link is not None:
             self._last_link = last_link
+            self.report.synced_offset = max(self.report.synced_offset, last_link.end_offset)
             yield from self._indexes(base, last_link)
 
     def _place(self, previous: SegmentReport | None, current: SegmentReport) -> None:
@@ -220,7 +233,11 @@ class _Inspector:
     ) -> None:
         """Report an invalid batch. It is only a torn tail if it lies in the unsynced part of the last segment."""
         rest = current.size_bytes - corruption.position
-        if is_last and corruption.position >= synced_bytes:
+        if (
+            is_last
+            and corruption.position >= synced_bytes
+            and current.end_offset >= self.report.synced_offset
+        ):
             self._found(
                 NOTICE, current.file, corruption.position, f"a torn tail of {rest} bytes: {corruption.reason}"
             )
@@ -244,7 +261,7 @@ class _Inspector:
         self._chain = chained(self._chain, batch)
         link = self._links.get(segment.size_bytes)
         if link is not None and (link.chain, link.end_offset) != (self._chain, current.end_offset):
-            self._found(DAMAGE, current.file, position, "the batches up to here differ from those written")
+            self._found(DAMAGE, current.file, position, DIFFERS)
 
     def _read_records(self, file: str, position: int, header: Header, batch: memoryview) -> None:
         try:
