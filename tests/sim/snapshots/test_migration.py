@@ -14,6 +14,7 @@ from rafka.core.config.security.secret import Secret
 from rafka.core.effects import Note, Send, Write
 from rafka.core.metadata.features import RELEASE
 from rafka.core.metadata.nodes import releases
+from rafka.core.node.free_space import FreeSpaceGuard
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.recording.digest import digests
 from rafka.core.recording.format import RecordingError
@@ -157,6 +158,8 @@ def test_a_replay_continues_with_the_recorded_effects_but_for_deliberate_changes
     # It committed nothing while too few replicas were in sync, not even what all of them had.
     advance = LeaderState.advance
     monkeypatch.setattr(LeaderState, "advance", lambda state: state.has_enough and advance(state))
+    # It did not measure its free space.
+    monkeypatch.setattr(FreeSpaceGuard, "configure", lambda *_: None)
     # Its nodes were not in the middle of an upgrade.
     monkeypatch.setattr(releases, "_oldest", lambda *_, **__: RELEASE)
     monkeypatch.setattr(Server, "_answer", watch_answer)
