@@ -55,6 +55,11 @@ def skip_time(elapsed_ms: int, node: Node, now: Now) -> None:
             ids.pick_overdue(list(ids.states), now)
             transactions.tick(index, now)
     node.out.alarms.set(node.log_manager.check_retention, now.mono)
+    start_cleaning(node, now)
+
+
+def start_cleaning(node: Node, now: Now) -> None:
+    """Let the cleaner look for work without waiting for its backoff."""
     node.out.alarms.set(node.log_manager.start_cleaning, now.mono)
 
 

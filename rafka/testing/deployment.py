@@ -27,7 +27,7 @@ from rafka.testing.arguments import (
     partition_counts,
     setting_text,
 )
-from rafka.testing.clock import Clock, has_caught_up, has_closed_segments, skip_time
+from rafka.testing.clock import Clock, has_caught_up, has_closed_segments, skip_time, start_cleaning
 from rafka.testing.faults import Fault, FaultTarget, FaultyNode
 from rafka.testing.groups.watch import ConsumerWatch
 from rafka.testing.log import RECENT
@@ -501,6 +501,10 @@ class Deployment(FaultTarget, ABC):
         for runner in runners:
             runner.call(partial(skip_time, elapsed_ms))
         for runner in runners:
+            runner.wait_until(has_caught_up, "catch up with the clock")
+            # The cleaner has rolled the segments that have become too old, and can compact them once they are synced.
+            runner.wait_until(has_closed_segments, "sync its rolled segments")
+            runner.call(start_cleaning)
             runner.wait_until(has_caught_up, "catch up with the clock")
 
 

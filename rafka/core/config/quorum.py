@@ -182,7 +182,7 @@ ROWS: Final = (
         "metadata.log.max.record.bytes.between.snapshots",
         ConfigType.LONG,
         "20971520",
-        "The bytes of metadata records after which a snapshot is written.",
+        "The most bytes of metadata records between two snapshots. A cluster with little metadata writes them sooner.",
         low=1,
     ),
     Setting(

@@ -220,7 +220,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "max.compaction.lag.ms",
         ConfigType.LONG,
         NEVER,
-        "The longest time that a record stays ineligible for compaction.",
+        "The longest time that a record stays ineligible for compaction, even if no further record is written.",
         low=1,
         synonyms=("log.cleaner.max.compaction.lag.ms",),
     ),

@@ -5,17 +5,21 @@ A segment is rolled when the next batch would make it larger than segment.bytes,
 batch to that of the next batch; if the first batch has no timestamp, the wall clock decides. On a compacted topic
 max.compaction.lag.ms shortens segment.ms, because the active segment is never compacted.
 
+A compacted log is also rolled by age without an append (`is_overdue`), so that compaction keeps its deadlines on a
+quiet topic. Other logs need no such roll: retention deletes an expired active segment too.
+
 Sources: Kafka's `LogSegment.shouldRoll`, `LogConfig.maxSegmentMs`.
 """
 
 from rafka.core.config import LogConfig
+from rafka.core.log import writer
 from rafka.core.log.formats.chain import BEGINS_ANEW, TIMES_VALIDATED
 from rafka.core.log.formats.index import OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX, Segment
 from rafka.core.log.state import LogState, RollLimits
 from rafka.core.record.batch import HEADER_BYTES, Header
-from rafka.core.types import MonoNs
+from rafka.core.types import MonoNs, Now
 
 
 def segment_for(log: LogState, header: Header, offset: int, wall_ms: int) -> Segment:
@@ -32,7 +36,7 @@ def segment_for(log: LogState, header: Header, offset: int, wall_ms: int) -> Seg
         segment.distrust_times()
     segment.modified_ms = wall_ms
     if segment.begun_ms < 0:
-        segment.begun_ms = wall_ms  # the first append by this process counts as the start
+        _estimate_start(segment, wall_ms)
     return segment
 
 
@@ -41,6 +45,56 @@ def roll_now(log: LogState) -> None:
     previous = log.segments[-1]
     assert previous.size_bytes > 0
     _begin_segment(log, log.log_end_offset).modified_ms = previous.modified_ms
+
+
+def is_overdue(log: LogState, wall_ms: int) -> bool:
+    """Return whether the cleaner needs the active segment of a compacted log, because a deadline has passed.
+
+    The segment's age counts from its first append, since records may have timestamps from long ago.
+    """
+    segment = log.active
+    if segment is None or not segment.size_bytes:
+        return False
+    # A compacted segment becomes the active one at a restart, if nothing was appended after it.
+    if log.first_dirty_offset > segment.base_offset and log.is_past_horizon(wall_ms):
+        return True
+    if segment.begun_ms < 0:
+        _estimate_start(segment, wall_ms)
+    is_dirty = log.first_dirty_offset < log.log_end_offset
+    return is_dirty and wall_ms - segment.begun_ms > roll_ms(segment, log.config)
+
+
+def roll_if_possible(log: LogState, now: Now) -> bool:
+    """Close the active segment, unless it is empty or the log takes no appends now. Return whether it was closed."""
+    if log.active is None or not log.active.size_bytes or not _is_available(log, now):
+        return False
+    roll_now(log)
+    return True
+
+
+def finish_roll(log: LogState, now: Now) -> None:
+    """Make the last rolled segment ready for the cleaner, without waiting for the next append to do so.
+
+    The segment must be synced, have its indexes saved, and have no entries in the journal. A call starts whatever
+    is missing, so it may be repeated.
+    """
+    if len(log.segments) < 2 or log.segments[-1].size_bytes or not _is_available(log, now):
+        return
+    rolled = log.segments[-2]
+    if not rolled.is_kept and not log.erasure.is_rewriting:
+        writer.sync_segment(log, now)
+        recovery_point.save_end(log, rolled, now)
+    log.leave_journal()
+
+
+def _is_available(log: LogState, now: Now) -> bool:
+    return log.refuses(now) is None and not (log.is_truncating or log.is_damaged)
+
+
+def _estimate_start(segment: Segment, wall_ms: int) -> None:
+    """Set the time of a segment's first append. For a segment from before a restart, only its first batch tells."""
+    has_timestamp = segment.size_bytes > 0 and segment.first_timestamp >= 0
+    segment.begun_ms = min(wall_ms, segment.first_timestamp) if has_timestamp else wall_ms
 
 
 def _begin_segment(log: LogState, offset: int) -> Segment:

@@ -257,6 +257,7 @@ class LogState:
         "deletions": "Files that wait for file.delete.delay.ms; None until the first.",
         # ---- compaction, and the work that excludes it -----------------------------------------------
         "first_dirty_offset": "The offset at which the last compaction ended; -1: unknown.",
+        "delete_horizon_ms": "When the clean part next has tombstones or markers to remove; None: not read yet.",
         "removals": "How far tombstones and markers are gone.",
         "erasure": "How far erased records are gone.",
         "is_swapping": "Whether a compacted segment is replacing its sources on disk.",
@@ -334,6 +335,7 @@ class LogState:
         self.start_checkpoint = StartCheckpoint()
         self.deletions: FileDeletions | None = None
         self.first_dirty_offset = -1
+        self.delete_horizon_ms: int | None = None
         self.removals = Removals()
         self.erasure = LogErasure()
         self.is_swapping = False
@@ -445,6 +447,10 @@ class LogState:
             and self.active is not None
             and self.active.size_bytes > 0
         )
+
+    def is_past_horizon(self, wall_ms: int) -> bool:
+        """Return whether the clean part is known to have tombstones or markers to remove by this time."""
+        return self.delete_horizon_ms is not None and self.delete_horizon_ms <= wall_ms
 
     def hold(self, initial: Hold) -> Hold:
         """Return the current state of a hold: as `move_hold` last left it, or `initial` if it has not moved yet."""

@@ -234,6 +234,7 @@ class Node:
             settings.log_cleaner_backoff_ms,
             settings.log_cleaner_dedupe_buffer_size,
             settings.producer_id_expiration_ms,
+            self.image,
         )
         epochs, ends, has_failed = self.startup.epochs, self.startup.ends, self.startup.has_failed
         self.shutdown = Shutdown(out, partitions, self.control, fetches, epochs, ends, self.hooks, has_failed)

@@ -4,7 +4,8 @@
     JOINING     in a cluster: accept connections; wait until the image has caught up with the leader
     BOOTING     append this start's metadata records, and wait until they are committed
     RECOVERING  open the log of every partition of the image whose directory is there, some at a time
-    LOADING     replay the coordinators' partitions; on a single node, raise the leader epochs if needed
+    LOADING     replay the coordinators' short logs (long ones load in the background); on a single node, raise the
+                leader epochs if needed
     LISTENING   accept connections; in a cluster, wait to be unfenced
     SERVING
 
@@ -129,7 +130,7 @@ class Startup:
 
     @property
     def has_open_logs(self) -> bool:
-        """Whether the logs are recovered and the shards loaded."""
+        """Whether the logs are recovered, and the shards loaded or loading in the background."""
         return self.stage in (Stage.LISTENING, Stage.SERVING)
 
     def has_failed(self) -> bool:

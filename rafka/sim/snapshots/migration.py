@@ -219,6 +219,7 @@ def _converted(server: StandIn, converter: Converter, quorum_config: str) -> tup
 def _add_new_parts(converter: Converter, node: Node) -> None:
     """Add the parts that the releases lacked, and that depend on other objects: policies, supervision and checks."""
     node.services.supervise()
+    node.log_manager.image = node.image
     for new in converter.objects.values():
         if isinstance(new, Partition):
             new.policy = node.partitions.policy_for(new.log.config)

@@ -36,7 +36,7 @@ class CompactingWorld(World):
     def stored_records(self, topic):
         log = self.node.partitions.find(topic, 0).log
         count = 0
-        for segment in log.segments:
+        for segment in [segment for segment in log.segments if segment.size_bytes]:
             data, at = self.disk.files[segment.file].data, 0
             while at < segment.size_bytes:
                 count += int.from_bytes(data[at + 57 : at + 61])

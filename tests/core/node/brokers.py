@@ -88,7 +88,10 @@ class Broker(World):
     def values(self, topic="t", index=0, start=0):
         """All record batches below the log's end, as they are in the files."""
         log = self.partition(topic, index).log
-        return [bytes(self.disk.files[one.file].data[: one.size_bytes]) for one in log.segments]
+        files = self.disk.files
+        # A segment that was begun without an append has no file yet.
+        segments = [segment for segment in log.segments if segment.size_bytes or segment.file in files]
+        return [bytes(files[segment.file].data[: segment.size_bytes]) for segment in segments]
 
 
 class Cluster:

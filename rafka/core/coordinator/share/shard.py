@@ -6,6 +6,8 @@ request is decided on the state that includes all uncommitted writes, and is ans
 
 The topic is not compacted. Instead, a share partition gets a new snapshot after a number of updates, or when its
 snapshot has become old (a cold snapshot). Pruning then deletes the records before the oldest current snapshot.
+Both happen periodically, and also whenever the log has grown well beyond the live state, because a start or a failover
+replays all that is not pruned.
 
 Sources: KIP-932; Kafka's `ShareCoordinatorShard`.
 """
@@ -57,6 +59,12 @@ DELIVERY_COUNT_MAX: Final = 1 << 14
 """The highest delivery count that is accepted. It leaves a leader room to count further in 16 bits."""
 COLD_SNAPSHOT_BYTES: Final = 512 << 10
 """The size from which further cold snapshots go into another batch."""
+EARLY_PRUNE_RECORDS: Final = 64
+"""The log is pruned early once it has grown by this many records, and two more for each share partition."""
+EARLY_SNAPSHOT_DELAY_MS: Final = 5000
+"""The time from such growth to the cold snapshots, which limits how often a busy log is pruned."""
+EARLY_PRUNE_DELAY_MS: Final = 500
+"""The time that those snapshots get to be committed."""
 _ABSENT: Final = StoredShareState(-1, 0, 0, NO_START_OFFSET, -1, [])
 """Stands for the state of a share partition that is not initialized. Compared by identity."""
 
@@ -89,6 +97,10 @@ class ShareShard:
     """The offset after the last applied record."""
     _cold_before: int = 0
     """The end offset at the last round of cold snapshots."""
+    _records_since_round: int = 0
+    """The number of records that were applied since that round."""
+    _is_pruning_early: bool = False
+    """Whether a round of cold snapshots for an early pruning is scheduled or in progress."""
     _pruned_before: int = 0
     """The log start offset after the last successful pruning."""
     _timers: Alarms[Callable[[Now], ShardCall | None]] = field(factory=Alarms)
@@ -97,8 +109,13 @@ class ShareShard:
         self, record: ShardRecord, offset: Offset, producer: ProducerIdAndEpoch | None, now: Now
     ) -> None:
         """Apply a committed record."""
-        del producer, now
+        del producer
         self._end_offset = offset + 1
+        self._records_since_round += 1
+        has_grown = self._records_since_round > EARLY_PRUNE_RECORDS + 2 * len(self.states)
+        if has_grown and not self._is_pruning_early:
+            self._is_pruning_early = True
+            self._schedule(self._snapshot_all, EARLY_SNAPSHOT_DELAY_MS, now)
         key = share_key_of(record)
         if key is None:
             return
@@ -278,6 +295,12 @@ class ShareShard:
             if self.image.topic_by_id(key.topic_id) is None and self._latest(key) is not _ABSENT:
                 self._snapshot(key, None, now)
 
+    def _snapshot_all(self, now: Now) -> None:
+        """Begin a round in which every snapshot counts as cold, unless a periodic round has come first."""
+        if self._is_pruning_early:
+            self._cold_before = self._end_offset
+            self._snapshot_cold(now)
+
     def _snapshot_cold(self, now: Now) -> None:
         """Write new snapshots for the share partitions whose last one is older than the previous round.
 
@@ -295,6 +318,10 @@ class ShareShard:
                     return
         self._cold_before = self._end_offset
         self._schedule(self._snapshot_cold, self.settings.cold_snapshot_interval_ms, now)
+        self._records_since_round = 0
+        if self._is_pruning_early:
+            self._is_pruning_early = False
+            self._schedule(self._prune, min(EARLY_PRUNE_DELAY_MS, self.settings.prune_interval_ms), now)
 
     def _prune(self, now: Now) -> ShardCall | None:
         """Ask this broker to delete the records before the oldest snapshot that is still needed."""

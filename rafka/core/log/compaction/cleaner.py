@@ -6,7 +6,8 @@
 `survey` finds the boundaries. The first dirty offset is the end of the last cleaning, kept in Kafka's format in
 `cleaner-offset-checkpoint` in the log's directory. Unstable records and the active segment are uncleanable, and so is
 everything from the first segment younger than min.compaction.lag.ms. A log is due when its dirty ratio exceeds
-min.cleanable.dirty.ratio or a dirty record is older than max.compaction.lag.ms. The dirtiest log goes first.
+min.cleanable.dirty.ratio or a dirty record is older than max.compaction.lag.ms. The dirtiest log goes first. A log
+is also due when tombstones or markers in its clean part have expired (`horizon.py`).
 
 The script `clean` fills an `OffsetMap` from the dirty part as far as memory allows. It then copies the segments up to
 that offset, merging small ones, and each copy replaces its sources (`swap.py`) unless nothing changed. STEP_BYTES and
@@ -24,10 +25,12 @@ Sources: Kafka's `LogCleanerManager`, `Cleaner`; KIP-58 (min lag), KIP-354 (max 
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from typing import Final
 
 from rafka.core.config.log import RECEIPTS_HOLD
 from rafka.core.effects import Read, Unlink, Write
 from rafka.core.errors import CorruptRecord, RafkaError, StorageError
+from rafka.core.log.compaction.horizon import save_horizon
 from rafka.core.log.compaction.record_filter import OffsetMap, compact, discard, is_past_horizon
 from rafka.core.log.compaction.swap import CLEANED, CleaningAborted, has_segments, swap
 from rafka.core.log.compaction.transaction_filter import TransactionFilter
@@ -40,12 +43,12 @@ from rafka.core.log.recovery import recovery_point
 from rafka.core.log.retention import latest_ms
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX, Segment
 from rafka.core.log.state import NEVER
-from rafka.core.record.batch import ENCRYPTED, HEADER_BYTES, Batch, Header, check, size_at
+from rafka.core.record.batch import DELETE_HORIZON, ENCRYPTED, HEADER_BYTES, Batch, Header, check, size_at
 from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import DecryptionError, MissingKey
 from rafka.core.record.stream import CpuBudget, CpuSteps
 from rafka.core.script import Script, T, until
-from rafka.core.shape import field, mutable, value
+from rafka.core.shape import evolve, field, mutable, value
 from rafka.core.types import Buffer, File, WallMs
 
 STEP_BYTES = 64 << 10
@@ -53,9 +56,26 @@ STEP_BYTES = 64 << 10
 BATCH_BYTES_MAX = 1 << 30
 GROWING_BYTES_MAX = 1 << 30
 """Plain batches of a larger segment stay plain: encrypted, they might outgrow the positions of an index."""
+HELD_RETRY_MS = 60_000
+"""The time after which the cleaner returns to expired tombstones and markers that it has kept for a follower."""
+HORIZON_SLACK = 10
+"""A cleaning for expired tombstones and markers waits for one part in this many of delete.retention.ms after the
+previous cleaning. A busy log then needs none, because its ordinary cleanings come sooner.
+"""
 
 BatchThinner = Callable[[memoryview, Header], CpuSteps[Buffer]]
 """A function that filters one stored batch for an erasure. It returns what is left, which is at least the header."""
+
+
+@value
+class EarlyRemoval:
+    """What a cleaning removes as soon as it is obsolete, instead of keeping it for delete.retention.ms."""
+
+    markers: bool = False
+    tombstones: bool = False
+
+
+NO_EARLY_REMOVAL: Final = EarlyRemoval()
 
 
 @value
@@ -71,6 +91,8 @@ class LogToClean:
     """The size of the segments that have records in the range."""
     is_overdue: bool
     """Whether a dirty record is older than max.compaction.lag.ms."""
+    has_expired: bool = False
+    """Whether the clean part has tombstones or markers to remove."""
 
     @property
     def dirty_ratio(self) -> float:
@@ -81,6 +103,19 @@ class LogToClean:
     @property
     def is_due(self) -> bool:
         """Whether the log is to be cleaned now."""
+        return self.has_expired or self._is_dirty_part_due
+
+    def due_part(self) -> "LogToClean":
+        """Return the range without its dirty part, unless that is due.
+
+        New tombstones would otherwise get a horizon in each cleaning for old ones, and so cause the next cleaning.
+        """
+        if self._is_dirty_part_due:
+            return self
+        return evolve(self, end_offset=self.first_dirty_offset, dirty_bytes=0)
+
+    @property
+    def _is_dirty_part_due(self) -> bool:
         is_dirty_enough = self.dirty_ratio > self.log.config.min_cleanable_dirty_ratio
         return self.dirty_bytes > 0 and (is_dirty_enough or self.is_overdue)
 
@@ -117,19 +152,24 @@ def survey(log: Log, last_stable_offset: int, wall_ms: int) -> LogToClean:
         if lag_ms > 0 and latest_ms(segment, wall_ms) > wall_ms - lag_ms
     )
     limit = min(limit, next(young_offsets, limit), ends[-1] if ends else start)
-    first_timestamps = [segment.first_timestamp for segment in dirty if segment.first_timestamp > 0]
+    # The time of the first append counts too, because a record's timestamp may be missing or in the future.
+    start_times = [
+        time_ms for segment in dirty for time_ms in (segment.first_timestamp, segment.begun_ms) if time_ms > 0
+    ]
     clean_bytes = sum(segment.size_bytes for segment, end in zip(closed, ends, strict=True) if end <= start)
     dirty_bytes = 0
     if start < limit:
         dirty_bytes = sum(segment.size_bytes for segment in dirty if segment.base_offset < limit)
     overdue_before_ms = wall_ms - log.config.max_compaction_lag_ms
+    is_clean_part_ready = bool(ends) and log.log_start_offset < start <= min(last_stable_offset, ends[-1])
     return LogToClean(
         log=log,
         first_dirty_offset=start,
         end_offset=max(start, limit),
         clean_bytes=clean_bytes,
         dirty_bytes=dirty_bytes,
-        is_overdue=any(timestamp < overdue_before_ms for timestamp in first_timestamps),
+        is_overdue=any(time_ms < overdue_before_ms for time_ms in start_times),
+        has_expired=is_clean_part_ready and log.is_past_horizon(wall_ms),
     )
 
 
@@ -143,7 +183,7 @@ def dirtiest(surveys: Iterable[LogToClean]) -> LogToClean | None:
 
 
 def clean(
-    found: LogToClean, map_bytes: int, codecs: Codecs, wall_ms: WallMs
+    found: LogToClean, map_bytes: int, codecs: Codecs, wall_ms: WallMs, early: EarlyRemoval = NO_EARLY_REMOVAL
 ) -> Script[Cleaned | Uncleanable | None]:
     """Compact a log. Return None if the cleaning was aborted because the log changed.
 
@@ -152,7 +192,7 @@ def clean(
     """
     found.log.erasure.is_rewriting = True
     try:
-        cleaner = _Cleaner(found, OffsetMap(map_bytes), codecs, wall_ms)
+        cleaner = _Cleaner(found, OffsetMap(map_bytes), codecs, wall_ms, early=early)
         return (yield from until(lambda: found.log.is_offline, cleaner.run()))
     except CleaningAborted:
         return None
@@ -193,6 +233,9 @@ class _Cleaner:
     wall_ms: WallMs
     thinned: BatchThinner | None = None
     """The filter of an erasure, which is used in place of compaction. None in an ordinary cleaning."""
+    early: EarlyRemoval = NO_EARLY_REMOVAL
+    _horizon_ms: int = NEVER
+    """The earliest time at which another cleaning could remove more of the batches that were processed so far."""
     _generation: int = 0
     """The log's generation when the cleaning began or last swapped. Any other change of it aborts the cleaning."""
     _before: int = 0
@@ -217,6 +260,8 @@ class _Cleaner:
         sources = [segment for segment in log.closed_segments() if segment.base_offset < end]
         for group, group_end in groups(log, sources):
             yield from self._rewrite(group, group_end)
+        slack_ms = 0 if self.early.markers else log.config.delete_retention_ms // HORIZON_SLACK
+        yield from save_horizon(log, end, max(self._horizon_ms, self.wall_ms + slack_ms))
         self.check(())
         log.first_dirty_offset = end
         file, text = File(f"{log.directory}/{CLEANED_UP_TO}"), log_start_text(log.directory, end)
@@ -297,7 +342,7 @@ class _Cleaner:
                     # The producer snapshot has the checksums of the indexes of aborted transactions.
                     self.log.producers.is_changed = True
                 end = self.log.end_of(new)
-                is_newest = end == self.log.log_end_offset and self.thinned is not None
+                is_newest = end == self.log.log_end_offset
                 yield from recovery_point.save_now(self.log, new, end, is_end=True, is_newest=is_newest)
         except (CleaningAborted, CorruptRecord, DecryptionError, StorageError):
             if new.file.endswith(CLEANED):
@@ -386,11 +431,19 @@ class _Cleaner:
         retention_ms = self.log.config.delete_retention_ms
         is_cleanable = header.is_transactional and header.last_offset < self.offsets.end_offset
         codecs, now = self.codecs, self.wall_ms
-        is_due = is_past_horizon(header, now)
+        is_expired = self.early.markers if header.is_control else self.early.tombstones
+        is_due = is_expired or is_past_horizon(header, now)
         is_held = is_due and header.last_offset >= self.log.removals.held_offset
         if is_cleanable and self._transactions.is_obsolete(header):
             remainder = discard(
-                batch, header, codecs, now, retention_ms, is_needed=is_needed, is_held=is_held
+                batch,
+                header,
+                codecs,
+                now,
+                retention_ms,
+                is_needed=is_needed,
+                is_held=is_held,
+                is_expired=is_expired,
             )
         else:
             remainder = yield from compact(
@@ -402,11 +455,32 @@ class _Cleaner:
                 retention_ms,
                 is_needed=is_needed,
                 is_held=is_held,
+                is_expired=is_expired,
                 bytes_max=self.log.config.unpack_bytes_max,
             )
         if is_due and not is_held and (remainder is None or Header(remainder).count < header.count):
             self._removal_offset = header.last_offset + 1
+        self._horizon_ms = min(
+            self._horizon_ms, self._next_removal_ms(header, remainder, batch, is_held=is_held)
+        )
         return remainder
+
+    def _next_removal_ms(
+        self, header: Header, remainder: Buffer | None, batch: Buffer, *, is_held: bool
+    ) -> int:
+        """Return when a later cleaning can remove more because of this batch; NEVER if it cannot."""
+        if remainder is None:
+            if not header.is_transactional or header.is_control:
+                return NEVER
+            # The next cleaning may find that this transaction's marker has outlived its last batch.
+            return self.wall_ms + (0 if self.early.markers else self.log.config.delete_retention_ms)
+        kept = header if remainder is batch else Header(remainder)
+        if not kept.attributes & DELETE_HORIZON:
+            return NEVER
+        if is_held:
+            return self.wall_ms + HELD_RETRY_MS
+        # Whatever has stayed in spite of a past horizon is no tombstone, or is needed for the producer state.
+        return NEVER if is_past_horizon(header, self.wall_ms) else kept.base_timestamp
 
     def _account(self, new: Segment, batch: Buffer, header: Header) -> None:
         """Add a copied batch to the size, the indexes and the chain of the new segment."""

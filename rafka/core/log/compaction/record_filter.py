@@ -9,7 +9,8 @@ oldest first, goes through `compact`, which drops
 The horizon is `delete.retention.ms` after the first cleaning that found a tombstone in the batch. It is kept in
 the batch itself: attribute bit 6 is set and base_timestamp is the horizon, so timestamp deltas count from there.
 
-`is_held` keeps a batch's tombstones, or its marker, past the horizon (`removals.py`).
+`is_held` keeps a batch's tombstones, or its marker, past the horizon (`removals.py`). `is_expired` removes them
+without waiting for a horizon.
 
 A batch that loses no record stays byte for byte, and so do control batches and batches with unreadable records. A
 batch that loses some keeps its base offset, last offset delta, producer, epoch and sequence. A batch that loses all
@@ -91,7 +92,7 @@ class OffsetMap:
         return True
 
 
-def compact(  # noqa: PLR0913 – the last three are options
+def compact(  # noqa: PLR0913 – the last four are options
     batch: memoryview,
     header: Header,
     offsets: OffsetMap,
@@ -101,6 +102,7 @@ def compact(  # noqa: PLR0913 – the last three are options
     *,
     is_needed: bool,
     is_held: bool = False,
+    is_expired: bool = False,
     bytes_max: int = UNPACK_BYTES,
 ) -> CpuSteps[Buffer | None]:
     """Return what compaction leaves of one checked batch: the batch itself, a smaller one, or None.
@@ -115,7 +117,7 @@ def compact(  # noqa: PLR0913 – the last three are options
         return batch
     stream = RecordStream(batch, header, codecs)
     attributes, base = header.attributes, header.base_timestamp
-    is_horizon_past = is_past_horizon(header, now) and not is_held
+    is_horizon_past = (is_expired or is_past_horizon(header, now)) and not is_held
     count, newest, has_tombstone = 0, NO_TIMESTAMP, False
     try:
         # The first pass only counts, so that a batch that loses nothing is not compressed again.
@@ -192,10 +194,13 @@ def discard(
     *,
     is_needed: bool,
     is_held: bool = False,
+    is_expired: bool = False,
 ) -> Buffer | None:
     """Return the remainder of an aborted batch, or of a marker whose transaction has no batch left."""
     if not header.is_control or not header.count:
         return _emptied(header) if is_needed else None
+    if is_expired and not (is_needed or is_held):
+        return None
     if header.attributes & DELETE_HORIZON:
         return batch if is_needed or is_held or not is_past_horizon(header, now) else None
     horizon = min(now + delete_retention_ms, INT64_MAX)

@@ -46,7 +46,7 @@ def closed_segments(log: LogState) -> list[Segment]:
     entries in the journal, the broker's shared write-ahead log, whose replay would write old bytes into the new
     file.
     """
-    limit = max(0, log.segment_index(log.written_offset - 1))
+    limit = max(0, log.segment_index(log.written_offset))
     if log.journal is not None and log.directory in log.journal.held:
         limit = min(limit, max(0, log.segment_index(log.journal.held[log.directory])))
     unsaved_indexes = (index for index, segment in enumerate(log.segments) if not segment.is_kept)
@@ -117,7 +117,7 @@ def _replace(log: LogState, old: Sequence[Segment], new: Segment) -> None:
     first = log.segment_index(old[0].base_offset)
     log.tail.advance(log.end_of(old[-1]))
     log.segments[first : first + len(old)] = [new]
-    if log.end_of(new) == log.written_offset:  # an erasure has rolled it, and nothing has followed
+    if log.end_of(new) == log.written_offset:  # it was rolled without an append, and none has followed
         log.written_position = new.size_bytes
     log.invalidate_lookups()
 

@@ -6,6 +6,7 @@ each entry, with the fields separated by a space:
     log-start-offset-checkpoint    topic, partition, offset
     cleaner-offset-checkpoint      topic, partition, offset
     removal-offset-checkpoint      topic, partition, offset
+    delete-horizon-checkpoint      the first dirty offset, a time in ms (`compaction/horizon.py`)
     leader-epoch-checkpoint        leader epoch, the first offset of that epoch
     erasure-checkpoint             two entries with the fields of `ErasureProgress`
 
@@ -29,6 +30,7 @@ from rafka.core.types import NO_ANSWER, File
 LOG_START = "log-start-offset-checkpoint"
 CLEANED_UP_TO = "cleaner-offset-checkpoint"
 REMOVED_UP_TO = "removal-offset-checkpoint"
+DELETE_HORIZON_AT = "delete-horizon-checkpoint"
 ERASED_UP_TO = "erasure-checkpoint"
 EPOCHS = "leader-epoch-checkpoint"
 TEMPORARY = ".tmp"
@@ -119,7 +121,7 @@ def forget(directory: File) -> Script[None]:
     Recovery then reads all its batches.
     """
     entries = (yield from entries_of(directory)) or []
-    suffixes = (CHAIN, LOG_START, CLEANED_UP_TO, REMOVED_UP_TO, ERASED_UP_TO)
+    suffixes = (CHAIN, LOG_START, CLEANED_UP_TO, REMOVED_UP_TO, DELETE_HORIZON_AT, ERASED_UP_TO)
     stale = [entry.name for entry in entries if entry.name.endswith(suffixes)]
     for name in stale:
         ensure((yield Unlink(File(f"{directory}/{name}"))))

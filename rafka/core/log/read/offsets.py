@@ -115,6 +115,8 @@ def may_have_fillers(log: LogState, offset: int, fetch_version: int) -> bool:
     """
     if log.config.erasures is not None and offset < covered_offset(log):
         return True
+    if log.config.cleanup_compact and _may_end_with_empty_batch(log, offset):
+        return True
     if fetch_version >= READS_FILLERS_FROM:
         return False
     if log.config.is_mirrored:
@@ -125,6 +127,17 @@ def may_have_fillers(log: LogState, offset: int, fetch_version: int) -> bool:
     if transactions is None or transactions.open or transactions.coordinator_epochs:
         return False
     return offset < log.epochs.start_of(log.epochs.latest, log.log_end_offset) + HANDOVER_OFFSETS
+
+
+def _may_end_with_empty_batch(log: LogState, offset: int) -> bool:
+    """Return whether a read from `offset` reaches the log's last batch, and compaction may have emptied that batch.
+
+    Kafka never compacts a log's last batch, and some clients cannot get past an empty one.
+    """
+    end_offset = log.log_end_offset
+    if log.removals.offset < end_offset or not log.segments:
+        return False
+    return log.segment_before(end_offset).base_offset <= offset < end_offset
 
 
 def hides_erased(log: LogState, offset: int) -> bool:

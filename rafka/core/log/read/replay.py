@@ -3,8 +3,9 @@
 from collections.abc import Callable
 
 from rafka.core.effects import Read
-from rafka.core.errors import CorruptRecord
+from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.compaction import swap
+from rafka.core.log.read import index_loader, search
 from rafka.core.log.read.segment_reader import data_of_read
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
@@ -12,6 +13,8 @@ from rafka.core.record.batch import HEADER_BYTES, Header, check, size_at
 from rafka.core.script import Script
 
 READ_BYTES = 1 << 20
+SEEK_BYTES_MIN = 16 << 10
+"""A smaller segment is read from its beginning, even if the log starts inside it."""
 
 
 def replay(
@@ -19,15 +22,16 @@ def replay(
 ) -> Script[None]:
     """Give `take` each batch that the log has now, checked and as stored. Raises StorageError, CorruptRecord.
 
-    All batches must have been written. The first ones may lie below the log start offset. After every `step_bytes`,
-    the read gives way to the event loop for a turn.
+    All batches must have been written. The read begins near the log start offset, so the first batches may lie below
+    it. After every `step_bytes`, the read gives way to the event loop for a turn.
     """
     yield from swap.wait_for_swap(log)
     log.replays += 1  # keeps the cleaner from removing segments that are still to be read
     generation = log.generation
     try:
         for segment, end in [(segment, segment.size_bytes) for segment in log.segments]:
-            yield from _walk(log, segment, take, end, step_bytes)
+            start = yield from _start_position(log, segment)
+            yield from _walk(log, segment, take, range(start, end), step_bytes)
     except CorruptRecord:
         if log.generation == generation:  # otherwise the log was truncated under a new leader
             log.mark_damaged()
@@ -36,10 +40,25 @@ def replay(
         log.replays -= 1
 
 
+def _start_position(log: LogState, segment: Segment) -> Script[int]:
+    """Return a position before which a segment has only deleted batches; 0 if its index cannot be read."""
+    offset = log.log_start_offset
+    if offset <= segment.base_offset or segment.size_bytes < SEEK_BYTES_MIN:
+        return 0
+
+    def seek() -> Script[int]:
+        if not segment.knows(offset):
+            yield from index_loader.load(log, segment)
+        return segment.near(offset)
+
+    position = yield from search.with_retries(log, seek)
+    return 0 if isinstance(position, ErrorCode) else position
+
+
 def _walk(
-    log: LogState, segment: Segment, take: Callable[[memoryview, Header], None], end: int, step_bytes: int
+    log: LogState, segment: Segment, take: Callable[[memoryview, Header], None], span: range, step_bytes: int
 ) -> Script[None]:
-    position, length = 0, READ_BYTES
+    position, end, length = span.start, span.stop, READ_BYTES
     while position < end:
         loaded = yield Read(segment.file, position, length)
         view = memoryview(data_of_read(log, segment.file, position, length, loaded))[: end - position]

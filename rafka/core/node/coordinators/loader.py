@@ -40,6 +40,8 @@ def _replay(
     """Visit the records that a log has now, in order. All of them must have been written."""
 
     def unpack(batch: memoryview, header: Header) -> None:
+        if header.last_offset < log.log_start_offset:
+            return
         for record in records_of(batch, codecs):
             if record.offset >= log.log_start_offset:
                 visit(header, record)

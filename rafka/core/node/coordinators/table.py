@@ -2,11 +2,12 @@
 
 Start-up, leadership changes and metadata changes reach the coordinators' shards through this table. A shard is a
 coordinator's state for one partition of its topic (`runtime.py`). An unreplicated partition is served from start-up
-or from its creation. A replicated one is loaded when this broker becomes its leader.
+or from its creation; if its log is long, it is loaded while the node already serves. A replicated one is loaded
+when this broker becomes its leader.
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.shard import Coordinator, MetadataChange
@@ -23,6 +24,9 @@ from rafka.core.record.marker import TransactionMarker
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import Now
+
+PRELOAD_BYTES: Final = 1 << 20
+"""The size of the logs that a node replays before it serves, so that a usual start shows clients no loading state."""
 
 
 @mutable(repr=False)
@@ -85,15 +89,25 @@ class Coordinators:
             runtime.marker_appended(partition, marker)
 
     def load(self, pool: ScriptPool, now: Now) -> None:
-        """Load the unreplicated partitions in the start-up's pool."""
+        """Load the unreplicated partitions: the smallest in the start-up's pool, and the others in the background."""
         for topic in list(self._declared):
             if self.partitions.by_name(topic):
                 self._build(topic, now)
-        for topic, runtime in self._by_topic.items():
+        unreplicated: list[Partition] = []
+        for topic in self._by_topic:
             replicated = set(self._replicated(topic))
-            for index, partition in (self.partitions.by_name(topic) or {}).items():
-                if index not in replicated:
-                    runtime.preload(partition, pool, now)
+            partitions = (self.partitions.by_name(topic) or {}).values()
+            unreplicated += [partition for partition in partitions if partition.index not in replicated]
+        if sum(partition.log.size_bytes for partition in unreplicated) > PRELOAD_BYTES:
+            unreplicated.sort(key=lambda partition: partition.log.size_bytes)
+        size_bytes = 0
+        for partition in unreplicated:
+            runtime = self._by_topic[partition.topic]
+            size_bytes += partition.log.size_bytes
+            if size_bytes <= PRELOAD_BYTES:
+                runtime.preload(partition, pool, now)
+            elif not partition.log.is_offline:
+                runtime.lead(partition, now)
 
     def end_loading(self) -> None:
         """Drop the shards whose partitions gained replicas during `load`.

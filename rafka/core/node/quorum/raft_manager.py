@@ -7,8 +7,9 @@ afterwards. Events go to Raft as they arrive. `tick`, once or twice per turn, pe
 no more, and sets the alarm for its next deadline. A sole voter elects itself at once, so a single node runs the same
 code and waits only for its own disk.
 
-The image is snapshotted when the log has grown by `snapshot_bytes` since the last snapshot (KIP-630). The snapshot is
-written in the background, and handed to Raft once it is durable.
+The image is snapshotted when the log has grown by `snapshot_bytes` since the last snapshot (KIP-630), or earlier if
+that growth is twice the size of the live state, because each start replays it. The snapshot is written in the
+background, and handed to Raft once it is durable.
 Source: KIP-595, 630, 853; Kafka's `KafkaRaftClient`, `QuorumController`, `MetadataLoader`.
 """
 
@@ -52,6 +53,10 @@ from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, Token
 
 SNAPSHOT_RETRY_NS: Final = 60_000 * MS
+EARLY_SNAPSHOT_BYTES: Final = 128 << 10
+"""The least growth of the log for a snapshot ahead of `snapshot_bytes`."""
+PARTITION_BYTES: Final = 150
+"""An upper estimate of a partition's share of a snapshot."""
 SUPERSEDED: Final = "`rafka quorum rewrite` has replaced the metadata that this node had: start it again"
 _FOR_LEADERS: Final = (API_KEYS["Fetch"], API_KEYS["FetchSnapshot"], API_KEYS["UpdateRaftVoter"])
 """The requests that only a leader can answer."""
@@ -109,6 +114,8 @@ class RaftManager:
         self._fetches: dict[ReplicaKey, int] = {}
         """The correlation id of the newest fetch of each replica."""
         self._bytes_since_snapshot = 0
+        self._early_snapshot_bytes = EARLY_SNAPSHOT_BYTES
+        """The growth at which the log is next compared with the live state."""
         self._is_saving = False
         self._snapshot_at = 0
         """The earliest time for a snapshot after one failed on a full disk."""
@@ -240,7 +247,7 @@ class RaftManager:
             effects = raft.drain()
             if not self._perform(effects, now):
                 return
-            if self._bytes_since_snapshot >= self.config.snapshot_bytes:
+            if self._is_snapshot_due():
                 self._snapshot(now)
             if self.config.endpoints:
                 self._update_voter(now)
@@ -527,7 +534,7 @@ class RaftManager:
         except CorruptRecord as error:
             self._break(f"snapshot {snapshot.id}: {error}", ErrorCode.UNKNOWN_SERVER_ERROR, now)
             return
-        self._bytes_since_snapshot = 0
+        self._count_from_snapshot(len(snapshot.data))
 
     def _answer(self, effect: raft_effects.TicketResolved, now: Now) -> None:
         waiter = self._waiters.pop(effect.ticket)
@@ -565,6 +572,21 @@ class RaftManager:
 
     # ---- snapshots -------------------------------------------------------------------------------------
 
+    def _is_snapshot_due(self) -> bool:
+        """Whether the log since the last snapshot has reached the configured size, or far exceeds the live state."""
+        if self._bytes_since_snapshot >= self.config.snapshot_bytes:
+            return True
+        if self._bytes_since_snapshot < self._early_snapshot_bytes:
+            return False
+        # New partitions are live state that the size of the last snapshot does not show.
+        partition_count = sum(len(topic.partitions) for topic in self.image.topics.values())
+        self._early_snapshot_bytes = max(self._early_snapshot_bytes, 2 * PARTITION_BYTES * partition_count)
+        return self._bytes_since_snapshot >= self._early_snapshot_bytes
+
+    def _count_from_snapshot(self, size_bytes: int) -> None:
+        self._bytes_since_snapshot = 0
+        self._early_snapshot_bytes = max(EARLY_SNAPSHOT_BYTES, 2 * size_bytes)
+
     def _snapshot(self, now: Now) -> None:
         """Write a snapshot of the image once the log since the last has grown enough."""
         raft = self.raft
@@ -577,7 +599,6 @@ class RaftManager:
 
         snapshot = SnapshotId(end_offset, raft.log.epoch_at(end_offset))
         self._is_saving = True
-        self._bytes_since_snapshot = 0
         data = encode_image(
             self.image,
             snapshot.epoch,
@@ -585,6 +606,7 @@ class RaftManager:
             contained_ms=self._contained_ms or now.wall,
             wall_ms=now.wall,
         )
+        self._count_from_snapshot(len(data))
 
         def saved(is_durable: bool, now: Now) -> None:
             self._is_saving = False
