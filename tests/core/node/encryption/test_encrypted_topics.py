@@ -169,7 +169,7 @@ def test_compaction_moves_records_to_the_current_key_so_that_the_old_one_can_go(
     assert b"planted" not in stored(world)
     assert alter(world.connect(), encryption_key_ids=current) is None
     restart(world, B)
-    assert values(read(world)) == [b"planted ", b"planted a", b"planted", b"planted b"]
+    assert values(read(world)) == [b"planted ", b"planted a", b"planted", b"planted b", b"v"]
 
 
 @pytest.mark.parametrize("keys", [B, f"{WRONG},{B}"])
