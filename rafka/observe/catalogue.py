@@ -571,6 +571,17 @@ BACKUP_DELAY = Metric(
     GAUGE,
     "Time by which rafka_backup_age_seconds exceeds twice backup.interval.ms.",
 )
+BACKUP_STORED = Metric("rafka_backup_stored_bytes", GAUGE, "Size of the backup in the object store.")
+BACKUP_PINNED = Metric(
+    "rafka_backup_pinned_bytes",
+    GAUGE,
+    "Size of the expired objects that stay in the backup because a restored cluster has pinned them.",
+)
+BACKUP_GAPS = Metric(
+    "rafka_backup_gaps",
+    GAUGE,
+    "Ranges of tiered records that the last restore point lacks, because their objects were lost or damaged.",
+)
 
 RECEIPT_DOCUMENTS = Metric(
     "rafka_receipt_documents_total",

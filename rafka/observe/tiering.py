@@ -43,3 +43,6 @@ def put_backup(page: Page, node: Node, now: Now) -> None:
     status = None if service is None else service.describe(now)
     page.one(of.BACKUP_AGE, status.age_ms / 1000 if status else 0)
     page.one(of.BACKUP_DELAY, max(0, status.age_ms - 2 * status.interval_ms) / 1000 if status else 0)
+    page.one(of.BACKUP_STORED, max(0, status.stored_bytes) if status else 0)
+    page.one(of.BACKUP_PINNED, status.pinned_bytes if status else 0)
+    page.one(of.BACKUP_GAPS, status.gap_count if status else 0)

@@ -12,7 +12,7 @@ from rafka.contents.checks import setting_text
 from rafka.contents.state import MIN_IN_SYNC
 from rafka.contents.strimzi import spec_of
 from rafka.core.config.racks import CLUSTER_WIDE
-from rafka.core.config.remote.store import BACKUP_SETTINGS, STORE_URL
+from rafka.core.config.remote.store import BACKUP_SETTINGS, STORE_URL, backup_url_setting
 from rafka.core.config.settings import ALIASES, Settings, setting_of
 from rafka.core.errors import ConfigError
 from rafka.core.shape import value
@@ -161,7 +161,7 @@ class ManagedCluster:
         """
         restore, created = self.spec.restore, self.resource["metadata"]["creationTimestamp"]
         assert restore is not None
-        if not (restore.store or self.spec.config.get(STORE_URL)):
+        if not (restore.store or self.spec.config.get(backup_url_setting(self.spec.config))):
             raise SettingError(
                 ("spec", "restore"), f"name the object store: give store, or {STORE_URL} in config"
             )

@@ -11,7 +11,8 @@ from typing import Final
 
 import click
 
-from rafka.cli.backup.store import BackupReader, given_settings, point_at, with_store, with_time
+from rafka.cli.backup.folders import folders
+from rafka.cli.backup.store import BackupReader, gap_notes, given_settings, point_at, with_store, with_time
 from rafka.cli.broker.configs import ConfigTarget, alter
 from rafka.cli.command import CommandGroup
 from rafka.cli.network.connection import BrokerConnection
@@ -21,7 +22,7 @@ from rafka.cli.options import Seconds, with_broker, with_json
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.cli.timestamps import read_duration
-from rafka.client.reports.storage.backup import backup_text, describe_backup, is_late
+from rafka.client.reports.storage.backup import backup_text, backup_warnings, describe_backup, is_late
 from rafka.core.api.describe_backup_response import DescribeBackupResponse
 from rafka.core.backup.metadata import image_of
 from rafka.core.backup.points import read_state
@@ -29,6 +30,7 @@ from rafka.core.backup.replay import plan_replay, replay
 from rafka.core.backup.rows import LogKey
 from rafka.core.backup.segments import read_pins
 from rafka.core.config.remote import store
+from rafka.core.config.setting import entries
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.image import BROKER
 from rafka.core.record.batch import Batch
@@ -47,7 +49,7 @@ _ALL_BROKERS: Final = ConfigTarget(BROKER, "")
     examples=["rafka backup enable", "rafka backup status", "rafka backup list --store /mnt/store"],
 )
 def backup() -> None:
-    """Back up a running cluster to the object store of remote.storage.url. `rafka restore` restores it."""
+    """Back up a running cluster to an object store. `rafka restore` restores it."""
 
 
 @backup.command(
@@ -78,6 +80,16 @@ def backup() -> None:
     help="Store large topics so that `rafka restore --as-tiered` needs no download; new records are then "
     "uploaded up to twice. [initially: no]",
 )
+@click.option(
+    "--topics",
+    metavar="REGEX,…",
+    help="Back up the records of only these topics. Others are restored without records. [initially: .*]",
+)
+@click.option(
+    "--exclude-topics",
+    metavar="REGEX,…",
+    help="Leave out the records of these topics; '' leaves out none. [initially: none]",
+)
 @with_broker
 def enable(
     *,
@@ -85,12 +97,14 @@ def enable(
     keep: int | None,
     full_every: int | None,
     segments: bool | None,
+    topics: str | None,
+    exclude_topics: str | None,
     bootstrap: str,
     as_json: bool,
 ) -> None:
     """Start backing up the cluster: a full backup first, and incremental backups from then on.
 
-    Every node needs the same remote.storage.url.
+    Every node needs the same remote.storage.url, and the same backup.storage.url if the backup has a store of its own.
     """
     times = {
         store.BACKUP_INTERVAL: every,
@@ -100,6 +114,12 @@ def enable(
     changes = {name: str(ms) for name, ms in times.items() if ms is not None}
     if segments is not None:
         changes[store.BACKUP_SEGMENT] = str(SEGMENT_BYTES if segments else 0)
+    if topics is not None:
+        if not entries(topics):
+            raise click.BadParameter("name at least one topic, or give '.*' for all", param_hint="--topics")
+        changes[store.BACKUP_INCLUDE] = topics
+    if exclude_topics is not None:
+        changes[store.BACKUP_EXCLUDE] = exclude_topics
     with BrokerConnection(bootstrap) as connection:
         alter(connection, _ALL_BROKERS, {store.BACKUP_ENABLE: "true", **changes})
     if as_json:
@@ -138,7 +158,8 @@ def disable(*, bootstrap: str, as_json: bool) -> None:
 def status(ctx: click.Context, *, wait_s: float, bootstrap: str, as_json: bool) -> None:
     """Show the age of the last restore point, and why the last attempt has failed.
 
-    The exit code is 1 if the backup is off, has no restore point, or is more than a minute late.
+    The exit code is 1 if the backup is off, has no restore point, is more than a minute late or lacks tiered
+    records, or if a broker has the wrong store.
     """
     response = _awaited(bootstrap, wait_s) if wait_s else _described(bootstrap)
     if as_json:
@@ -147,7 +168,10 @@ def status(ctx: click.Context, *, wait_s: float, bootstrap: str, as_json: bool) 
         click.echo(
             backup_text(response) if response.is_enabled else "the backup is off: run `rafka backup enable`"
         )
-    ctx.exit(0 if response.is_enabled and response.point_ms >= 0 and not is_late(response) else 1)
+        for warning in backup_warnings(response):
+            click.echo(warning)
+    is_current = response.is_enabled and response.point_ms >= 0 and not is_late(response)
+    ctx.exit(0 if is_current and not response.store_problem and not response.gap_count else 1)
 
 
 @backup.command(
@@ -198,6 +222,9 @@ def list_(
         )
 
 
+backup.add_command(folders)
+
+
 @backup.command(
     short_help="Download and check everything that a restore would need.",
     examples=[
@@ -224,7 +251,7 @@ def verify(
     reader = BackupReader(given_settings(url, sources, pairs))
     point = point_at(reader.catalogue(source), at_ms)
     state = reader.run(read_state(point))
-    image_of(state.metadata)
+    image = image_of(state.metadata)
     plan = reader.run(plan_replay(point, state.cuts))
     done_bytes = 0
     with ProgressLine("checked") as progress:
@@ -236,6 +263,8 @@ def verify(
             yield from ()  # `replay` expects a generator, although this callback does no I/O
 
         reader.run(replay(plan, take))
+    if gaps := gap_notes(reader, point, state.cuts, image):
+        raise RafkaError(f"the restore point of {iso(point.time_ms)} can be restored, but {'; '.join(gaps)}")
     if as_json:
         show_json({"time": iso(point.time_ms), "partitions": len(state.cuts), "bytes": done_bytes})
     else:
@@ -263,7 +292,8 @@ def _awaited(bootstrap: str, wait_s: float) -> DescribeBackupResponse:
     while response.is_enabled and new_points < 2:
         if time.monotonic() > deadline:
             raise RafkaError(
-                f"the awaited restore point has not come within {wait_s:g} s; {backup_text(response)}"
+                f"the awaited restore point has not come within {wait_s:g} s; "
+                + "; ".join([backup_text(response), *backup_warnings(response)])
             )
         time.sleep(POLL_S)
         response = _described(bootstrap)
@@ -284,4 +314,7 @@ def _as_data(response: DescribeBackupResponse) -> dict[str, object]:
         "age_ms": response.age_ms if has_point else None,
         "full_copy_bytes": response.full_copy_bytes if response.full_copy_bytes >= 0 else None,
         "problem": response.problem or None,
+        "stored_bytes": response.stored_bytes if response.stored_bytes >= 0 else None,
+        "pinned_bytes": response.pinned_bytes,
+        "warnings": backup_warnings(response),
     }

@@ -20,7 +20,14 @@ from typing import Final
 import click
 
 from rafka.cli.backup.erasures import with_erasures
-from rafka.cli.backup.store import BackupReader, point_at, settings_and_store, with_store, with_time
+from rafka.cli.backup.store import (
+    BackupReader,
+    gap_notes,
+    point_at,
+    settings_and_store,
+    with_store,
+    with_time,
+)
 from rafka.cli.command import Command
 from rafka.cli.node.storage import DEFAULT_DATA_DIR, add_options, first_voters
 from rafka.cli.options import directories, read_pairs, refuse_idle, with_broker
@@ -29,7 +36,7 @@ from rafka.cli.terminal.progress import ProgressLine
 from rafka.core.backup.erasures import SavedErasures
 from rafka.core.backup.metadata import RETENTION, image_of, suspend_retention, switched_off
 from rafka.core.config.quorum import BROKER, CONTROLLER
-from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.remote.store import backup_url_setting
 from rafka.core.config.remote.tiering import IS_TIERED, check_tiering, is_tiered
 from rafka.core.config.resolve import Layers, effective
 from rafka.core.config.settings import Settings
@@ -174,10 +181,11 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     node = _new_node(configured, brokers, initial_controllers, joins=joins)
     path = Path(node.settings.log_dirs or DEFAULT_DATA_DIR)
     _need_empty(path)
-    # The node can borrow segments only if its own object store is the one that holds the backup.
-    borrows = configured_store in (None, configured[STORE_URL]) and not download
+    # The node can borrow segments only if it keeps its own backups in the store that holds this one.
+    url_setting = backup_url_setting(configured)
+    borrows = configured_store in (None, configured[url_setting]) and not download
     if as_tiered and not borrows:
-        raise click.UsageError(f"--as-tiered needs the backup's store as {STORE_URL}, and no --download")
+        raise click.UsageError(f"--as-tiered needs the backup's store as {url_setting}, and no --download")
     reader = BackupReader(configured, str(path / UNFINISHED))
     restoration = _plan(reader, source, at_ms, node, borrows=borrows, as_tiered=as_tiered, saved=saved)
     if cluster_id == restoration.state.cluster_id:
@@ -185,6 +193,8 @@ def restore(  # noqa: PLR0913 – one parameter for each option
             "cluster.id is that of the old cluster, whose nodes could join the new one: remove it"
         )
     for note in _tiering_notes(restoration, as_tiered, node.settings):  # before the download
+        click.echo(note, err=True)
+    for note in gap_notes(reader, restoration.point, restoration.state.cuts, restoration.image):
         click.echo(note, err=True)
     if keep_expired:
         suspend_retention(restoration.image)
@@ -299,7 +309,8 @@ def _report(
     if restoration.borrowing:
         notes.append(
             f"the older records of {counted(len(restoration.borrowing), 'tiered partition')} stay in the backup: "
-            f"start the nodes with its store as {STORE_URL}, and keep it until they have copied them"
+            f"start the nodes with its store as {backup_url_setting(settings.given)}, and keep it until they have "
+            "copied them"
         )
     if expired:
         notes.append(

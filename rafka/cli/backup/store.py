@@ -4,7 +4,7 @@ They read the object store directly, since the cluster that wrote the backup may
 """
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -16,16 +16,18 @@ from rafka.cli.options import read_pairs, with_settings
 from rafka.cli.settings.sources import read_settings, with_config
 from rafka.cli.timestamps import read_moment
 from rafka.core.backup.catalogue import Catalogue, read_catalogue, read_sources
+from rafka.core.backup.gaps import read_gaps
 from rafka.core.backup.names import PointId
 from rafka.core.backup.points import read_state
 from rafka.core.backup.reads import BackupError
-from rafka.core.config.remote.store import STORE_ROWS, STORE_URL
-from rafka.core.config.settings import Settings
+from rafka.core.backup.rows import Cut
+from rafka.core.config.remote.store import BACKUP_STORE_URL, STORE_URL, backup_url_setting
 from rafka.core.effects import DiskEffect, GetObject, ListObjects, StoreEffect
 from rafka.core.events import DiskEvent
+from rafka.core.metadata.image import Image
 from rafka.core.store.failures import StoreFailure, backoff_ns, failure_of
 from rafka.formats.timestamps import iso
-from rafka.io.storage.object_store import StoreClient, store_of
+from rafka.io.storage.object_store import StoreClient, backup_store_of
 from rafka.io.storage.script_runner import ReadWriteRunner
 
 T = TypeVar("T")
@@ -36,7 +38,12 @@ ATTEMPTS: Final = 8
 
 def with_store(command: F) -> F:
     """Give a command `--store`, `--config`, `--set` and `--source`."""
-    url = click.option("--store", "url", metavar="URL|DIR", help=f"The object store. [default: {STORE_URL}]")
+    url = click.option(
+        "--store",
+        "url",
+        metavar="URL|DIR",
+        help=f"The object store. [default: {BACKUP_STORE_URL}, or {STORE_URL}]",
+    )
     source = click.option(
         "--source",
         metavar="ID",
@@ -65,14 +72,15 @@ def given_settings(url: str | None, sources: tuple[str, ...], pairs: tuple[str, 
 def settings_and_store(
     url: str | None, sources: tuple[str, ...], pairs: tuple[str, ...]
 ) -> tuple[dict[str, str], str | None]:
-    """Return the broker settings that the options give, and the store URL that they had before `--store` replaced
-    it.
+    """Return the broker settings that the options give, and the URL of the backup's store that they had before
+    `--store` replaced it.
     """
     settings = read_settings(sources, read_pairs(pairs, "--set"), partial(click.echo, err=True))
-    configured_url = settings.get(STORE_URL)
+    url_setting = backup_url_setting(settings)
+    configured_url = settings.get(url_setting)
     if url is not None:
-        settings[STORE_URL] = url if "://" in url else str(Path(url).absolute())
-    if STORE_URL not in settings:
+        settings[url_setting] = url if "://" in url else str(Path(url).absolute())
+    if url_setting not in settings:
         raise click.UsageError(f"name the object store: give --store, or a --config that has {STORE_URL}")
     return settings, configured_url
 
@@ -86,8 +94,7 @@ class BackupReader(ReadWriteRunner):
 
     def __init__(self, given: Mapping[str, str], root: str = ".") -> None:
         super().__init__(root)
-        store_settings = {row.name: given[row.name] for row in STORE_ROWS if row.name in given}
-        self._client = StoreClient(store_of(Settings.from_pairs(store_settings)), root)
+        self._client = StoreClient(backup_store_of(given), root)
         self._ahead = ReadAhead(self._client.perform)
 
     def perform(self, effect: DiskEffect | StoreEffect) -> DiskEvent:
@@ -146,3 +153,11 @@ def point_at(catalogue: Catalogue, at_ms: int | None) -> PointId:
         first = iso(catalogue.points[0].time_ms)
         raise BackupError(f"no restore point is as old as {iso(at_ms)}: the first is of {first}")
     return point
+
+
+def gap_notes(reader: BackupReader, point: PointId, cuts: Iterable[Cut], image: Image) -> list[str]:
+    """Return a sentence for each range of tiered records that a restore point lacks in these partitions."""
+    return [
+        f"records are missing at {gap.text(image)}, which the cluster had lost before they were backed up"
+        for gap in reader.run(read_gaps(point, cuts))
+    ]

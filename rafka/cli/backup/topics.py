@@ -18,7 +18,7 @@ from typing import Final
 import attrs
 
 from rafka.cli.backup.erasures import live_erasures
-from rafka.cli.backup.store import BackupReader
+from rafka.cli.backup.store import BackupReader, gap_notes
 from rafka.cli.network import credentials
 from rafka.cli.network.admin import admin_of
 from rafka.cli.network.scripts import explained_errors
@@ -27,6 +27,7 @@ from rafka.client.blocking import Admin, Producer
 from rafka.client.errors import BrokerError, NotThere
 from rafka.client.settings import CODECS
 from rafka.core.backup.catalogue import Catalogue
+from rafka.core.backup.choice import topics_left_out
 from rafka.core.backup.committed import CommittedRecords
 from rafka.core.backup.erasures import SavedErasures, newest_erasures
 from rafka.core.backup.metadata import DISKLESS_REPLICAS, RETENTION, image_of
@@ -196,6 +197,10 @@ def restore_topics(
     # Records that `rafka erase` has removed must not come back, so collect the erasures from all sources.
     saved = [*saved, *live_erasures(bootstrap, (topic.old for topic in new_topics))]
     erasures = reader.run(newest_erasures(catalogue, point, topics, saved))
+    for topic in new_topics:
+        topic.notes += gap_notes(
+            reader, point, [cut for cut in cuts if cut.topic_id == topic.old.topic_id], image
+        )
     codecs = Compression()
     logs = {cut.key: CommittedRecords(cut, erasures.get(cut.topic_id, ()), codecs) for cut in cuts}
     plan = reader.run(plan_replay(point, cuts))
@@ -232,6 +237,10 @@ def _new_topic(image: Image, old: str, name: str, point: PointId) -> NewTopic:
     overrides = image.own_config(old)
     if topic is None:
         raise RafkaError(f"the restore point of {iso(point.time_ms)} has no topic {old}: try another --at")
+    if old in topics_left_out(image):
+        raise RafkaError(
+            f"the restore point of {iso(point.time_ms)} leaves out the records of {old}: try another --at"
+        )
     if old in INTERNAL_TOPICS:
         raise RafkaError(f"{old} is internal, so it is restored only with its cluster: leave out --topic")
     for conflict in conflicts_of(kinds_in(overrides), TopicOperation.RESTORE_TOPIC):

@@ -19,10 +19,12 @@ from rafka.core.tenant.names import prefix_of, tenant_name
 
 if TYPE_CHECKING:
     from rafka.client.reports.storage.cost import ClusterUse, StoragePrices, TopicUse
+    from rafka.core.api.describe_backup_response import DescribeBackupResponse
 
 SIZES = ("disk_bytes", "store_bytes")
 AMOUNTS = ("disk", "store", "requests", "traffic", "total", "if_tiered", "if_diskless")
 NO_TENANT = "(none)"
+BACKUP = "(backup)"
 _Row = dict[str, float | None]
 
 
@@ -74,12 +76,22 @@ def cost(*, file: Path, by: str, measure_s: float, local_s: float, bootstrap: st
     )
     rows = {name: _sum(topic_rows) for name, topic_rows in parts.items()}
     order = sorted(rows, key=lambda name: (-(rows[name]["total"] or 0), name))
-    totals = _sum(list(rows.values()))
+    backup = _backup_row(bootstrap, use, prices)
+    backup_lines = [] if backup is None else [(BACKUP, backup)]
+    totals = _sum([*rows.values(), *(row for _, row in backup_lines)])
     if as_json:
         listed = [{by: name, **rows[name]} for name in order]
-        show_json({"measured_seconds": measure_s, "zones": use.zones, f"{by}s": listed, "sum": totals})
+        show_json(
+            {
+                "measured_seconds": measure_s,
+                "zones": use.zones,
+                f"{by}s": listed,
+                **({} if backup is None else {"backup": backup}),
+                "sum": totals,
+            }
+        )
     else:
-        lines = [*((name, rows[name]) for name in order), ("(sum)", totals)]
+        lines = [*((name, rows[name]) for name in order), *backup_lines, ("(sum)", totals)]
         show_table([by, *SIZES, *AMOUNTS], [[name, *_cells(row)] for name, row in lines])
     if not use.zones:
         click.echo("note: no broker has a broker.rack, so replication counts as within one zone", err=True)
@@ -101,6 +113,40 @@ def _measure(bootstrap: str, measure_s: float) -> "ClusterUse":
         last = run(connection, describe_storage)
         elapsed_ms = (time.monotonic() - began) * 1000
         return run(connection, lambda topology: cluster_use(topology, first, last, elapsed_ms))
+
+
+def _backup_row(bootstrap: str, use: "ClusterUse", prices: "StoragePrices") -> _Row | None:
+    """Return the cost of the backup; None if it is off, or if its size is unknown."""
+    backup = _describe_backup(bootstrap)
+    if backup is None or not backup.is_enabled:
+        return None
+    if backup.stored_bytes < 0:
+        click.echo("note: the backup is not counted, because its broker does not report a size", err=True)
+        return None
+    monthly = use.backup_cost(backup, prices)
+    numbers = (
+        0,
+        backup.stored_bytes,
+        monthly.disk,
+        monthly.store,
+        monthly.requests,
+        monthly.traffic,
+        monthly.total,
+    )
+    return dict(zip((*SIZES, *AMOUNTS), (*numbers, None, None), strict=True))
+
+
+def _describe_backup(bootstrap: str) -> "DescribeBackupResponse | None":
+    from rafka.cli.network.connection import BrokerConnection
+    from rafka.cli.network.scripts import run
+    from rafka.client.reports.storage.backup import describe_backup
+
+    try:
+        with BrokerConnection(bootstrap) as connection:
+            return run(connection, describe_backup)
+    except RafkaError as error:
+        click.echo(f"note: a backup is not counted: {error}", err=True)
+        return None
 
 
 def _subject(topic: str, by: str) -> str:

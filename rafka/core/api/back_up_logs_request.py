@@ -8,7 +8,7 @@ from rafka.core.message.base import Message, Schema
 
 
 class BackUpLogsRequest(Message):
-    __slots__ = ("step", "session", "chain", "rows")
+    __slots__ = ("step", "session", "chain", "rows", "salvages")
     API_KEY: ClassVar[int] = 10030
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -17,6 +17,7 @@ class BackUpLogsRequest(Message):
         ("session", "int64", None, "0+", "", "", 0, False),
         ("chain", "string", None, "0+", "", "", "", False),
         ("rows", "bytes", None, "0+", "", "", b"", False),
+        ("salvages", "bool", None, "0+", "", "0:0+", False, False),
     )
 
     def __init__(
@@ -26,8 +27,10 @@ class BackUpLogsRequest(Message):
         session: int = 0,
         chain: str = "",
         rows: bytes = b"",
+        salvages: bool = False,
     ) -> None:
         self.step: int = step
         self.session: int = session
         self.chain: str = chain
         self.rows: bytes = rows
+        self.salvages: bool = salvages

@@ -19,6 +19,12 @@ class DescribeBackupResponse(Message):
         "age_ms",
         "full_copy_bytes",
         "problem",
+        "store_problem",
+        "notices",
+        "stored_bytes",
+        "pinned_bytes",
+        "gap_count",
+        "gaps",
     )
     API_KEY: ClassVar[int] = 10031
     VERSIONS = range(0, 1)
@@ -34,6 +40,12 @@ class DescribeBackupResponse(Message):
         ("age_ms", "int64", None, "0+", "", "", 0, False),
         ("full_copy_bytes", "int64", None, "0+", "", "", -1, False),
         ("problem", "string", None, "0+", "", "", "", False),
+        ("store_problem", "string", None, "0+", "", "0:0+", "", False),
+        ("notices", "[]string", None, "0+", "", "1:0+", (), False),
+        ("stored_bytes", "int64", None, "0+", "", "2:0+", -1, False),
+        ("pinned_bytes", "int64", None, "0+", "", "3:0+", 0, False),
+        ("gap_count", "int32", None, "0+", "", "4:0+", 0, False),
+        ("gaps", "[]string", None, "0+", "", "5:0+", (), False),
     )
 
     def __init__(
@@ -49,6 +61,12 @@ class DescribeBackupResponse(Message):
         age_ms: int = 0,
         full_copy_bytes: int = -1,
         problem: str = "",
+        store_problem: str = "",
+        notices: list[str] | None = None,
+        stored_bytes: int = -1,
+        pinned_bytes: int = 0,
+        gap_count: int = 0,
+        gaps: list[str] | None = None,
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.error_code: int = error_code
@@ -60,3 +78,9 @@ class DescribeBackupResponse(Message):
         self.age_ms: int = age_ms
         self.full_copy_bytes: int = full_copy_bytes
         self.problem: str = problem
+        self.store_problem: str = store_problem
+        self.notices: list[str] = [] if notices is None else notices
+        self.stored_bytes: int = stored_bytes
+        self.pinned_bytes: int = pinned_bytes
+        self.gap_count: int = gap_count
+        self.gaps: list[str] = [] if gaps is None else gaps

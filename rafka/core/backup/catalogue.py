@@ -7,8 +7,9 @@ by whatever clock.
 """
 
 from rafka.core.backup.names import CHAINS, DATA, POINTS, ROOT, SOURCE, ChainId, PointId, chain_of, point_of
-from rafka.core.backup.reads import delete, each_entry, page_of
+from rafka.core.backup.reads import RefusedDeletion, delete, each_entry, page_of
 from rafka.core.effects import OBJECTS_MAX
+from rafka.core.grouping import grouped
 from rafka.core.script import Script
 from rafka.core.shape import value
 
@@ -65,22 +66,39 @@ def read_catalogue(source: str) -> Script[Catalogue]:
 def expire(catalogue: Catalogue, oldest_ms: int) -> Script[None]:
     """Delete the chains that no restore to `oldest_ms` or later needs, and the remains of deleted ones.
 
-    Raises BackupError.
+    Raises BackupError. If the store refuses a deletion, RefusedDeletion is raised only after all older objects have
+    been tried, because a store that locks objects for a time releases the oldest first.
     """
     oldest = catalogue.at(oldest_ms)
     if oldest is None:
         return
-    # The markers are in the folder CHAINS, so they are deleted before the restore points and the records.
-    for folder in (CHAINS, POINTS, DATA):
-        after = ""
-        while page := (yield from page_of(f"{ROOT}/{catalogue.source}/{folder}", after)):
-            objects = [(chain, entry.name) for entry in page if (chain := chain_of(entry.name)) is not None]
-            expired = [(chain, name) for chain, name in objects if chain < oldest.chain]
-            # A chain may have begun since the markers were listed, and its marker must be deleted first too.
-            if folder != CHAINS:
-                yield from delete(list(dict.fromkeys(chain.folder(CHAINS) for chain, _ in expired)))
-            yield from delete([name for _, name in expired])
-            # Names sort by chain, so nothing after the first chain that is kept has expired.
-            if len(page) < OBJECTS_MAX or (objects and objects[-1][0] >= oldest.chain):
-                break
-            after = page[-1].name
+    first_kept, refusal = oldest.chain, None
+    for chain in catalogue.chains:
+        if chain < first_kept:
+            try:
+                yield from delete([chain.folder(CHAINS)])
+            except RefusedDeletion as error:
+                first_kept, refusal = chain, error
+    for folder in (POINTS, DATA):
+        try:
+            yield from _delete_before(first_kept, folder)
+        except RefusedDeletion as error:
+            refusal = refusal or error
+    if refusal is not None:
+        raise refusal
+
+
+def _delete_before(first_kept: ChainId, folder: str) -> Script[None]:
+    """Delete the objects that earlier chains have in one of the backup's folders."""
+    after = ""
+    while page := (yield from page_of(f"{ROOT}/{first_kept.source}/{folder}", after)):
+        objects = [(chain, entry.name) for entry in page if (chain := chain_of(entry.name)) is not None]
+        for chain, names in grouped(objects).items():
+            if chain < first_kept:
+                # The chain may have begun since the markers were listed, and its marker must be deleted first too.
+                yield from delete([chain.folder(CHAINS)])
+                yield from delete(names)
+        # Names sort by chain, so nothing after the first chain that is kept has expired.
+        if len(page) < OBJECTS_MAX or (objects and objects[-1][0] >= first_kept):
+            return
+        after = page[-1].name

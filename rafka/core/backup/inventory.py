@@ -12,6 +12,7 @@ from collections.abc import Callable
 from struct import Struct
 from typing import Final
 
+from rafka.core.backup.gaps import RecordGap, gaps_in
 from rafka.core.backup.names import DATA, POINTS, ROOT, SEGMENTS, PointId, bundle_of, point_of
 from rafka.core.backup.points import read_head
 from rafka.core.backup.reads import DamagedBackup, each_entry
@@ -30,6 +31,8 @@ class Inventory:
     The inventory is kept between checks, so each point is read only once. Each id is packed into eight bytes.
     """
 
+    gaps: dict[RecordGap, None] = field(factory=dict)
+    """The gaps among the segments of those points."""
     _points: bytearray = field(factory=bytearray)
     _bundles: bytearray = field(factory=bytearray)
     _segments: bytearray = field(factory=bytearray)
@@ -67,7 +70,9 @@ class Inventory:
         segments = []
         bundles = dict.fromkeys(piece.bundle for piece in (yield from head.read_pieces()))
         for position in head.segment_pages:
-            segments.append(segment_ids((yield from head.read_segments(position))))  # noqa: PERF401 – it yields
+            rows = yield from head.read_segments(position)
+            segments.append(segment_ids(rows))
+            self.gaps |= dict.fromkeys(gaps_in(rows))
         self._points += _ID.pack(point.number << 32 | point.nonce)
         self._bundles += b"".join(map(_ID.pack, bundles))
         self._segments += b"".join(segments)

@@ -8,6 +8,7 @@ objects. A diskless topic becomes a tiered topic with replicas, because its newe
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from rafka.core.backup.choice import topics_left_out
 from rafka.core.backup.reads import BackupError
 from rafka.core.backup.rows import Cut, LogKey
 from rafka.core.config.remote.store import BACKUP_ENABLE
@@ -21,7 +22,7 @@ from rafka.core.message import Message
 from rafka.core.message.base import replaced
 from rafka.core.metadata.capabilities import HISTORIES, is_available
 from rafka.core.metadata.image import BROKER, MIRROR, NO_BROKER, NO_LEADER, RECEIPT_FACTS, TOPIC, Image
-from rafka.core.metadata.opaque_records import ERASURE, TIERING_END
+from rafka.core.metadata.opaque_records import ERASURE, STORE_FACTS, TIERING_END
 from rafka.core.metadata.records import decode, encode
 from rafka.core.metadata.snapshot import records_of_image
 from rafka.core.metadata.topics.histories import earlier_ids, history_records
@@ -111,6 +112,10 @@ def switched_off(old: Image) -> list[str]:
             "the upgrade is not finalized, so former copies forget the topic ids of their sources",
             former_copies,
         ),
+        (
+            "the backup leaves out the records of these topics, so they are empty",
+            sorted(topics_left_out(old)),
+        ),
         ("receipts are off", receipts),
         (
             "diskless topics are tiered ones",
@@ -173,4 +178,4 @@ def _is_restored(record: Message, old: Image) -> bool:
             return not name.startswith(_TIES)
         is_frozen_by_mirror = name == READ_ONLY and MIRROR_STATE in old.own_config(resource)
         return TRANSFERS[name].cluster_restore is not SettingFate.STAYS and not is_frozen_by_mirror
-    return resource_type not in (MIRROR, RECEIPT_FACTS)
+    return resource_type not in (MIRROR, RECEIPT_FACTS, STORE_FACTS)

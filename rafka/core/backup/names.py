@@ -4,7 +4,8 @@
     backups/<source>/points/<chain>/<number>-<time>-<nonce>    a restore point (`points.py`)
     backups/<source>/data/<chain>/<nonce>                      a bundle: batches that one broker has copied at once
     backups/<source>/segments/<maker>/…                        a copy of a tiered object (`store/extents.py`)
-    backups/<source>/pins/<home>                               empty; that restored cluster still needs segments
+    backups/<source>/pins/<home>                               the segments that a restored cluster still needs
+    backups/<source>/owners/<nonce>                            says whose the folder is (`store/owners.py`)
 
 A restore point is a consistent state of the cluster. A chain, named `<number>-<time>-<nonce>`, is a series of
 restore points: a full copy, and then what was appended to the logs since. The names of chains sort by their
@@ -77,9 +78,18 @@ class PointId(NamedTuple):
         return f"{self.chain.folder(POINTS)}/{self.number:010d}-{self.time_ms:013d}-{self.nonce:08x}"
 
 
-def source_of(cluster_id: str, first_producer_id: int) -> str:
-    """Return the name of a cluster's folder. A restore changes `first_producer_id`, so a copy gets its own folder."""
-    return blake2b(f"{first_producer_id} {cluster_id}".encode(), digest_size=8).hexdigest()
+def source_of(cluster_id: str, first_producer_id: int, backup_id: str = "") -> str:
+    """Return the name of a cluster's folder.
+
+    Clusters with the same id get different folders: a restore changes `first_producer_id`, and a newly formatted
+    cluster has a random `backup_id`.
+    """
+    return blake2b(f"{first_producer_id} {cluster_id}{backup_id}".encode(), digest_size=8).hexdigest()
+
+
+def backup_folder(source: str) -> str:
+    """Return the folder with all objects of a cluster's backup."""
+    return f"{ROOT}/{source}"
 
 
 def pin_of(source: str, home: bytes) -> str:

@@ -32,6 +32,10 @@ class DamagedBackup(BackupError):
     """An object is missing, or is not what was written. Trying again does not help."""
 
 
+class RefusedDeletion(BackupError):
+    """The store keeps an object that it was asked to delete, for example because the object is locked."""
+
+
 def ensure_stored(answer: DiskEvent) -> None:
     """Raise BackupError if a request to the store has failed."""
     if isinstance(answer, Failed):
@@ -67,13 +71,16 @@ def page_of(folder: str, after: str) -> Script[list[Entry]]:
 
 
 def delete(names: list[str]) -> Script[None]:
-    """Delete objects. Raises BackupError."""
+    """Delete objects. Raises RefusedDeletion if the store keeps any, and BackupError if it fails."""
     if names:
         answer = yield DeleteObjects(names)
+        # A store reports a locked object as a lack of rights (403) or as a conflict (409).
+        if isinstance(answer, Failed) and answer.errno in (StoreFailure.DENIED, StoreFailure.EXISTS):
+            raise RefusedDeletion(f"the object store refuses to delete {answer.file}: {answer.text}")
         ensure_stored(answer)
         # The answer to a delete lists the objects that remain.
         if isinstance(answer, Listed) and answer.entries:
-            raise BackupError(f"the object store does not delete {answer.entries[0].name}")
+            raise RefusedDeletion(f"the object store does not delete {answer.entries[0].name}")
 
 
 def each_entry(folder: str, take: Callable[[Entry], None]) -> Script[None]:

@@ -10,8 +10,8 @@ a restore point only if that point's marker still exists after its own marker wa
 for good if it is older than a listing of the markers and no listed chain may refer to it, whoever else begins or
 deletes chains meanwhile.
 
-A pin is an empty object by which a restored cluster says that it still reads segments. While a pin exists, no
-segment is deleted.
+A pin is an object by which a restored cluster says which segments it still reads. It has the format of a marker, and
+the segments that it lists are not deleted. An empty pin, as version 0.2.0 stores it, keeps all segments.
 
 A marker has the number of the maker and the nonce of each segment, as uint32 each, and then a CRC. A marker that
 lists no segment is empty.
@@ -151,18 +151,32 @@ def begin_chain(chain: ChainId, before: ChainId | None, spare: ExtentsByLog) -> 
     `before` is the previous chain, and `spare` has its segments. None may be reused if the marker of `before` is
     gone, because they may then be deleted at any time.
     """
-    packed_ids = bytearray()
-    yield from _paced(
-        (before or chain).folder(CHAINS),
-        _pages(spare),
-        lambda _, rows: packed_ids.extend(b"".join(itertools.chain.from_iterable(_LISTED.iter_unpack(rows)))),
-    )
-    marker = chain.folder(CHAINS)
-    answer = yield PutObject(marker, [packed_ids, crc32c(packed_ids).to_bytes(4)] if packed_ids else [])
-    ensure_stored(answer)
+    yield from _store_list(chain.folder(CHAINS), _pages(spare))
     if spare and before in (yield from _markers(chain.source)):
         return spare
     return {}
+
+
+def store_pin(name: str, lists: Iterable[Extents]) -> Script[None]:
+    """Store a pin for the borrowed extents of a restored cluster's partitions. Raises BackupError."""
+    # The borrowed extents are the first of each list. They are copied at once, because the lists change meanwhile.
+    pages = [
+        (None, extents.rows(start, min(start + OBJECTS_MAX, extents.borrowed)))
+        for extents in lists
+        for start in range(0, extents.borrowed, OBJECTS_MAX)
+    ]
+    yield from _store_list(name, pages)
+
+
+def _store_list(name: str, pages: Iterable[tuple[object, bytes]]) -> Script[None]:
+    """Store a marker or a pin that lists the segments in these pages of extents."""
+    packed_ids = bytearray()
+    yield from _paced(
+        name,
+        pages,
+        lambda _, rows: packed_ids.extend(b"".join(itertools.chain.from_iterable(_LISTED.iter_unpack(rows)))),
+    )
+    ensure_stored((yield PutObject(name, [packed_ids, crc32c(packed_ids).to_bytes(4)] if packed_ids else [])))
 
 
 def segment_id(name: str) -> int | None:
@@ -181,31 +195,42 @@ def segment_ids(rows: bytes) -> bytes:
 
 def read_pins(source: str) -> Script[list[str]]:
     """Return the names of the pins of a backup. Raises BackupError."""
-    return [entry.name for entry in (yield from page_of(f"{ROOT}/{source}/{PINS}", ""))]
+    return [entry.name for entry in (yield from _pins(source))]
 
 
-def collect_segments(source: str) -> Script[None]:
-    """Delete the segments that no chain may name, unless a restored cluster has a pin. Raises BackupError."""
+def collect_segments(source: str, pinned: dict[str, int]) -> Script[None]:
+    """Delete the segments that no chain may name, and that no pin lists. Raises BackupError.
+
+    The size of the segments that only pins keep is added to `pinned`, under the name of a pin that keeps them.
+    """
     after = ""
     read_chains: set[ChainId] = set()
     listed_ids: set[int] = set()
+    ids_by_pin: dict[str, set[int]] = {}
     while page := (yield from page_of(f"{ROOT}/{source}/{SEGMENTS}", after)):
         # The markers are listed after the segments, so that the chain of every segment in the page is seen.
         markers = yield from _markers(source)
         # The second half of a chain's `home` is the name of the folder of the segments that the chain has made.
         live_makers = {listed_chain.home[8:].hex() for listed_chain in markers}
-        # In each match, group 0 is the object's name and group 1 is its maker.
+        # Group 1 of a match is the segment's maker.
         of_deleted_chains = [
-            parts for entry in page if (parts := _NAME.fullmatch(entry.name)) and parts[1] not in live_makers
+            entry for entry in page if (parts := _NAME.fullmatch(entry.name)) and parts[1] not in live_makers
         ]
         for chain, marker in markers.items() if of_deleted_chains else ():
             if chain not in read_chains:
                 yield from _add_listed(marker, listed_ids)
                 read_chains.add(chain)
-        garbage = [parts[0] for parts in of_deleted_chains if segment_id(parts[0]) not in listed_ids]
-        if garbage and (yield from read_pins(source)):
-            return
-        yield from delete(garbage)
+        garbage = {
+            entry.name: entry.size for entry in of_deleted_chains if segment_id(entry.name) not in listed_ids
+        }
+        for pin in (yield from _pins(source)) if garbage else ():
+            if pin.name not in ids_by_pin:
+                yield from _add_listed(pin, ids_by_pin.setdefault(pin.name, set()))
+            for name in [
+                name for name in garbage if not pin.size or segment_id(name) in ids_by_pin[pin.name]
+            ]:
+                pinned[pin.name] = pinned.get(pin.name, 0) + garbage.pop(name)
+        yield from delete(list(garbage))
         if len(page) < OBJECTS_MAX:
             return
         after = page[-1].name
@@ -218,6 +243,12 @@ def _pages(lists: ExtentsByLog) -> Iterator[tuple[LogKey, bytes]]:
             yield key, extents.rows(start, start + OBJECTS_MAX)
 
 
+def _pins(source: str) -> Script[list[Entry]]:
+    pins: list[Entry] = []
+    yield from each_entry(f"{ROOT}/{source}/{PINS}", pins.append)
+    return pins
+
+
 def _markers(source: str) -> Script[dict[ChainId, Entry]]:
     """List the marker object of each chain."""
     entries: list[Entry] = []
@@ -226,7 +257,7 @@ def _markers(source: str) -> Script[dict[ChainId, Entry]]:
 
 
 def _add_listed(marker: Entry, listed: set[int]) -> Script[None]:
-    """Add the segment ids in a marker to `listed`.
+    """Add the segment ids in a marker or a pin to `listed`.
 
     If the marker has been deleted meanwhile, this raises and so ends the collection: a chain that began after the
     listing may have reused the marker's segments.

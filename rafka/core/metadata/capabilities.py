@@ -19,7 +19,7 @@ from typing import Final
 
 from rafka.core.api import APIS
 from rafka.core.config.racks import CLUSTER_WIDE, LEADER_RACK
-from rafka.core.config.remote.store import STORE_URL, is_backed_up
+from rafka.core.config.remote.store import STORE_URL, chooses_topics, is_backed_up
 from rafka.core.config.remote.tiering import is_diskless, is_tiered
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
@@ -41,7 +41,16 @@ from rafka.core.metadata.features import (
 )
 from rafka.core.metadata.image import TOPIC, Image
 from rafka.core.metadata.nodes.releases import previous_release
-from rafka.core.metadata.opaque_records import CONFIG, EARLIER_IDS, LAST_FAILOVER, TIERING_END, USER
+from rafka.core.metadata.opaque_records import (
+    BACKUP_ID,
+    CONFIG,
+    EARLIER_IDS,
+    LAST_FAILOVER,
+    STORE_FACTS,
+    TIERING_END,
+    USER,
+    config_key,
+)
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.security.acl.model import USER_GROUP, AclPermission
 from rafka.core.shape import value
@@ -191,6 +200,15 @@ def has_backup(image: Image) -> bool:
     return is_backed_up(image.broker_configs.get("", {}))
 
 
+def _chooses_topics(image: Image) -> bool:
+    return chooses_topics(image.broker_configs.get("", {}))
+
+
+def _has_backup_id(image: Image) -> bool:
+    """Whether the backup's folder has a name that an older broker would not compute. A restore voids the id."""
+    return config_key(STORE_FACTS, "", BACKUP_ID) in image.carried and not image.first_producer_id
+
+
 def _needs_store(image: Image) -> bool:
     return _has_extents(image) or has_backup(image)
 
@@ -278,6 +296,8 @@ MIRROR_PROTECTIONS: Final = Capability(
     "copied legal holds and required encryption keys in mirrors", 300, is_required=_has_mirror_protections
 )
 TIERING_ENDS: Final = Capability("safe restarts of tiering", 300, is_required=_has_tiering_ends)
+STORE_IDENTITIES: Final = Capability("checks of the object store's identity", 300, is_required=_has_backup_id)
+BACKUP_CHOICES: Final = Capability("backups of chosen topics", 300, is_required=_chooses_topics)
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(ACLS, QUOTAS, SCRAM, TOKENS),
@@ -287,7 +307,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     RACKS,
     MIRRORS,
     *(TIERING, DISKLESS_TOPICS, STORAGE_REPORTS, OBJECT_STORE),
-    BACKUPS,
+    *(BACKUPS, BACKUP_CHOICES, STORE_IDENTITIES),
     ERASURES,
     *(HISTORIES, MIRROR_PROTECTIONS, TIERING_ENDS),
 )
@@ -351,6 +371,9 @@ def topic_refusal(topic: str, own: Mapping[str, str], context: ControllerContext
 
 def backup_refusal(cluster: Mapping[str, str], context: ControllerContext) -> Refusal | None:
     """Return an error if the wanted settings of all brokers switch on a backup that some node cannot make."""
+    is_new_choice = chooses_topics(cluster) and not _chooses_topics(context.image)
+    if is_new_choice and (refusal := capability_refusal(BACKUP_CHOICES, context)):
+        return refusal
     if not is_backed_up(cluster) or has_backup(context.image):
         return None
     if STORE_URL not in context.settings.given:

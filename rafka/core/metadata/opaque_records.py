@@ -34,6 +34,10 @@ LAST_FAILOVER: Final = "rafka.history.failover"
 """The names of the two ConfigRecords that store a topic's history; see `topics/histories.py`."""
 TIERING_END: Final = "rafka.tiering.ended"
 """The name of the ConfigRecord that says when a topic's tiering was switched off; see `topics/tiering_ends.py`."""
+STORE_FACTS: Final = 119
+"""The resource type of the ConfigRecords that tie a cluster to its object store; see `configs/store_marks.py`."""
+BACKUP_ID: Final = "rafka.backup.id"
+"""The name of one of those records, which makes the name of the backup's folder unique."""
 ErasureLists = dict[str, "Erasures"]
 _KEY_FIELDS: Final = {10: ("token_id",), 11: ("name", "mechanism"), 18: ("id",)}
 """The identifying fields of DelegationTokenRecord, UserScramCredentialRecord and AccessControlEntryRecord."""

@@ -7,7 +7,7 @@ end with the process: a machine must tolerate that a stop abandons a request (`c
 """
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -15,7 +15,14 @@ from queue import SimpleQueue
 from threading import Thread
 from time import monotonic_ns
 
-from rafka.core.config.remote.store import STORE_URL
+from rafka.core.backup.names import ROOT
+from rafka.core.config.remote.store import (
+    BACKUP_STORE_PREFIX,
+    BACKUP_STORE_URL,
+    STORE_PREFIX,
+    STORE_URL,
+    backup_store_settings,
+)
 from rafka.core.config.settings import Settings
 from rafka.core.effects import (
     OBJECTS_MAX,
@@ -39,6 +46,7 @@ from rafka.hosting.extras import missing_extra
 from rafka.io.drivers.interfaces import Driver
 from rafka.io.log_output import LogOutput
 from rafka.objects.errors import BucketSettingError, ObjectStoreRefusal, StoreRequestError
+from rafka.objects.split import SplitStore
 from rafka.objects.store import ObjectStore, check_store, open_store
 from rafka.observe.tally import StoreCounters
 
@@ -52,8 +60,25 @@ READS_MAX = 4
 
 def store_of(settings: Settings) -> ObjectStore:
     """Make a node's store, without a request. Raises RafkaError, in one sentence."""
+    given = settings.revealed()
+    live = _opened(given)
+    return SplitStore(live, backup_store_of(given)) if BACKUP_STORE_URL in given else live
+
+
+def backup_store_of(given: Mapping[str, str]) -> ObjectStore:
+    """Make the store that holds the backup of a node with these settings, without a request. Raises RafkaError."""
+    store_settings = Settings.from_pairs(backup_store_settings(given)).revealed()
     try:
-        return open_store(settings.revealed())
+        return _opened(store_settings)
+    except RafkaError as error:
+        if BACKUP_STORE_URL not in given:
+            raise
+        raise RafkaError(str(error).replace(STORE_PREFIX, BACKUP_STORE_PREFIX)) from error
+
+
+def _opened(given: Mapping[str, str]) -> ObjectStore:
+    try:
+        return open_store(given)
     except ModuleNotFoundError as error:
         raise RafkaError(f"{STORE_URL}: {missing_extra(error, 's3')}") from error
     except (ObjectStoreRefusal, BucketSettingError) as error:
@@ -62,11 +87,21 @@ def store_of(settings: Settings) -> ObjectStore:
 
 def check_at_start(store: ObjectStore, notes: LogOutput, timeout_s: float = 3.0) -> None:
     """Raise RafkaError if the store refuses or is unsafe. An unreachable, slow or full store causes only a warning."""
+    if isinstance(store, SplitStore):
+        _check_within(timeout_s, lambda: check_store(store.live), STORE_URL, notes)
+        # A backup's own store is only listed: under Object Lock, a test object could not be deleted again.
+        _check_within(timeout_s, lambda: store.backup.entries(ROOT, "", 1), BACKUP_STORE_URL, notes)
+    else:
+        _check_within(timeout_s, lambda: check_store(store), STORE_URL, notes)
+
+
+def _check_within(timeout_s: float, try_store: Callable[[], object], setting: str, notes: LogOutput) -> None:
+    """Call `try_store` in a thread, and report its failure under the name of the store's setting."""
     outcome: list[Exception | None] = []
 
     def check() -> None:
         try:
-            check_store(store)
+            try_store()
         except (StoreRequestError, ObjectStoreRefusal) as error:
             outcome.append(error)
         else:
@@ -77,9 +112,9 @@ def check_at_start(store: ObjectStore, notes: LogOutput, timeout_s: float = 3.0)
     thread.join(timeout_s)
     error = outcome[0] if outcome else TimeoutError(f"no answer within {timeout_s:g} s")
     if isinstance(error, ObjectStoreRefusal):
-        raise RafkaError(f"{STORE_URL}: {error}")
+        raise RafkaError(f"{setting}: {error}")
     if isinstance(error, StoreRequestError) and error.failure is StoreFailure.DENIED:
-        raise RafkaError(f"{STORE_URL} cannot be used; check the place, the keys and their rights: {error}")
+        raise RafkaError(f"{setting} cannot be used; check the place, the keys and their rights: {error}")
     if error is not None:
         notes(Note("warning", "object store not checked", {"why": str(error)}))
 

@@ -26,6 +26,7 @@ from rafka.core.effects import (
 from rafka.core.events import DiskEvent, Done, Entry, Failed, Listed, Loaded
 from rafka.core.record.crc32c import crc32c
 from rafka.core.store.failures import StoreFailure
+from rafka.core.store.owners import OWNERS
 from rafka.core.time_units import MS
 from rafka.core.types import File, FileSlice
 from rafka.sim.faults import FaultSchedule, Source, kinds_of
@@ -143,7 +144,8 @@ class SimStore:
 
     def outside_backups(self) -> dict[str, bytes]:
         """Return the objects of the topics themselves. A backup keeps its copies after they are deleted or erased."""
-        return {name: content for name, content in self.objects.items() if not name.startswith(f"{ROOT}/")}
+        others = f"{ROOT}/", f"{OWNERS}/"
+        return {name: content for name, content in self.objects.items() if not name.startswith(others)}
 
     def lose(self, name: str) -> None:
         """Remove an object at once, without a request."""

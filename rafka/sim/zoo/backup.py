@@ -19,7 +19,7 @@ from rafka.core.backup.reads import BackupError
 from rafka.core.coordinator.extents import shard
 from rafka.core.machine import bind
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
-from rafka.core.node.backup import chain_segments, coordinator, copier, cutter, local_segments
+from rafka.core.node.backup import chain_segments, copier, cutter, local_segments, upkeep
 from rafka.core.node.backup import round as rounds
 from rafka.core.node.backup.copier import Copier
 from rafka.core.node.backup.restore import Restoration
@@ -91,7 +91,7 @@ def _expires_early(plant: Plant) -> None:
             listing = catalogue.Catalogue(listing.source, listing.chains, [fake_point])
         yield from original(listing, oldest_ms)
 
-    plant.patch(coordinator, "expire", expire)
+    plant.patch(upkeep, "expire", expire)
 
 
 @bug(
@@ -146,10 +146,10 @@ def _skips_segments(plant: Plant) -> None:
     faults=("store.slow",),
 )
 def _unpins_early(plant: Plant) -> None:
-    def make(original: Any, pin: Pin, name: str, *, is_needed: bool) -> Any:
+    def make(original: Any, pin: Pin, name: str, extent_shard: Any, *, is_needed: bool) -> Any:
         if is_needed and pin._is_set:
             plant.hit()
-        return original(pin, name, is_needed=is_needed and not pin._is_set)
+        return original(pin, name, extent_shard, is_needed=is_needed and not pin._is_set)
 
     plant.patch(Pin, "_make", make)
 
@@ -204,7 +204,7 @@ def _ignores_retention(plant: Plant) -> None:
             plant.hit()
         yield from original(listing, max([oldest_ms, *(point.time_ms for point in listing.points)]))
 
-    plant.patch(coordinator, "expire", expire)
+    plant.patch(upkeep, "expire", expire)
 
 
 @bug("BU17", "here", "a segment of a log includes open transactions", "BK1")

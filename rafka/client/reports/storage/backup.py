@@ -11,6 +11,7 @@ from rafka.client.script import Steps
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_backup_request import DescribeBackupRequest
 from rafka.core.api.describe_backup_response import DescribeBackupResponse
+from rafka.core.message.base import replaced
 from rafka.core.metadata.capabilities import BACKUPS
 from rafka.core.metadata.features import versions_request
 from rafka.formats.units import size_text, time_text
@@ -36,14 +37,14 @@ def describe_backup(topology: Topology) -> Steps[DescribeBackupResponse]:
 
 
 def backup_notices(prober: BrokerProber, versions: Mapping[int, ApiVersionsResponse]) -> Steps[list[str]]:
-    """Return a line for a health report if the cluster is backed up."""
+    """Return the lines for a health report if the cluster is backed up."""
     answers = yield from _ask(prober, versions)
     description = _coordinators(
         {node: response for node, response in answers.items() if not response.error_code}
     )
-    return (
-        [f"backup: {backup_text(description)}"] if description is not None and description.is_enabled else []
-    )
+    if description is None or not description.is_enabled:
+        return []
+    return [f"backup: {line}" for line in (backup_text(description), *backup_warnings(description))]
 
 
 def is_late(found: DescribeBackupResponse) -> bool:
@@ -65,6 +66,19 @@ def backup_text(found: DescribeBackupResponse) -> str:
     return "; ".join(parts)
 
 
+def backup_warnings(description: DescribeBackupResponse) -> list[str]:
+    """Return a sentence for each thing about a backup that needs attention, other than a failed attempt."""
+    warnings = [description.store_problem] if description.store_problem else []
+    if description.gaps:
+        unnamed = description.gap_count - len(description.gaps)
+        warnings.append(
+            f"records are missing at {', '.join(description.gaps)}{f' and {unnamed} more ranges' if unnamed else ''}, "
+            "because their tiered objects are lost or damaged: put the objects back before the next full backup, "
+            "or give the records up with `rafka topic trim`"
+        )
+    return [*warnings, *description.notices]
+
+
 def _ask(
     prober: BrokerProber, versions: Mapping[int, ApiVersionsResponse]
 ) -> Steps[dict[int, DescribeBackupResponse]]:
@@ -73,10 +87,15 @@ def _ask(
 
 
 def _coordinators(answers: Mapping[int, DescribeBackupResponse]) -> DescribeBackupResponse | None:
-    """Return the coordinator's answer, or any if all say that the backup is off."""
+    """Return the coordinator's answer, with the store problem of any broker; any answer if the backup is off."""
     enabled = {node: response for node, response in answers.items() if response.is_enabled}
     of_coordinator = (response for node, response in enabled.items() if response.coordinator_id == node)
-    return next(of_coordinator if enabled else iter(answers.values()), None)
+    description = next(of_coordinator if enabled else iter(answers.values()), None)
+    misplaced = sorted(node for node, response in enabled.items() if response.store_problem)
+    if description is None or not misplaced:
+        return description
+    brokers = f"broker{'s' if len(misplaced) > 1 else ''} {', '.join(map(str, misplaced))}"
+    return replaced(description, store_problem=f"{brokers}: {enabled[misplaced[0]].store_problem}")
 
 
 def _knows_backups(versions: ApiVersionsResponse) -> bool:

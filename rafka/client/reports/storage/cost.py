@@ -15,6 +15,7 @@ from rafka.client.network.topology import Topology
 from rafka.client.reports.durability import topic_configs
 from rafka.client.reports.storage.description import StorageReport
 from rafka.client.script import Steps
+from rafka.core.api.describe_backup_response import DescribeBackupResponse
 from rafka.core.api.describe_storage_response import DescribedStorageTopic
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
 from rafka.core.config.remote.tiering import CACHED_MS, DISKLESS, TAIL_BYTES, is_diskless
@@ -26,6 +27,8 @@ from rafka.core.shape import evolve, value
 
 GIB: Final = 1 << 30
 MONTH_MS: Final = 730 * 3_600_000
+BACKUP_BUNDLE_BYTES: Final = 16 << 20
+"""The default of `backup.bundle.bytes`."""
 _SETTINGS: Final = ["cleanup.policy", "segment.bytes", "segment.ms", MIRROR_STATE, DISKLESS, RECEIPTS]
 
 
@@ -155,6 +158,21 @@ class ClusterUse:
     """The number of racks."""
     gaps: list[str]
     """A sentence for each thing that the figures lack."""
+    writing_brokers: int = 0
+    """The number of brokers that have taken writes between the samples."""
+
+    def backup_cost(self, backup: DescribeBackupResponse, prices: StoragePrices) -> MonthlyCost:
+        """Return the cost of the backup's present size, and of the uploads for new restore points."""
+        # Each restore point is one object, and every broker with new records adds at least one more.
+        points = MONTH_MS / backup.interval_ms
+        full_bundles = sum(topic.produced_bytes for topic in self.topics) / BACKUP_BUNDLE_BYTES
+        puts = points + max(points * self.writing_brokers, full_bundles)
+        return MonthlyCost(
+            disk=0,
+            store=backup.stored_bytes / GIB * prices.store_gib_month,
+            requests=puts * prices.thousand_puts / 1000,
+            traffic=0,
+        )
 
 
 def cluster_use(
@@ -227,7 +245,8 @@ def use_of(
         for storage in sizes.values()
         if storage.unlisted_partitions
     )
-    return ClusterUse(topics, len(set(racks.values())), gaps)
+    writing = {node for by_node in counts.values() for node, counters in by_node.items() if counters[0]}
+    return ClusterUse(topics, len(set(racks.values())), gaps, len(writing))
 
 
 def _may_be_tiered(name: str, topic_settings: Mapping[str, str]) -> bool:

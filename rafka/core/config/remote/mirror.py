@@ -25,7 +25,8 @@ def _check_servers(text: str) -> str | None:
     return f"{malformed[0]} is not HOST:PORT" if malformed else None
 
 
-def _check_patterns(text: str) -> str | None:
+def check_patterns(text: str) -> str | None:
+    """Return why a list of regular expressions is not valid, or None."""
     for pattern in entries(text):
         if re.search(r"\{\d+$", pattern):
             return f"a comma ends the pattern {pattern}: write a{{1,3}} as aa?a?, and a{{2,}} as aa+"
@@ -42,7 +43,7 @@ def _check_prefix(text: str) -> str | None:
 
 
 def _patterns(name: str, default: str, text: str) -> Setting:
-    return Setting(name, ConfigType.LIST, default, text, check=_check_patterns)
+    return Setting(name, ConfigType.LIST, default, text, check=check_patterns)
 
 
 LOGIN_SETTINGS: Final = table(

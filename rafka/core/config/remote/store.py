@@ -1,5 +1,6 @@
 """The broker settings of the object store, and of the backups in it."""
 
+import copy
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final
@@ -15,12 +16,18 @@ STORE_SECRET_KEY: Final = "remote.storage.secret.key"  # noqa: S105 – a name
 STORE_SESSION_TOKEN: Final = "remote.storage.session.token"  # noqa: S105 – a name
 STORE_CA_FILE: Final = "remote.storage.ca.file"
 STORE_TIMEOUT: Final = "remote.storage.timeout.ms"
+STORE_PREFIX: Final = "remote.storage."
+BACKUP_STORE_PREFIX: Final = "backup.storage."
+"""Each setting of the object store has a twin with this prefix, for a backup that has a store of its own."""
+BACKUP_STORE_URL: Final = "backup.storage.url"
 BACKUP_ENABLE: Final = "backup.enable"
 BACKUP_INTERVAL: Final = "backup.interval.ms"
 BACKUP_FULL_INTERVAL: Final = "backup.full.interval.ms"
 BACKUP_RETENTION: Final = "backup.retention.ms"
 BACKUP_BUNDLE: Final = "backup.bundle.bytes"
 BACKUP_SEGMENT: Final = "backup.segment.bytes"
+BACKUP_INCLUDE: Final = "backup.topics.include"
+BACKUP_EXCLUDE: Final = "backup.topics.exclude"
 BACKUP_SETTINGS: Final = (
     BACKUP_ENABLE,
     BACKUP_INTERVAL,
@@ -28,6 +35,8 @@ BACKUP_SETTINGS: Final = (
     BACKUP_RETENTION,
     BACKUP_BUNDLE,
     BACKUP_SEGMENT,
+    BACKUP_INCLUDE,
+    BACKUP_EXCLUDE,
 )
 """Any broker may come to coordinate the backup, so only the metadata log can set these."""
 
@@ -36,6 +45,25 @@ def _url(text: str) -> str | None:
     if re.fullmatch(r"/.+|[A-Za-z]:[/\\].+|[a-z][a-z0-9+.-]*://.+", text):
         return None
     return "must be s3://bucket/folder, az://container/folder, gs://bucket/folder, or a directory's full path"
+
+
+def _topic_patterns(text: str) -> str | None:
+    from rafka.core.config.remote.mirror import check_patterns  # most nodes never load regular expressions
+
+    return check_patterns(text)
+
+
+def _backup_twin(row: Setting) -> Setting:
+    """Return the setting of the backup's own store that corresponds to a setting of the live store."""
+    twin = copy.copy(row)
+    twin.name = row.name.replace(STORE_PREFIX, BACKUP_STORE_PREFIX)
+    twin.text = (
+        f"A separate object store for the backup, in the form of {STORE_URL}. If unset, the backup is in the "
+        f"store of {STORE_URL}. Rafka only."
+        if row.name == STORE_URL
+        else f"Like {row.name}, for the store of {BACKUP_STORE_URL}. Rafka only."
+    )
+    return twin
 
 
 STORE_ROWS: Final = (
@@ -87,7 +115,9 @@ STORE_ROWS: Final = (
         low=100,
     ),
 )
+BACKUP_STORE_ROWS: Final = tuple(map(_backup_twin, STORE_ROWS))
 BACKUP_ROWS: Final = (
+    *BACKUP_STORE_ROWS,
     Setting(
         BACKUP_ENABLE,
         ConfigType.BOOLEAN,
@@ -139,12 +169,53 @@ BACKUP_ROWS: Final = (
         low=0,
         dynamic=True,
     ),
+    Setting(
+        BACKUP_INCLUDE,
+        ConfigType.LIST,
+        ".*",
+        "Regular expressions for the topics whose records are backed up. Other topics are restored without "
+        "records. The brokers' own topics and the schemas are always backed up. Rafka only.",
+        check=_topic_patterns,
+        dynamic=True,
+    ),
+    Setting(
+        BACKUP_EXCLUDE,
+        ConfigType.LIST,
+        "",
+        f"Regular expressions for the topics whose records are not backed up, even if {BACKUP_INCLUDE} "
+        "matches them. Rafka only.",
+        check=_topic_patterns,
+        dynamic=True,
+    ),
 )
 
 
 def is_backed_up(cluster: Mapping[str, str]) -> bool:
     """Return whether the cluster-wide settings switch the backup on."""
     return cluster.get(BACKUP_ENABLE) == "true"
+
+
+def chooses_topics(cluster: Mapping[str, str]) -> bool:
+    """Return whether the cluster-wide settings say which topics are backed up."""
+    return BACKUP_INCLUDE in cluster or BACKUP_EXCLUDE in cluster
+
+
+def backup_url_setting(given: Mapping[str, str]) -> str:
+    """Return the name of the setting that has the URL of the store with a node's backup."""
+    return BACKUP_STORE_URL if BACKUP_STORE_URL in given else STORE_URL
+
+
+def backup_store_settings(given: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings of the store that holds a node's backup, under the names of `STORE_ROWS`.
+
+    A separate store inherits nothing from the live one, so that no key is ever sent to the other's endpoint.
+    """
+    given_rows = BACKUP_STORE_ROWS if BACKUP_STORE_URL in given else STORE_ROWS
+    return {
+        row.name: given[given_row.name]
+        for row, given_row in zip(STORE_ROWS, given_rows, strict=True)
+        if given_row.name in given
+    }
 
 
 def check_static_backup(given: Mapping[str, str]) -> None:
@@ -157,7 +228,8 @@ def check_static_backup(given: Mapping[str, str]) -> None:
 
 def store_warnings(given: Mapping[str, str]) -> Iterator[str]:
     """Yield a warning for each setting of the object store that is set without the store's URL."""
-    if STORE_URL not in given:
-        for row in STORE_ROWS:
-            if row.name in given:
-                yield f"{row.name} does nothing: {STORE_URL} is not set"
+    for url, rows in ((STORE_URL, STORE_ROWS), (BACKUP_STORE_URL, BACKUP_STORE_ROWS)):
+        if url not in given:
+            yield from (f"{row.name} does nothing: {url} is not set" for row in rows if row.name in given)
+    if BACKUP_STORE_URL in given and STORE_URL not in given:
+        yield f"{BACKUP_STORE_URL} does nothing without {STORE_URL}: give the only store as {STORE_URL}"

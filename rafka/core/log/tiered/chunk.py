@@ -148,6 +148,10 @@ class RemoteLog(Protocol):
         """The size of the records that the store lacks."""
 
     @property
+    def is_settled(self) -> bool:
+        """Whether the store must have the object of each of `extents`, so that a missing one is really lost."""
+
+    @property
     def erasure_problem(self) -> str:
         """What the erasure of objects waits for, or why it has failed."""
 

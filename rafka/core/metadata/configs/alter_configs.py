@@ -9,8 +9,8 @@ Each resource is altered atomically, and all changes are written in one batch. A
 of a resource. A broker's settings can be altered if they are `dynamic`: those that give topics their defaults,
 those that `node/config/dynamic.py` applies, and those of `config/inert.py`.
 
-Rafka adds two resource types: TENANT, for an isolated namespace of the cluster, and RECEIPT_FACTS, by which brokers
-store the keys and offsets of `receipts.py`.
+Rafka adds three resource types: TENANT, for an isolated namespace of the cluster, RECEIPT_FACTS, by which brokers
+store the keys and offsets of `receipts.py`, and STORE_FACTS, by which they store the marks of `store_marks.py`.
 
 An invalid broker setting gets INVALID_REQUEST, an invalid topic setting INVALID_CONFIG, as in Kafka.
 
@@ -55,12 +55,13 @@ from rafka.core.metadata.configs.group_configs import group_checked
 from rafka.core.metadata.configs.racks import new_epochs, with_racks
 from rafka.core.metadata.configs.receipts import accept_proposal, forgotten_starts
 from rafka.core.metadata.configs.records import config_changes
+from rafka.core.metadata.configs.store_marks import accept_mark, backup_start_records
 from rafka.core.metadata.configs.subscription_configs import subscription_checked
 from rafka.core.metadata.configs.topic_bounds import refusal_of_bounds
 from rafka.core.metadata.configs.topic_configs import checked, refused
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, RECEIPT_FACTS, TOPIC, Image, TopicImage
-from rafka.core.metadata.opaque_records import ERASURE, config_key
+from rafka.core.metadata.opaque_records import ERASURE, STORE_FACTS, config_key
 from rafka.core.metadata.tenants.admin import alter_tenant
 from rafka.core.metadata.tenants.limits import reserve_group_settings
 from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
@@ -111,6 +112,8 @@ def incremental_alter_configs(
             if resource[0] == TENANT
             else accept_proposal(resource[1], requested.configs, context.image)
             if resource[0] == RECEIPT_FACTS
+            else accept_mark(resource[1], requested.configs, context)
+            if resource[0] == STORE_FACTS
             else _altered(resource, requested.configs, context)
         )
         code, message = _result_of(outcome, records)
@@ -231,6 +234,8 @@ def _altered(
         return refusal
     key = _broker_key(name) if resource_type == BROKER else name
     records = config_changes(resource_type, key, _own(resource, context), after)
+    if resource == (BROKER, ""):
+        records = [*backup_start_records(after, context), *records]
     if resource_type == TOPIC:
         # Switching off receipts or tiering needs further records.
         records += forgotten_starts(name, after, context.image)

@@ -16,8 +16,9 @@ from collections.abc import Callable
 from typing import Final
 
 from rafka.core.api.back_up_logs_request import BackUpLogsRequest
+from rafka.core.backup.gaps import RecordGap, gaps_in, joined
 from rafka.core.backup.inventory import Inventory
-from rafka.core.backup.names import ChainId, PointId
+from rafka.core.backup.names import CHAINS, ChainId, PointId
 from rafka.core.backup.points import PointState, encode_point
 from rafka.core.backup.reads import BackupError, DamagedBackup, ensure_stored
 from rafka.core.backup.rows import (
@@ -35,6 +36,7 @@ from rafka.core.effects import GetObject, PutObject
 from rafka.core.events import PeerEvent, Unanswered
 from rafka.core.node import channels
 from rafka.core.node.backup.chain_segments import ChainSegments
+from rafka.core.node.backup.copier import OTHER_STORE
 from rafka.core.node.backup.round import ClusterCut, Round, response_or_reason
 from rafka.core.node.backup.steps import BackupStep
 from rafka.core.node.context import NodeContext
@@ -71,7 +73,7 @@ class ChainWriter:
         self.problem = ""
         """Why the last attempt failed; empty if it succeeded."""
         self.is_orphaned = False
-        """Whether the store has lost `point`, so that no further point can build on it."""
+        """Whether the store has lost `point` or the chain's marker, so that no further point can build on it."""
         self.inventory = Inventory()
         """Checks that the store still has all objects of the chain."""
         self._segments = ChainSegments(node.brokers, chain, self._segments_changed, spare)
@@ -94,6 +96,12 @@ class ChainWriter:
     def copied_bytes(self) -> int:
         """The bytes of records that have been uploaded for this writer."""
         return self._pieces_bytes + self._segments.copied_bytes
+
+    @property
+    def gaps(self) -> list[RecordGap]:
+        """The chain's gaps, except those whose offsets the cluster has deleted since."""
+        starts = ((gap, self._segments.start_offset(gap.key)) for gap in self.inventory.gaps)
+        return joined(gap for gap, start in starts if start is not None and start < gap.end_offset)
 
     def resume(self, point: PointId, cuts: list[Cut]) -> None:
         """Continue the chain from a stored restore point with these cuts."""
@@ -211,6 +219,10 @@ class ChainWriter:
         """End the attempt once nothing is in flight: store the restore point, or report the obstacle."""
         if self._copies or self._cut is None or (self._segments.awaited and not self._obstacle):
             return
+        if OTHER_STORE in self._obstacle:
+            self._cut = None
+            run(self._check_marker(self._obstacle), self.node.out, self._end)
+            return
         if self._obstacle:
             self._end(self._obstacle, now)
             return
@@ -218,6 +230,15 @@ class ChainWriter:
         point = PointId(self.chain, number, self._cut.time_ms, self.node.entropy.below(1 << 32))
         cluster_cut, self._cut = self._cut, None
         run(self._store(point, cluster_cut), self.node.out, self._end)
+
+    def _check_marker(self, obstacle: str) -> Script[str]:
+        """Return why the attempt has failed, when a leader has not found the chain's marker. It may really be lost."""
+        try:
+            ensure_stored((yield GetObject(self.chain.folder(CHAINS), 0, 1)))
+        except BackupError as error:
+            self.is_orphaned = isinstance(error, DamagedBackup)
+            return str(error)
+        return obstacle
 
     def _store(self, point: PointId, cluster_cut: ClusterCut) -> Script[str]:
         """Store the restore point, and return why that failed, or an empty string.
@@ -248,6 +269,7 @@ class ChainWriter:
             return str(error)
         self.point = point
         self._pieces = bytearray()
+        self.inventory.gaps |= dict.fromkeys(gaps_in(segments[:stored_bytes]))
         # Segments that were copied during the put belong to the next point.
         self._segments.rows = self._segments.rows[stored_bytes:]
         self._segments.spare = {}

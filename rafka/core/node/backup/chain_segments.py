@@ -14,6 +14,7 @@ from typing import Final
 
 from rafka.core.api.back_up_logs_request import BackUpLogsRequest
 from rafka.core.api.back_up_logs_response import BackUpLogsResponse
+from rafka.core.backup.gaps import GAP_TIMESTAMP
 from rafka.core.backup.names import ChainId
 from rafka.core.backup.rows import CopyProgress, Cut, LogKey, segment_row, wanted_rows
 from rafka.core.backup.segments import ExtentsByLog
@@ -21,7 +22,7 @@ from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import bind
 from rafka.core.node import channels
 from rafka.core.node.backup.round import response_or_reason
-from rafka.core.node.backup.segment_copier import DIVERGED
+from rafka.core.node.backup.segment_copier import DIVERGED, UNREADABLE
 from rafka.core.node.backup.steps import BackupStep
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.request_group import RequestGroup
@@ -33,6 +34,12 @@ AT_ONCE: Final = 2
 """The most partitions that one leader copies at a time, so that its other uploads can go on."""
 SPARE_MAX: Final = 1_000
 """The most segments of the previous chain that one request offers for reuse."""
+MISSES_MAX: Final = 3
+"""After this many failures to read an object, its leader is asked to store what is left of the records.
+
+Each failure is followed by a new attempt at a restore point, in which the leader proves that it still leads. So the
+object is not just missing because a newer leader has replaced it.
+"""
 PAUSE_NS: Final = 10_000_000
 PAUSE_MAX_NS: Final = 1_000_000_000
 """A running copy is polled after a quarter of the time that it has taken so far, within these two limits."""
@@ -47,6 +54,8 @@ class _Tiered:
     copied: CopyProgress
     needed_end: int = 0
     """The next restore point must wait until the segments reach this offset."""
+    misses: int = 0
+    """How often this leader could not read an object since it last copied an intact one."""
 
     @property
     def is_awaited(self) -> bool:
@@ -98,7 +107,9 @@ class ChainSegments:
             if cut.start_offset < cut.stored_end:
                 copied = _continued(before[cut.key].copied if cut.key in before else None, cut)
                 needed_end = min(pieces[cut.key].start_offset, cut.stored_end)
-                self._tiered[cut.key] = _Tiered(cut, leader, copied, needed_end)
+                has_same_leader = cut.key in before and before[cut.key].cut.leader_epoch == cut.leader_epoch
+                misses = before[cut.key].misses if has_same_leader else 0
+                self._tiered[cut.key] = _Tiered(cut, leader, copied, needed_end, misses)
         for key in list(self._active):
             old, new = before[key], self._tiered.get(key)
             if new is None or (old.cut.leader_epoch, old.copied) != (new.cut.leader_epoch, new.copied):
@@ -113,6 +124,10 @@ class ChainSegments:
         """Ask for nothing more."""
         for key in list(self._active):
             self._end(key)
+
+    def start_offset(self, key: LogKey) -> int | None:
+        """Return a partition's start offset at the last cut; None if it had no extents, or no longer existed."""
+        return self._tiered[key].cut.start_offset if key in self._tiered else None
 
     def completed(self, cut: Cut) -> Cut:
         """Return the cut for a restore point: that of the partition's pieces, extended by the segments below them.
@@ -138,7 +153,10 @@ class ChainSegments:
             self.brokers.out.alarms.set(bind(self._ask_again, key), MonoNs(now.mono + pause_ns))
             return
         self._end(key)
-        if isinstance(body, BackUpLogsResponse) and body.error_code == DIVERGED:
+        error_code = body.error_code if isinstance(body, BackUpLogsResponse) else None
+        if error_code == UNREADABLE:
+            tiered.misses += 1
+        if error_code == DIVERGED:
             tiered.copied = _continued(None, tiered.cut)
         elif isinstance(response, str):
             self._fill(tiered.leader, now)
@@ -166,6 +184,8 @@ class ChainSegments:
                 self.copied_bytes += copy.size_bytes
             end = copy.end_offset
         tiered.copied = CopyProgress(start, end, copies[-1].last_epoch)
+        if copies[-1].first_timestamp != GAP_TIMESTAMP:
+            tiered.misses = 0
 
     def _queue(self, key: LogKey) -> None:
         tiered = self._tiered[key]
@@ -194,7 +214,11 @@ class ChainSegments:
     def _ask(self, key: LogKey, spare: bytes, began_at: int) -> None:
         tiered = self._tiered[key]
         rows = wanted_rows([(tiered.cut, tiered.copied)]) + spare
-        request = BackUpLogsRequest(step=BackupStep.SEGMENTS, chain=self.chain.text, rows=rows)
+        # If no point waits for the segment, the chain has its records as pieces, and a gap would only hide them.
+        salvages = tiered.is_awaited and tiered.misses >= MISSES_MAX
+        request = BackUpLogsRequest(
+            step=BackupStep.SEGMENTS, chain=self.chain.text, rows=rows, salvages=salvages
+        )
         asker = self._requests.expect(key, self._answered)
         self.brokers.send(asker, tiered.leader, request, channels.BACKUP_SEGMENTS)
         self._active[key] = began_at

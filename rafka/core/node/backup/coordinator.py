@@ -9,17 +9,18 @@ harm: each point names its parent, and `backup/catalogue.py` deletes safely what
 
 from typing import Final
 
-from rafka.core.backup.catalogue import Catalogue, expire, read_catalogue
+from rafka.core.backup.catalogue import Catalogue, read_catalogue
 from rafka.core.backup.names import ChainId, PointId, new_chain
 from rafka.core.backup.points import read_state
 from rafka.core.backup.reads import BackupError, DamagedBackup
 from rafka.core.backup.rows import Cut
-from rafka.core.backup.segments import ExtentsByLog, begin_chain, collect_segments, read_extents
+from rafka.core.backup.segments import ExtentsByLog, begin_chain, read_extents
 from rafka.core.config.remote.store import BACKUP_FULL_INTERVAL, BACKUP_INTERVAL, BACKUP_RETENTION
 from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.config.resolve import broker_number
 from rafka.core.machine import bind
 from rafka.core.node.backup.chain import ChainWriter
+from rafka.core.node.backup.upkeep import BackupUpkeep, measure
 from rafka.core.node.context import NodeContext
 from rafka.core.script import Script, run, until
 from rafka.core.shape import field, mutable
@@ -29,6 +30,8 @@ from rafka.core.types import MonoNs, Now, Uuid
 
 LISTING_MS_MAX: Final = 3_600_000
 """The store is listed at least this often, and four times in the retention time."""
+GAPS_NAMED: Final = 5
+"""The most gaps that a log entry or a status names."""
 FAILURES_REPORTED: Final = 6
 """A warning is logged when this many attempts in a row have failed."""
 
@@ -49,6 +52,10 @@ class BackupCoordinator:
     """The writer of a new chain that is still making its full copy, and has no point yet."""
     erasures: dict[Uuid, int] = field(factory=dict)
     """By topic id: how many of the topic's erasures the last restore point includes at least."""
+    upkeep: BackupUpkeep = field(factory=BackupUpkeep)
+    _other_bytes: int = 0
+    """The size of the backup without the uploads of the present writers. Each listing corrects it."""
+    _logged_gaps: int = 0
     _erasures_begun: dict[ChainId, dict[Uuid, int]] = field(factory=dict)
     """The same counts at the start of each chain's last attempt."""
     _store_problem: str = ""
@@ -82,6 +89,18 @@ class BackupCoordinator:
         """Why the last attempt at a restore point, a full copy or a deletion failed; empty if none did."""
         problems = [writer.problem for writer in (self.writer, self.full) if writer is not None]
         return next(filter(None, [*problems, self._store_problem, self._damage]), "")
+
+    @property
+    def stored_bytes(self) -> int:
+        """The size of the backup at the last listing, plus that of the records uploaded since."""
+        return self._other_bytes + sum(writer.copied_bytes for writer in (self.writer, self.full) if writer)
+
+    @property
+    def gaps(self) -> list[str]:
+        """A description of each range of tiered records that the last restore point lacks."""
+        image = self.node.image
+        gaps = [] if self.writer is None else self.writer.gaps
+        return [gap.text(image) for gap in gaps if gap.key[0] in image.topics_by_id]
 
     @property
     def _list_at(self) -> int:
@@ -171,15 +190,20 @@ class BackupCoordinator:
             self.writer = self._start(last[0].chain, {})
             self.writer.resume(*last)
         self._has_listed = True
-        retention_ms = self._setting(BACKUP_RETENTION)
-        yield from expire(catalogue, now.wall - retention_ms)
-        yield from collect_segments(self.source)
+        yield from self.upkeep.delete_expired(catalogue, now.wall - self._setting(BACKUP_RETENTION))
+        if (
+            not self.node.image.first_producer_id
+        ):  # a restored copy of a cluster's disks has that cluster's id
+            yield from self.upkeep.find_namesakes(self.cluster_id, self.source)
+        self.upkeep.log_news(self.node.out)
         if (writer := self.writer) is not None and writer.point is not None:
             try:
                 yield from writer.inventory.check(writer.point)
             except DamagedBackup as error:
                 self._damaged = writer.chain
                 self._give_up(writer, str(error), now)
+        measured_bytes = yield from measure(self.source)
+        self._other_bytes += measured_bytes - self.stored_bytes
         self._listed_at = now.mono if self._has_listed else None
 
     def _give_up(self, writer: ChainWriter, damage: str, now: Now) -> None:
@@ -191,6 +215,8 @@ class BackupCoordinator:
             self.since_ms = now.wall
             self._has_listed = False
             self._listed_at = None
+        elif writer is self.full:
+            self.full = self._drop(writer)
 
     def _is_superseded(self, writer: ChainWriter, catalogue: Catalogue) -> bool:
         """Return whether another coordinator has deleted a writer's chain, or has completed a later one."""
@@ -222,6 +248,7 @@ class BackupCoordinator:
         """Stop a writer. Always returns None, which the caller assigns to the field that held the writer."""
         if writer is not None:
             writer.stop()
+            self._other_bytes += writer.copied_bytes
             self._attempts.pop(writer.chain, None)
             self._erasures_begun.pop(writer.chain, None)
             self.node.out.alarms.clear(bind(self._attempt, writer.chain))
@@ -267,10 +294,17 @@ class BackupCoordinator:
             self._drop(self.writer)
             self.writer, self.full = writer, None
             self.node.out.note("info", "full backup done", source=self.source, bytes=writer.copied_bytes)
+        self._report_gaps()
         pause_ns = min(backoff_ns(failures), self._setting(BACKUP_INTERVAL) * MS)
         self.node.out.alarms.set(bind(self._attempt, writer.chain), MonoNs(now.mono + pause_ns))
         if not self._store_failures:
             self.check(now)
+
+    def _report_gaps(self) -> None:
+        gaps = self.gaps
+        if len(gaps) > self._logged_gaps:
+            self.node.out.note("error", "backup lacks records", gaps=", ".join(gaps[:GAPS_NAMED]))
+        self._logged_gaps = len(gaps)
 
     def _report(self, failures: int, problem: str) -> None:
         if failures == FAILURES_REPORTED:

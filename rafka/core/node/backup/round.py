@@ -9,6 +9,7 @@ from typing import Final
 
 from rafka.core.api.back_up_logs_request import BackUpLogsRequest
 from rafka.core.api.back_up_logs_response import BackUpLogsResponse
+from rafka.core.backup.choice import topics_left_out, without_records
 from rafka.core.backup.metadata import NOT_COPIED, kept_metadata
 from rafka.core.backup.rows import Cut, LogKey, cuts_in
 from rafka.core.errors import code_of
@@ -151,7 +152,7 @@ class Round:
 
     def _all_cuts(self, image: Image) -> list[tuple[Cut, int]] | None:
         """Return the cuts, if each partition has one from the leader that it had all the time."""
-        cuts = []
+        cuts, left_out = [], topics_left_out(image)
         for topic in image.topics.values():
             if topic.name == REMOTE_EXTENTS:
                 continue
@@ -164,5 +165,5 @@ class Round:
                 if (leader, cut.leader_epoch) != leadership or self._confirmed.get(key) != leadership:
                     return None
                 if topic.name not in NOT_COPIED:
-                    cuts.append((cut, leader))
+                    cuts.append((without_records(cut) if topic.name in left_out else cut, leader))
         return cuts

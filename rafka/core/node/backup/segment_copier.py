@@ -11,20 +11,24 @@ from typing import Final
 
 from rafka.core.api.back_up_logs_response import BackUpLogsResponse
 from rafka.core.backup.names import ChainId
-from rafka.core.backup.reads import BackupError, ensure_stored
+from rafka.core.backup.reads import BackupError, DamagedBackup, ensure_stored
 from rafka.core.backup.rows import CopyProgress, Cut, LogKey
 from rafka.core.backup.segments import read_index
 from rafka.core.effects import ObjectSlice, PutObject
 from rafka.core.errors import ErrorCode
-from rafka.core.node.backup.copier import led
+from rafka.core.node.backup.copier import ensure_same_store, led
 from rafka.core.node.backup.local_segments import continues, upload_segment
+from rafka.core.node.backup.salvage import salvage
 from rafka.core.node.context import NodeContext
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable
 from rafka.core.store.extents import BORROWED, Extent, Extents
+from rafka.core.store.failures import StoreFailure, failure_of
 
 DIVERGED: Final = ErrorCode.INVALID_UPDATE_VERSION
 """The error for a partition whose records no longer continue those that were copied."""
+UNREADABLE: Final = ErrorCode.CORRUPT_MESSAGE
+"""The error for an extent whose object is missing or damaged."""
 RESULTS_MAX: Final = 64
 """The most results that are kept. The oldest is dropped, because its request may have been given up."""
 _Job = tuple[ChainId, Extent | tuple[LogKey, int, int]]
@@ -36,19 +40,21 @@ class SegmentCopier:
     """Runs a node's copies of segments in the background, and keeps each result until it is asked for."""
 
     node: NodeContext
-    _results: dict[_Job, Extent | str | None] = field(factory=dict)
+    _results: dict[_Job, Extent | DamagedBackup | str | None] = field(factory=dict)
     """Each job's segment, or the reason for its failure. None while the job is running."""
 
     def answer(
-        self, chain: ChainId, cut: Cut, copied: CopyProgress, spare: list[Extent]
+        self, chain: ChainId, cut: Cut, copied: CopyProgress, spare: list[Extent], *, salvages: bool
     ) -> BackUpLogsResponse:
         """Return the partition's next segments, if they are ready.
 
         `spare` are segments of an earlier chain. They are reused if they have the same bytes as the extents to
-        copy.
+        copy. If `salvages` is set, an unreadable object is no error, and the segment has what is left of it.
         """
         try:
-            copies = self._next(chain, cut, copied, spare)
+            copies = self._next(chain, cut, copied, spare, salvages=salvages)
+        except DamagedBackup as error:
+            return BackUpLogsResponse(error_code=UNREADABLE, reason=str(error))
         except BackupError as error:
             return BackUpLogsResponse(error_code=ErrorCode.KAFKA_STORAGE_ERROR, reason=str(error))
         if copies is None:
@@ -59,7 +65,7 @@ class SegmentCopier:
         return BackUpLogsResponse(rows=b"".join(copy.row for copy in copies))
 
     def _next(
-        self, chain: ChainId, cut: Cut, copied: CopyProgress, spare: list[Extent]
+        self, chain: ChainId, cut: Cut, copied: CopyProgress, spare: list[Extent], *, salvages: bool
     ) -> list[Extent] | None:
         """Return the finished segments, which may be none yet, or None if the partition has diverged from them."""
         log, offset = led(self.node.partitions, cut).log, copied.end_offset
@@ -77,7 +83,8 @@ class SegmentCopier:
         # Look at as many extents as there are spare segments to reuse, but at least one.
         last = max(min(extents.index_of(cut.stored_end), first + len(spare)), first + 1)
         wanted = [extents.at(index) for index in range(first, last)]
-        return _reused(wanted, spare) or self._copies((chain, wanted[0]), self._copy(chain, wanted[0]))
+        script = self._copy(chain, cut, wanted[0], copied.last_epoch, salvages=salvages)
+        return _reused(wanted, spare) or self._copies((chain, wanted[0]), script)
 
     def _copies(self, job: _Job, script: Script[Extent]) -> list[Extent]:
         """Run the script unless the job has begun, and return its copy once it is there."""
@@ -89,26 +96,45 @@ class SegmentCopier:
         if (result := self._results[job]) is None:
             return []
         del self._results[job]
-        if isinstance(result, str):
-            raise BackupError(result)
+        if not isinstance(result, Extent):
+            raise BackupError(result) if isinstance(result, str) else result
         return [result]
 
     def _keep_result(self, job: _Job, script: Script[Extent]) -> Script[None]:
-        result: Extent | str
+        result: Extent | DamagedBackup | str
         try:
+            yield from ensure_same_store(job[0])
             result = yield from script
+        except DamagedBackup as error:
+            result = error
         except BackupError as error:
             result = str(error)
         if job in self._results:
             self._results[job] = result
 
-    def _copy(self, chain: ChainId, extent: Extent) -> Script[Extent]:
+    def _copy(
+        self, chain: ChainId, cut: Cut, extent: Extent, epoch_before: int, *, salvages: bool
+    ) -> Script[Extent]:
         """Copy an extent's object. The copy keeps the uploader's topic id, by which a fork knows what it inherited."""
         copy = extent._replace(home=chain.home, version=BORROWED, nonce=self.node.entropy.below(1 << 32))
-        name, index = extent.object_id.name, (yield from read_index(extent))
-        slices = [ObjectSlice(name, *index.range_of(number)) for number in range(len(index.chunks))]
-        ensure_stored((yield PutObject(copy.object_id.name, [*slices, index.encode()])))
+        try:
+            yield from _copy_object(extent, copy)
+        except DamagedBackup as error:
+            if not salvages:
+                directory = led(self.node.partitions, cut).log.directory
+                raise DamagedBackup(f"tiered records of {directory} cannot be read: {error}") from None
+            return (yield from salvage(self.node, cut, extent, copy, epoch_before))
         return copy
+
+
+def _copy_object(extent: Extent, copy: Extent) -> Script[None]:
+    """Store an extent's object under the name of `copy`. Raises DamagedBackup if the object cannot be read."""
+    name, index = extent.object_id.name, (yield from read_index(extent))
+    slices = [ObjectSlice(name, *index.range_of(number)) for number in range(len(index.chunks))]
+    answer = yield PutObject(copy.object_id.name, [*slices, index.encode()])
+    if failure_of(answer) is StoreFailure.SOURCE:
+        raise DamagedBackup(f"the object {name} is damaged, or the store fails to read it")
+    ensure_stored(answer)
 
 
 def _has_end(extents: Extents, count: int, copied: CopyProgress) -> bool:

@@ -4,30 +4,36 @@ Every broker cuts and copies the logs that it leads, when the coordinator asks f
 active broker with the lowest id.
 """
 
+from typing import Final
+
 from rafka.core.api.back_up_logs_request import BackUpLogsRequest
 from rafka.core.api.back_up_logs_response import BackUpLogsResponse
 from rafka.core.api.describe_backup_response import DescribeBackupResponse
 from rafka.core.api.end_txn_request import EndTxnRequest
-from rafka.core.backup.names import CHAIN, ChainId, source_of
+from rafka.core.backup.names import CHAIN, ChainId, backup_folder, source_of
 from rafka.core.backup.rows import WANTED_BYTES, wanted_in
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.config.remote.store import BACKUP_BUNDLE, BACKUP_INTERVAL, STORE_URL
+from rafka.core.config.remote.store import BACKUP_BUNDLE, BACKUP_INTERVAL, STORE_URL, backup_url_setting
 from rafka.core.config.resolve import broker_number
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import bind
 from rafka.core.metadata.capabilities import has_backup
+from rafka.core.metadata.configs.store_marks import backup_id
 from rafka.core.metadata.image import NO_BROKER
-from rafka.core.node.backup.coordinator import BackupCoordinator
+from rafka.core.node.backup.coordinator import GAPS_NAMED, BackupCoordinator
 from rafka.core.node.backup.copier import Copier
 from rafka.core.node.backup.cutter import Cutter
 from rafka.core.node.backup.segment_copier import SegmentCopier
 from rafka.core.node.backup.steps import BackupStep
 from rafka.core.node.context import NodeContext
+from rafka.core.node.store_check import StoreCheck
 from rafka.core.script import run, until
 from rafka.core.store.extents import EXTENT_BYTES, extents_in
 from rafka.core.types import ConnId, Now
+
+_MOVE_REMEDY: Final = "move the backup by `rafka backup disable` and `rafka backup enable`"
 
 
 class BackupService:
@@ -37,6 +43,7 @@ class BackupService:
         self._node = node
         self._cutter = Cutter(node, node.entropy.below(1 << 62))
         self._segments = SegmentCopier(node)
+        self._store_check = StoreCheck(node, backup_url_setting(node.settings.given), _MOVE_REMEDY)
         self._cluster_id = node.control.quorum.config.cluster_id
         self._is_serving = False
         self.coordinator: BackupCoordinator | None = None
@@ -44,7 +51,8 @@ class BackupService:
 
     @property
     def _source(self) -> str:
-        return source_of(self._cluster_id, self._node.image.first_producer_id)
+        image = self._node.image
+        return source_of(self._cluster_id, image.first_producer_id, backup_id(image))
 
     @property
     def _coordinator_id(self) -> int:
@@ -78,6 +86,8 @@ class BackupService:
 
     def on_metadata(self, _topics: list[str], now: Now) -> None:
         """Start or stop the coordinator on this node."""
+        # A wrong store is only reported. If all brokers have the same one, a backup there is better than none.
+        self._store_check.follow("" if self._refusal else backup_folder(self._source), now)
         coordinates = not self._refusal and self._coordinator_id == self._node.image.node_id
         if self.coordinator is not None and not (coordinates and self.coordinator.source == self._source):
             self.coordinator.stop()
@@ -113,8 +123,9 @@ class BackupService:
         elif request.step == BackupStep.SEGMENTS:
             (wanted,) = wanted_in(request.rows[:WANTED_BYTES])
             spare = extents_in(request.rows[WANTED_BYTES:])
+            chain = ChainId(self._source, request.chain)
             self._reply(
-                reply_to, self._segments.answer(ChainId(self._source, request.chain), *wanted, spare), now
+                reply_to, self._segments.answer(chain, *wanted, spare, salvages=request.salvages), now
             )
         else:
             self._cutter.handle(event, now)
@@ -127,11 +138,17 @@ class BackupService:
             coordinator_id=self._coordinator_id,
             source=self._source,
             interval_ms=broker_number(BACKUP_INTERVAL, image.layers()),
+            store_problem=self._store_check.problem,
         )
         if coordinator is not None:
             response.point_ms, response.age_ms = coordinator.point_ms, coordinator.age_ms(now.wall)
             response.full_copy_bytes = -1 if coordinator.full is None else coordinator.full.copied_bytes
             response.problem = coordinator.problem
+            response.notices = coordinator.upkeep.notices
+            response.stored_bytes = coordinator.stored_bytes
+            response.pinned_bytes = sum(coordinator.upkeep.pinned.values())
+            gaps = coordinator.gaps
+            response.gaps, response.gap_count = gaps[:GAPS_NAMED], len(gaps)
         elif response.coordinator_id == image.node_id:
             response.problem = f"broker {image.node_id}: {self._refusal}"
         return response

@@ -32,6 +32,7 @@ from rafka.core.log.tiered import policy
 from rafka.core.machine import Entropy, Outbox, bind
 from rafka.core.message.base import replaced
 from rafka.core.node.script_pool import ScriptPool
+from rafka.core.node.store_check import no_refusal
 from rafka.core.node.tiering.client import ExtentCall, ExtentClient
 from rafka.core.node.tiering.damage import DamagedObjects
 from rafka.core.node.tiering.eraser import StoreEraser
@@ -67,6 +68,8 @@ class ArchiveTools:
     codecs: Codecs
     wake: Callable[[Partition, MonoNs], None]
     """Retries a partition's waiting fetches at the given time; 0 means now."""
+    store_refusal: Callable[[], str] = no_refusal
+    """Returns why nothing may be uploaded: the node's store is not known to be the cluster's."""
 
 
 @value
@@ -137,6 +140,11 @@ class Archiver:
         partition = self.partition
         is_leader = partition.following is None and partition.leader_epoch == self.leader_epoch
         return is_leader and partition.log.config.tiering is not None and not self._is_closed
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether no change of the list is under way, and the node's store is known to be the cluster's."""
+        return self._list is not None and self._call is None and not self.tools.store_refusal()
 
     def close(self, now: Now) -> None:
         """Stop all work. An upload in flight becomes garbage."""
@@ -476,6 +484,9 @@ class Archiver:
     def _erase(self, eraser: StoreEraser) -> Script[Extent | str | None]:
         if self._list is None or not self._must_rewrite:
             return None
+        if refusal := self.tools.store_refusal():  # an erasure would look complete in a wrong store
+            eraser.problem = refusal
+            return refusal
         return (yield from eraser.step(self.extents, self._list, self.tools.entropy.below(1 << 32)))
 
     def _erased(self, result: Extent | str | None, now: Now) -> None:
@@ -486,6 +497,8 @@ class Archiver:
     def _upload(self, due: range) -> Script[Extent | str | None]:
         """Upload some offsets. Return the extent, the reason for a failure, or None if they are no longer wanted."""
         log, tools, head = self.partition.log, self.tools, self._list
+        if refusal := tools.store_refusal():
+            return refusal
         excerpt = yield from log.excerpt(due.start, due.stop, self.reader.cache.chunk_bytes, tools.codecs)
         if head is None or due.start < max(self.end_offset, log.log_start_offset):
             return None

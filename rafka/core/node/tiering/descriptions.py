@@ -102,7 +102,8 @@ class StorageDescriber:
             topic.is_tiered for topic in self._topics.values()
         ):
             return f"it can neither read nor upload the objects of tiered topics: restart it with {STORE_URL}"
-        return "" if self._tiering is None else self._tiering.collector.problem
+        tiering = self._tiering
+        return "" if tiering is None else tiering.store_check.problem or tiering.collector.problem
 
     def _answer(self, now: Now) -> None:
         out, tiering = self._node.out, self._tiering

@@ -17,10 +17,11 @@ from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import bind
-from rafka.core.metadata.topics.extents_home import lender_of
+from rafka.core.metadata.topics.extents_home import home_of, lender_of
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.context import NodeContext
 from rafka.core.node.script_pool import ScriptPool
+from rafka.core.node.store_check import StoreCheck
 from rafka.core.node.supervisor import SupervisedVisit
 from rafka.core.node.tiering.archiver import Archiver, ArchiveTools
 from rafka.core.node.tiering.chunks import ChunkCache
@@ -31,7 +32,7 @@ from rafka.core.node.tiering.reader import RemoteReader
 from rafka.core.node.tiering.routes import ExtentRoutes
 from rafka.core.replication.partition import Partition
 from rafka.core.store.bundles import BundleId
-from rafka.core.store.extents import ObjectId
+from rafka.core.store.extents import ObjectId, folder_of
 from rafka.core.sweep import Sweep
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
@@ -40,6 +41,7 @@ VISIT_NS: Final = 30_000
 """The estimated CPU time of looking at one partition."""
 LOADS_MAX: Final = 16
 """The most reads from the object store that the node's fetches have in flight."""
+_MOVE_REMEDY: Final = "copy all objects of the old store; nothing is uploaded until then"
 
 
 class TieringService:
@@ -54,12 +56,15 @@ class TieringService:
         self.cache = ChunkCache(out, settings.number(CACHE_BYTES), settings.number(CHUNK_BYTES))
         self.collector = Collector(out, node.coordinators, settings.number(ORPHAN_INTERVAL) * MS)
         self._pin: Pin | None = None
+        self.store_check = StoreCheck(node, STORE_URL, _MOVE_REMEDY)
         routes.on_garbage = self._collect
         routes.take = self._take_upload
         chunk_bytes = self.cache.chunk_bytes
         uploads = ScriptPool(out, settings.number(UPLOADS))
         client = ExtentClient(node.brokers)
-        self._tools = ArchiveTools(out, client, uploads, node.entropy, node.codecs, self._wake_at)
+        self._tools = ArchiveTools(
+            out, client, uploads, node.entropy, node.codecs, self._wake_at, self.store_check.refusal
+        )
         # Loads in flight must not push each other's chunks out of the cache before their fetches have come.
         self._loads = ScriptPool(out, max(1, min(LOADS_MAX, self.cache.bytes_max // (4 * chunk_bytes))))
         visit = SupervisedVisit(node.supervisor, "tiering", self._visit)
@@ -79,6 +84,7 @@ class TieringService:
     def on_begin(self, now: Now) -> None:
         """Start the periodic checks."""
         self._is_serving = self._has_store
+        self._check_store(now)
         if self._has_store:
             self._check(now)
         else:
@@ -87,6 +93,7 @@ class TieringService:
     def on_end(self, now: Now) -> None:
         """Stop all work."""
         self._is_serving = False
+        self._check_store(now)
         self._checks.cancel()
         self._changes.cancel()
         self.collector.stop()
@@ -97,6 +104,7 @@ class TieringService:
     def on_metadata(self, topics: list[str], now: Now) -> None:
         """Look at the partitions of new topics and of those with new settings."""
         node = self._node
+        self._check_store(now)
         for name in dict.fromkeys([*topics, *(topic.name for topic, _ in node.image.changes.created)]):
             for partition in (node.partitions.by_name(name) or {}).values():
                 self.on_leadership(partition)
@@ -128,6 +136,11 @@ class TieringService:
         self.on_leadership(partition)
 
     # ---- checks --------------------------------------------------------------------------------------
+
+    def _check_store(self, now: Now) -> None:
+        image = self._node.image
+        has_folder = self._is_serving and REMOTE_EXTENTS in image.topics
+        self.store_check.follow(folder_of(home_of(image)) if has_folder else "", now)
 
     def _changes_visited(self, now: Now) -> None:
         if self._changed and self._changes.is_idle:

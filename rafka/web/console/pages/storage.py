@@ -5,7 +5,7 @@ from functools import partial
 from starlette.responses import Response
 
 from rafka.client.errors import ClientError, Unsupported
-from rafka.client.reports.storage.backup import backup_text, describe_backup, is_late
+from rafka.client.reports.storage.backup import backup_text, backup_warnings, describe_backup, is_late
 from rafka.client.reports.storage.description import StorageReport, TopicStorage, describe_storage
 from rafka.web.console.page import PageRequest, SortKeys
 
@@ -46,4 +46,5 @@ async def _backup(page: PageRequest) -> tuple[str, bool]:
         return f"The state of the backup is unknown: {error}", True
     if not backup.is_enabled:
         return "The backup is off.", False
-    return f"Backup: {backup_text(backup)}.", is_late(backup)
+    warnings = backup_warnings(backup)
+    return f"Backup: {'; '.join([backup_text(backup), *warnings])}.", is_late(backup) or bool(warnings)

@@ -161,6 +161,45 @@ def test_chains_share_segments_until_no_chain_and_no_pin_needs_them():
     assert not in_folder(origin, "segments")
 
 
+def expiring_origin_with_a_discarded_drill():
+    """Return a broker with a pin that stays, and the segments that the pin needs. A later segment follows them."""
+    origin = backed_up(backup_full_interval_ms="1000", backup_retention_ms="1000")
+    Restored(origin)
+    needed = in_folder(origin, "segments")
+    origin.write(12)
+    live(origin, 500)
+    assert len(in_folder(origin, "segments")) == len(needed) + 1
+    assert not origin.connect().ask(DescribeBackupRequest()).notices
+    return origin, needed
+
+
+@pytest.mark.parametrize("is_from_0_2", [False, True])
+def test_a_pin_keeps_only_the_segments_that_it_lists_and_is_reported_when_it_does(is_from_0_2):
+    origin, kept = expiring_origin_with_a_discarded_drill()
+    (pin,) = in_folder(origin, "pins")
+    if is_from_0_2:
+        origin.store.plant(pin, b"")
+        kept = in_folder(origin, "segments")
+    origin.connect().ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="jobs")]))
+    live(origin, 4000)
+    assert in_folder(origin, "segments") == kept
+    status = origin.connect().ask(DescribeBackupRequest())
+    assert status.pinned_bytes == sum(len(origin.store.objects[name]) for name in kept)
+    assert [notice.endswith(f"delete {pin}") for notice in status.notices] == [True]
+    origin.store.lose(pin)
+    live(origin, 500)
+    status = origin.connect().ask(DescribeBackupRequest())
+    assert (in_folder(origin, "segments"), status.pinned_bytes, status.notices) == (set(), 0, [])
+
+
+def test_a_pin_is_not_replaced():
+    origin = backed_up()
+    world, puts = Restored(origin), []
+    origin.store.on_put = lambda name, _: puts.append(name)
+    world.wait(25_000)
+    assert (len(in_folder(origin, "pins")), puts) == (1, [])
+
+
 def test_a_chain_takes_over_no_segment_of_one_that_is_deleted_before_its_marker_is_stored():
     origin = backed_up()
     point = catalogue_of(origin).points[-1]
@@ -196,13 +235,13 @@ def test_a_key_that_was_erased_after_its_segment_was_copied_stays_erased():
         world.release()
 
 
-def test_a_damaged_object_does_not_reach_the_backup():
+def test_a_damaged_object_is_not_copied_and_its_partition_is_named():
     origin = Tiered().fill()
     name = origin.log.remote.extents.at(0).object_id.name
     origin.store.plant(name, b"!" + origin.store.objects[name][1:])
     enable(origin)
     assert not catalogue_of(origin).points
-    assert "fails to put" in origin.connect().ask(DescribeBackupRequest()).problem
+    assert "tiered records of jobs-0 cannot be read" in origin.connect().ask(DescribeBackupRequest()).problem
 
 
 def test_a_missing_segment_is_a_problem_of_the_restored_topic():

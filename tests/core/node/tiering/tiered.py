@@ -1,5 +1,6 @@
 """One broker with an object store in memory, which answers at once unless it is stalled."""
 
+from functools import cached_property
 from types import SimpleNamespace
 
 from rafka.core.api.delete_records_request import (
@@ -11,6 +12,7 @@ from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffset
 from rafka.core.effects import StoreEffect
 from rafka.core.node.services import services_of
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.store.owners import OWNERS
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.store import SimStore
 from tests.core.node.encryption.test_encrypted_topics import alter
@@ -43,14 +45,18 @@ def time_of(offset):
     return FIRST_MS + APART_MS * offset
 
 
+def empty_store():
+    clock = SimpleNamespace(time_ns=0, at=lambda _, method, subject: method(subject))
+    return SimStore(clock, RandomStream(1), SimpleNamespace(kinds={}))
+
+
 class Tiered(Queue):
     """The topic "jobs". With `fill` it has three segments of four records; a chunk holds two of them."""
 
     want = Topic.want
 
     def __init__(self, topic=None, partitions=1, **settings):
-        clock = SimpleNamespace(time_ns=0, at=lambda _, method, subject: method(subject))
-        self.store = SimStore(clock, RandomStream(1), SimpleNamespace(kinds={}))
+        self.store = empty_store()
         self.stalled = None
         super().__init__(partitions=partitions, topic=TIERED | (topic or {}), **SETTINGS | settings)
         self.id = self.topic_id
@@ -59,12 +65,20 @@ class Tiered(Queue):
     def perform(self, effect):
         if not isinstance(effect, StoreEffect):
             super().perform(effect)
+        elif effect.name.startswith(f"{OWNERS}/"):
+            self.perform_in(self.marks, effect)
         elif self.stalled is not None:
             self.stalled.append(effect)
         else:
-            self.store.submit(
-                effect, "host", self.disk, lambda: True, lambda one: self.server.handle(one, self.now)
-            )
+            self.perform_in(self.store, effect)
+
+    def perform_in(self, store, effect):
+        store.submit(effect, "host", self.disk, lambda: True, lambda one: self.server.handle(one, self.now))
+
+    @cached_property
+    def marks(self):
+        """The part of the store that has the cluster's mark. It is kept apart, so that tests can count the rest."""
+        return empty_store()
 
     def unstall(self):
         effects, self.stalled = self.stalled, None

@@ -5,6 +5,7 @@ from typing import Any, Final
 from rafka.core.message.base import replaced
 from rafka.core.metadata.decision import INT32_MIN, Refusal
 from rafka.core.metadata.image import GROUP, RECEIPT_FACTS, TOPIC
+from rafka.core.metadata.opaque_records import STORE_FACTS
 from rafka.core.node.quorum.config import is_replica_fetch
 from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import AccessRight, RequestAccess, RequestDeniedError
@@ -40,7 +41,7 @@ def configs(operation: AclOperation, access: RequestAccess, body: Any) -> Any:
     """Withhold the resources whose settings the client may not describe or alter."""
 
     def check(resource: Any) -> Refusal | None:
-        if resource.resource_type == RECEIPT_FACTS:
+        if resource.resource_type in (RECEIPT_FACTS, STORE_FACTS):
             return access.refusal(rights.CLUSTER_ACTION, CLUSTER_NAME)
         resource_type = _CONFIG_RESOURCES.get(resource.resource_type, ResourceType.CLUSTER)
         name = CLUSTER_NAME if resource_type is ResourceType.CLUSTER else resource.resource_name

@@ -45,6 +45,7 @@ class DisklessService:
             self._stored,
             self._refused,
             node.supervisor,
+            self._store_refusal,
         )
         self._reader = BundleReader(node, self._read_next)
         self.replays: dict[Partition, TailReplay] = {}
@@ -81,6 +82,9 @@ class DisklessService:
             reason = self.writer.problem or "the store or __remote_extents does not answer"
             return f"writes {fate}, since no bundle is stored: {reason}"
         return ""
+
+    def _store_refusal(self) -> str:
+        return self._tiering.store_check.refusal()
 
     # ---- hooks ---------------------------------------------------------------------------------------
 

@@ -21,6 +21,7 @@ from rafka.core.events import Failed
 from rafka.core.log.log import ON_LOOP_BYTES
 from rafka.core.machine import Entropy, Outbox, bind
 from rafka.core.node.script_pool import ScriptPool
+from rafka.core.node.store_check import no_refusal
 from rafka.core.node.supervisor import ServiceSupervisor
 from rafka.core.node.tiering.client import ExtentCall, ExtentClient
 from rafka.core.record.crc32c import crc32c_from
@@ -70,6 +71,8 @@ class BundleWriter:
     """Called with a piece after which the partition's local log no longer matches the store."""
     supervisor: ServiceSupervisor | None = None
     """Limits a failure in the read of a piece to its partition."""
+    store_refusal: Callable[[], str] = no_refusal
+    """Returns why no bundle may be stored: the node's store is not known to be the cluster's."""
     puts: int = 0
     """The number of objects that it has tried to put."""
     _home: bytes = b""
@@ -188,6 +191,8 @@ class BundleWriter:
     def _put(self, bundle: _Bundle) -> Script[str]:
         if not bundle.parts:
             return ""
+        if refusal := self.store_refusal():
+            return refusal
         self.puts += 1
         answer = yield PutObject(bundle.identity.name, bundle.parts, is_awaited=True)
         return answer.text if isinstance(answer, Failed) else ""
