@@ -307,9 +307,10 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     RACKS,
     MIRRORS,
     *(TIERING, DISKLESS_TOPICS, STORAGE_REPORTS, OBJECT_STORE),
-    *(BACKUPS, BACKUP_CHOICES, STORE_IDENTITIES),
+    BACKUPS,
     ERASURES,
     *(HISTORIES, MIRROR_PROTECTIONS, TIERING_ENDS),
+    *(STORE_IDENTITIES, BACKUP_CHOICES),
 )
 BY_API: Final = {name: capability for capability in CAPABILITIES for name in capability.apis}
 

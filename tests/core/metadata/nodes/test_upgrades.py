@@ -27,11 +27,11 @@ from tests.core.node.encryption.test_encrypted_topics import alter
 
 NEW_FORMAT = Capability("new formats", RELEASE, is_on_topic=lambda own: own.get("retention.ms") == "7")
 NEW_SINCE_0_2 = [
-    capabilities.BACKUP_CHOICES.subject,
-    capabilities.STORE_IDENTITIES.subject,
     capabilities.HISTORIES.subject,
     capabilities.MIRROR_PROTECTIONS.subject,
     capabilities.TIERING_ENDS.subject,
+    capabilities.STORE_IDENTITIES.subject,
+    capabilities.BACKUP_CHOICES.subject,
     NEW_FORMAT.subject,
 ]
 
