@@ -31,11 +31,6 @@ HEAD_START_NS: Final = 2 * SECOND
 """In an upgraded cluster, a broker that sees none of the cluster's objects lets the others mark the store first."""
 
 
-def no_refusal() -> str:
-    """Stand in for `StoreCheck.refusal` where no store is checked."""
-    return ""
-
-
 @mutable(repr=False)
 class StoreCheck:
     """One broker's check of one folder. It has at most one request to the store in flight."""

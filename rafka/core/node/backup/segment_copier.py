@@ -21,7 +21,7 @@ from rafka.core.node.backup.local_segments import continues, upload_segment
 from rafka.core.node.backup.salvage import salvage
 from rafka.core.node.context import NodeContext
 from rafka.core.script import Script, run
-from rafka.core.shape import field, mutable
+from rafka.core.shape import field, mutable, value
 from rafka.core.store.extents import BORROWED, Extent, Extents
 from rafka.core.store.failures import StoreFailure, failure_of
 
@@ -35,12 +35,19 @@ _Job = tuple[ChainId, Extent | tuple[LogKey, int, int]]
 """Identifies a copy: the chain, and either an extent or a partition with a leader epoch and a start offset."""
 
 
+@value
+class _Unreadable:
+    """The result of a copy whose extent has a missing or damaged object."""
+
+    reason: str
+
+
 @mutable(repr=False)
 class SegmentCopier:
     """Runs a node's copies of segments in the background, and keeps each result until it is asked for."""
 
     node: NodeContext
-    _results: dict[_Job, Extent | DamagedBackup | str | None] = field(factory=dict)
+    _results: dict[_Job, Extent | _Unreadable | str | None] = field(factory=dict)
     """Each job's segment, or the reason for its failure. None while the job is running."""
 
     def answer(
@@ -96,17 +103,19 @@ class SegmentCopier:
         if (result := self._results[job]) is None:
             return []
         del self._results[job]
-        if not isinstance(result, Extent):
-            raise BackupError(result) if isinstance(result, str) else result
+        if isinstance(result, _Unreadable):
+            raise DamagedBackup(result.reason)
+        if isinstance(result, str):
+            raise BackupError(result)
         return [result]
 
     def _keep_result(self, job: _Job, script: Script[Extent]) -> Script[None]:
-        result: Extent | DamagedBackup | str
+        result: Extent | _Unreadable | str
         try:
             yield from ensure_same_store(job[0])
             result = yield from script
         except DamagedBackup as error:
-            result = error
+            result = _Unreadable(str(error))
         except BackupError as error:
             result = str(error)
         if job in self._results:

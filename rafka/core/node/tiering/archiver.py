@@ -32,7 +32,7 @@ from rafka.core.log.tiered import policy
 from rafka.core.machine import Entropy, Outbox, bind
 from rafka.core.message.base import replaced
 from rafka.core.node.script_pool import ScriptPool
-from rafka.core.node.store_check import no_refusal
+from rafka.core.node.store_check import StoreCheck
 from rafka.core.node.tiering.client import ExtentCall, ExtentClient
 from rafka.core.node.tiering.damage import DamagedObjects
 from rafka.core.node.tiering.eraser import StoreEraser
@@ -68,8 +68,12 @@ class ArchiveTools:
     codecs: Codecs
     wake: Callable[[Partition, MonoNs], None]
     """Retries a partition's waiting fetches at the given time; 0 means now."""
-    store_refusal: Callable[[], str] = no_refusal
-    """Returns why nothing may be uploaded: the node's store is not known to be the cluster's."""
+    store_check: StoreCheck | None = None
+    """None only in a flight recording of a version that did not check its store."""
+
+    def store_refusal(self) -> str:
+        """Return why nothing may be uploaded: the node's store is not known to be the cluster's. Otherwise ""."""
+        return "" if self.store_check is None else self.store_check.refusal()
 
 
 @value

@@ -63,7 +63,7 @@ class TieringService:
         uploads = ScriptPool(out, settings.number(UPLOADS))
         client = ExtentClient(node.brokers)
         self._tools = ArchiveTools(
-            out, client, uploads, node.entropy, node.codecs, self._wake_at, self.store_check.refusal
+            out, client, uploads, node.entropy, node.codecs, self._wake_at, self.store_check
         )
         # Loads in flight must not push each other's chunks out of the cache before their fetches have come.
         self._loads = ScriptPool(out, max(1, min(LOADS_MAX, self.cache.bytes_max // (4 * chunk_bytes))))

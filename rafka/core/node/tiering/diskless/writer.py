@@ -21,7 +21,6 @@ from rafka.core.events import Failed
 from rafka.core.log.log import ON_LOOP_BYTES
 from rafka.core.machine import Entropy, Outbox, bind
 from rafka.core.node.script_pool import ScriptPool
-from rafka.core.node.store_check import no_refusal
 from rafka.core.node.supervisor import ServiceSupervisor
 from rafka.core.node.tiering.client import ExtentCall, ExtentClient
 from rafka.core.record.crc32c import crc32c_from
@@ -71,7 +70,7 @@ class BundleWriter:
     """Called with a piece after which the partition's local log no longer matches the store."""
     supervisor: ServiceSupervisor | None = None
     """Limits a failure in the read of a piece to its partition."""
-    store_refusal: Callable[[], str] = no_refusal
+    store_refusal: Callable[[], str] | None = None
     """Returns why no bundle may be stored: the node's store is not known to be the cluster's."""
     puts: int = 0
     """The number of objects that it has tried to put."""
@@ -191,7 +190,7 @@ class BundleWriter:
     def _put(self, bundle: _Bundle) -> Script[str]:
         if not bundle.parts:
             return ""
-        if refusal := self.store_refusal():
+        if self.store_refusal is not None and (refusal := self.store_refusal()):
             return refusal
         self.puts += 1
         answer = yield PutObject(bundle.identity.name, bundle.parts, is_awaited=True)
