@@ -30,7 +30,7 @@ class ScrubbedStore(Tiered):
         )
 
     def perform(self, effect):
-        if isinstance(effect, GetObject):
+        if isinstance(effect, GetObject) and not effect.name.startswith("owners/"):
             self.gets.append(effect)
         super().perform(effect)
 
@@ -155,7 +155,7 @@ def test_a_store_that_fails_is_not_taken_for_damage():
     perform = world.perform
 
     def refuse_gets(effect):
-        if isinstance(effect, GetObject):
+        if isinstance(effect, GetObject) and not effect.name.startswith("owners/"):
             world.server.handle(
                 Failed(effect.name, effect.token, "get", StoreFailure.DENIED, "denied"), world.now
             )
