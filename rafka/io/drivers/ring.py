@@ -278,11 +278,24 @@ def probe() -> str | None:
             return "this processor needs Linux 6.1 for a ring without barriers"
         ring.push(NOP, -1, 7)  # 7 is arbitrary user data, which must come back
         ring.enter(1_000_000_000)
-        return None if ring.completions() == [(7, 0, 0)] else "the probe ring does not complete operations"
+        if ring.completions() != [(7, 0, 0)]:
+            return "the probe ring does not complete operations"
+        return None if _has_worker(ring) else "io_uring cannot start a worker thread (the limit on processes)"
     except OSError as error:
         return _reason(error)
     finally:
         ring.close()
+
+
+def _has_worker(ring: Ring) -> bool:
+    """Whether the kernel can start a worker thread, which every sync needs and a NOP does not.
+
+    A worker refuses to sync the null device. Without a worker, the sync is cancelled.
+    """
+    with open(os.devnull, "rb") as null_device:
+        ring.push(FSYNC, null_device.fileno(), 8)
+        ring.enter(1_000_000_000)
+        return all(result != -errno.ECANCELED for _, result, _ in ring.completions())
 
 
 def _reason(error: OSError) -> str:

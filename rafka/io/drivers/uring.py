@@ -15,6 +15,7 @@ the connection, listener, disk operation or descriptor.
 
 import contextlib
 import errno
+import os
 import select
 import signal
 import socket
@@ -43,6 +44,7 @@ from rafka.io.limits import tuned_gc
 from rafka.io.log_output import LogOutput, open_log_output
 from rafka.io.signals import TERMINATING, handled_signals
 from rafka.io.storage.disk import DiskOperation, PendingRead
+from rafka.io.storage.positional_io import read_into
 from rafka.observe.tally import Tally
 
 if TYPE_CHECKING:
@@ -270,6 +272,10 @@ class UringDriver:
         is_dir = number in self._dirs
         if is_dir:
             self._dirs.remove(number)
+        if result == -errno.ECANCELED:
+            # The kernel has not tried the operation: it could not start a worker thread, or a signal intervened.
+            # Another submission may fare no better, and blocking on the disk is better than failing a log.
+            result = _perform_directly(operation, is_dir=is_dir)
         if result not in AGAIN:
             operation.finish(result)
         elif isinstance(operation, PendingRead):
@@ -325,6 +331,17 @@ class UringDriver:
             self._soon.popleft()()
         if not flags & MORE:
             self._poll_signals()
+
+
+def _perform_directly(operation: DiskOperation, *, is_dir: bool) -> int:
+    """Perform a read or a sync by a blocking system call, and return its result as the ring would."""
+    try:
+        if isinstance(operation, PendingRead):
+            return read_into(operation.fd, operation.rest(), operation.position())
+        (os.fsync if is_dir else os.fdatasync)(operation.fd)
+    except OSError as error:
+        return -(error.errno or errno.EIO)
+    return 0
 
 
 def _do_nothing(_number: int, _frame: object) -> None:

@@ -1,5 +1,6 @@
 """Races between the io_uring driver and the real kernel, made certain."""
 
+import errno
 import select
 import socket
 from contextlib import closing, suppress
@@ -8,10 +9,12 @@ from itertools import chain
 import pytest
 
 import rafka.testing
-from rafka.core.effects import SyncDir
+from rafka.core.effects import Read, Sync, SyncDir, Write
+from rafka.core.events import Done, Loaded, Synced
 from rafka.core.types import File
-from rafka.io.drivers.ring import POLL_ADD, Ring
+from rafka.io.drivers.ring import FSYNC, POLL_ADD, READ, Ring, probe
 from rafka.io.drivers.uring import COMPLETIONS_A_TURN, UringDriver
+from rafka.io.storage import disk
 from tests.io.support import play
 
 
@@ -70,3 +73,30 @@ def test_one_turn_hears_of_every_ready_socket():
     for sock in chain.from_iterable(pairs):
         sock.close()
     assert sorted(user_data for user_data, _, _ in found) == list(range(len(pairs)))
+
+
+def test_an_operation_that_the_kernel_cancels_is_performed_directly(tmp_path, monkeypatch):
+    """The kernel cancels what it cannot give to a worker thread. That is no failure of the disk."""
+    monkeypatch.setattr(disk, "read_cached", lambda *_: None)
+    file = File("file")
+
+    def script(s):
+        s.kernel.failures |= {FSYNC: [errno.ECANCELED] * 2, READ: [errno.ECANCELED]}
+        s.do(Write(file, 0, [b"content"]))
+        sync, sync_dir, read = s.token(), s.token(), s.token()
+        s.do(Sync(file, sync), SyncDir(File(""), sync_dir), Read(file, 0, 7, read))
+        while not all(map(s.answers, (sync, sync_dir, read))):
+            yield
+        assert s.answers(sync) == [Synced(file, sync)]
+        assert s.answers(sync_dir) == [Done(File(""), sync_dir)]
+        assert s.answers(read) == [Loaded(file, read, b"content")]
+        assert not any(s.kernel.failures.values())
+
+    play("ring", script, tmp_path, 0)
+
+
+def test_a_ring_whose_syncs_are_cancelled_is_not_chosen(monkeypatch):
+    real_ring().close()
+    results = iter([[(7, 0, 0)], [(8, -errno.ECANCELED, 0)]])
+    monkeypatch.setattr(Ring, "completions", lambda _: next(results))
+    assert "worker thread" in probe()
