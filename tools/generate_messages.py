@@ -70,6 +70,7 @@ OURS: dict[str, list[Json]] = {
     "BrokerHeartbeatRequest": [
         {"name": "ClockMs", "type": "int64", "tag": 10_000, "default": "-1"},
         {"name": "LogEnds", "type": "[]LogEnd", "tag": 10_001, "fields": LOG_END},
+        {"name": "DiskState", "type": "int8", "tag": 10_002},
     ],
     "BrokerHeartbeatResponse": [
         {"name": "ClockAheadMs", "type": "int64", "tag": 10_000},
@@ -89,6 +90,9 @@ OURS: dict[str, list[Json]] = {
         {"name": "StoreOnlyBytes", "type": "int64", "tag": 10_003, "versions": "2+", "ignorable": True},
         {"name": "Damage", "type": "string", "tag": 10_004, "versions": "2+", "ignorable": True},
         {"name": "IsUnloaded", "type": "bool", "tag": 10_005, "versions": "2+", "ignorable": True},
+    ],
+    "DescribeLogDirsResult": [
+        {"name": "HangMs", "type": "int64", "tag": 10_000, "versions": "2+", "ignorable": True}
     ],
     "DescribeUserScramCredentialsRequest": [{"name": "WithSalts", "type": "bool", "tag": 10_000}],
     "FetchRequest.FetchPartition": [

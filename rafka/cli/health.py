@@ -150,6 +150,7 @@ def _nearly_full_disks(faults: ServiceFaults) -> dict[str, object]:
 def _faults(faults: ServiceFaults) -> dict[str, object]:
     return {
         "full_disks": [attrs.asdict(disk) for disk in faults.full_disks],  # type: ignore[arg-type]
+        "hanging_disks": [attrs.asdict(disk) for disk in faults.hanging_disks],  # type: ignore[arg-type]
         "unserved": [attrs.asdict(partition) for partition in faults.unserved],  # type: ignore[arg-type]
         "stuck_transactions": [
             {

@@ -35,7 +35,8 @@ ALERTS: Final = (
         "Check that the process runs, and read the end of its logs.",
     ),
     AlertRule(
-        "RafkaNotReady", "avg_over_time(rafka_ready{JOB}[5m]) < 0.5", "1m", "critical",
+        "RafkaNotReady", "avg_over_time(rafka_ready{JOB}[5m]) < 0.5 unless rafka_disk_hang_seconds{JOB} > 0",
+        "1m", "critical",
         f"{_NODE} does not accept writes.",
         "/readyz gives the reasons. The usual ones are a full or failed disk.",
     ),
@@ -51,6 +52,11 @@ ALERTS: Final = (
         "RafkaDiskFull", "rafka_disk_refusing_producers{JOB} > 0", "1m", "critical",
         f"{_NODE} refuses producers, because its disk is nearly full.",
         "`rafka broker disks --topics` shows the largest topics. Delete a topic or records, or enlarge the disk.",
+    ),
+    AlertRule(
+        "RafkaDiskHangs", "rafka_disk_hang_seconds{JOB} > 0", "1m", "critical",
+        f"The disk of {_NODE} hangs.",
+        "Check the volume and the kernel's log. The node returns by itself when the disk does.",
     ),
     AlertRule(
         "RafkaNoController", "max by (job) (rafka_known_active_controllers{JOB}) == 0", "1m", "critical",

@@ -36,6 +36,12 @@ READY = Metric(
     "1 if every partition that this broker leads accepts writes, else 0.",
     kafka="`BrokerState`",
 )
+DISK_HANG = Metric(
+    "rafka_disk_hang_seconds",
+    GAUGE,
+    "For how long disk operations have made no progress, once the disk counts as hanging; otherwise 0.",
+    kafka="`OfflineLogDirectoryCount`",
+)
 
 CONNECTIONS = Metric("rafka_connections", GAUGE, "Open client connections.", kafka="`connection-count`")
 ACCEPTED = Metric(

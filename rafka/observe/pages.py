@@ -110,6 +110,7 @@ class Pages:
         page.begin(of.BUILD)
         page.sample(1, *self._build)
         page.one(of.READY, int(not unready(self._node, now)))
+        page.one(of.DISK_HANG, self._node.disk_watchdog.hang_ms / 1000)
         yield PARTITION_NS * len(self._node.partitions)
         self._put_driver(page)
         put_disk(page, self._node.partitions.space, self._measure_volume())

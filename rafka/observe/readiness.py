@@ -1,4 +1,4 @@
-"""Readiness: the node serves, and the logs of all its partitions are writable."""
+"""Readiness: the node serves, its disk does not hang, and the logs of all its partitions are writable."""
 
 from rafka.core.node.node import Node
 from rafka.core.node.startup import Stage
@@ -10,6 +10,10 @@ NAMED_MAX = 100
 
 def unready(node: Node, now: Now) -> list[str]:
     """Return one line for each reason why the node is not ready."""
+    watchdog = node.disk_watchdog
+    if watchdog.is_hanging:
+        waited_s = watchdog.hang_ms // 1000
+        return [f"disk hangs: node {node.identity.node_id} has waited {waited_s} s for the {watchdog.cause}"]
     if node.shutdown.has_begun:
         return ["stopping"]
     if node.startup.stage is not Stage.SERVING:

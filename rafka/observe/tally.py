@@ -60,6 +60,7 @@ class Tally:
 
     __slots__ = (
         "longest_turn",
+        "performing",
         "received_bytes",
         "sent_bytes",
         "store",
@@ -75,6 +76,8 @@ class Tally:
         self.sent_bytes = 0
         self.turned_away = 0
         """Connections closed on accept for lack of descriptors."""
+        self.performing: object = None
+        """The effect that the loop is performing, or the list of connections that it is flushing; else None."""
         self.turns = Histogram()
         self.longest_turn = RecentMaximum()
         self.syncs = (Histogram(), Histogram())

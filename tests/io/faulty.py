@@ -3,10 +3,13 @@ whose operations fail as CONTROL says, a file of lines `OP ERRNO PART`, read at 
 
 The system calls below `rafka.io.storage` and `rafka.io.drivers` are replaced, so all of the drivers' own code runs:
 a write puts half of its bytes down before it fails; a sync and a read fail in the background, some turns later.
+The operations "hang-write" and "hang-sync" do not fail, but wait for as long as their line is there.
 """
 
 import os
 import sys
+import threading
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -16,6 +19,7 @@ from rafka.io.storage import disk, files
 
 Judge = Callable[[str, str], int]
 """Maps an operation and a path to an error number, or 0."""
+HANG_POLL_S = 0.05
 
 
 class Broken:
@@ -40,6 +44,8 @@ def replacements(judge: Judge) -> list[tuple[object, str, object]]:
     real_pwritev, real_sendfile = os.pwritev, os.sendfile
 
     def pwritev(fd, buffers, position):
+        while problem("hang-write", fd):
+            time.sleep(HANG_POLL_S)
         number = problem("write", fd)
         if number:
             data = b"".join(buffers)
@@ -64,6 +70,11 @@ def replacements(judge: Judge) -> list[tuple[object, str, object]]:
 
     def sync_of(real):
         def sync(self, operation, *, is_dir):
+            if problem("hang-sync", operation.fd):
+                threading.Timer(
+                    HANG_POLL_S, self.soon, [lambda: sync(self, operation, is_dir=is_dir)]
+                ).start()
+                return
             number = (
                 0 if isinstance(operation, Broken) else problem("syncdir" if is_dir else "sync", operation.fd)
             )

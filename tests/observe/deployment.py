@@ -23,6 +23,7 @@ from tests.cli.process import ENVIRONMENT, PATIENCE_S
 from tests.clients.support import until
 from tests.core.node.world import key_of
 from tests.tls.support import revocation_list
+from tools.source_tree import ROOT
 
 CLUSTER_ID = "q1Sh-9_ISia_zwGINzRvyQ"
 ALERT_PATIENCE_S = 120
@@ -44,20 +45,21 @@ class MonitoredNode:
             done = in_process("format", *self.words, *format_words)
             assert done.returncode == 0, done.stderr
 
-    def start(self):
+    def start(self, *more_words, module=("rafka",)):
         ready, log = self.directory.with_suffix(".ready"), self.directory.with_suffix(".log")
         ready.unlink(missing_ok=True)
         command = [
             sys.executable,
             "-m",
-            "rafka",
+            *module,
             "run",
             *self.words,
+            *more_words,
             "--console=none",
             f"--ready-file={ready}",
         ]
         with log.open("ab") as output:
-            self.process = subprocess.Popen(command, env=ENVIRONMENT, stdout=output, stderr=output)
+            self.process = subprocess.Popen(command, env=ENVIRONMENT, cwd=ROOT, stdout=output, stderr=output)
         until(lambda: ready.exists() or self.process.poll() is not None, "the node serves")
         assert self.process.poll() is None, log.read_text()
         self.bootstrap = ready.read_text().strip()

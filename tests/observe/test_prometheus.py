@@ -7,6 +7,7 @@ import resource
 import shutil
 import socket
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from string import Template
 
@@ -155,6 +156,20 @@ def little_disk_space(site, share):
 
 
 @contextmanager
+def hanging_disk(site):
+    control = site.directory / "disk-faults"
+    site.single.kill()
+    site.single.start("--set=log.dir.hang.timeout.ms=2000", module=("tests.io.faulty", str(control)))
+    with Topic(site.single) as topic, ThreadPoolExecutor() as pool:
+        control.write_text("hang-sync 1 /\n")
+        pool.submit(topic.produce)
+        yield
+        control.unlink()
+    site.single.kill()
+    site.single.start()
+
+
+@contextmanager
 def leaked_connections(site):
     in_use = len(os.listdir(f"/proc/{site.single.process.pid}/fd"))  # noqa: PTH208
     with limited(site.single, resource.RLIMIT_NOFILE, in_use + 220), ExitStack() as stack:
@@ -276,6 +291,7 @@ FAULTS = {
     "RafkaRevocationListOverdue": overdue_list,
     "RafkaDiskFilling": lambda site: little_disk_space(site, 0.05),
     "RafkaDiskFull": lambda site: little_disk_space(site, -1),
+    "RafkaDiskHangs": hanging_disk,
     "RafkaNotReady": failing_writes,
     "RafkaDown": lambda site: killed(site.single),
     "RafkaUnderReplicated": lambda site: lost_replica(site, (2, 3)),

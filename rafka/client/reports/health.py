@@ -106,7 +106,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     mirrors = yield from _mirror_problems(prober, versions)
     storage = yield from ask_for_storage(prober, versions, only_tiered=True)
     backup = yield from backup_notices(prober, versions)
-    faults = yield from service_faults(prober, metadata.topics)
+    faults = yield from service_faults(prober, metadata.topics, brokers)
     unreachable = {
         broker.node_id: (broker.host, broker.port)
         for broker in metadata.brokers

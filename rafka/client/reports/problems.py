@@ -46,14 +46,20 @@ def summary(found: ClusterHealth) -> str:
 
 def problems(found: ClusterHealth) -> Iterator[str]:
     """Yield a line with a remedy for each problem, root causes first."""
+    for disk in found.faults.hanging_disks:
+        yield (
+            f"the disk of broker {disk.broker} hangs (no progress for {disk.waited_ms // 1000} s in {disk.directory}): "
+            "check the volume and the kernel's log; the broker returns by itself when the disk does"
+        )
     if not found.has_controller:
         yield "no controller leads: start a majority of the controllers; the lines below may be out of date"
     if found.quorum is not None and found.quorum.silent:
-        yield f"{tolerance_text(found.quorum)}: {_restore_voters(found.quorum)}"
+        voter_remedy = _repair_disks(found.quorum.silent, found) or _restore_voters(found.quorum)
+        yield f"{tolerance_text(found.quorum)}: {voter_remedy}"
     if found.quorum is not None and (late := found.quorum.late):
         yield f"{_nodes('voter', late)} behind with the metadata: wait before you stop another"
-    if found.down:
-        what = f"{_nodes('broker', found.down)} down, or still starting"
+    if down := [node for node in found.down if node not in _hanging(found)]:
+        what = f"{_nodes('broker', down)} down, or still starting"
         yield f"{what}: {DOWN_REMEDY}"
     if found.unreachable:
         addresses = _some(join_address(*address) for address in found.unreachable.values())
@@ -149,6 +155,16 @@ def _unloaded_lines(health: ClusterHealth) -> Iterator[str]:
             f"{COORDINATED.get(topic, 'coordinators')} are not loaded ({places}), so their requests fail: "
             "wait, or look for `not loaded` and `log offline` in the logs if it lasts"
         )
+
+
+def _hanging(health: ClusterHealth) -> set[int]:
+    return {disk.broker for disk in health.faults.hanging_disks}
+
+
+def _repair_disks(missing: Iterable[int], health: ClusterHealth) -> str:
+    """Return the remedy for missing nodes if the disks of some of them hang, and otherwise ""."""
+    hanging = _hanging(health).intersection(missing)
+    return f"repair the disk of {_names('broker', sorted(hanging))}" if hanging else ""
 
 
 def _disk_lines(health: ClusterHealth) -> Iterator[str]:
@@ -271,6 +287,8 @@ def _lead(unhealthy: Sequence[UnhealthyPartition], health: ClusterHealth) -> str
         for partition in unhealthy
         for node in partition.eligible or partition.in_sync or partition.replicas
     }
+    if remedy := _repair_disks(candidates, health):
+        return remedy
     if away := candidates.intersection([*health.down, *health.unreachable]):
         start = f"start {_names('broker', sorted(away))} on the old disk; if that is lost"
         if all(len(partition.replicas) == 1 for partition in unhealthy):
@@ -292,6 +310,8 @@ def _catch_up(unhealthy: Sequence[UnhealthyPartition], health: ClusterHealth) ->
     missing = {
         node for partition in unhealthy for node in partition.replicas if node not in partition.in_sync
     }
+    if remedy := _repair_disks(missing, health):
+        return remedy
     if away := missing.intersection([*health.down, *health.unreachable]):
         return f"start {_names('broker', sorted(away))}"
     if full := missing.intersection(disk.broker for disk in health.faults.full_disks):
@@ -326,7 +346,7 @@ UNSERVED_REMEDY = (
     "see the logs; a diskless partition waits for the object store, and a node that was rolled back to a version "
     "without transactions must be upgraded again"
 )
-_FAILED = "see the logs for the file and the error, repair the disk, and restart the broker"
+_FAILED = "see the logs for the file and the error, and repair the disk; the broker then reopens the log"
 REFUSALS = {
     NO_SPACE: ("writes for lack of space or inodes", SPACE_REMEDY),
     NO_KEY: ("records for lack of an encryption key", "restart with the key that the logs name"),

@@ -69,6 +69,7 @@ class BrokerHeartbeatRequest(Message):
         "cordoned_log_dirs",
         "clock_ms",
         "log_ends",
+        "disk_state",
     )
     API_KEY: ClassVar[int] = 63
     VERSIONS = range(0, 3)
@@ -83,6 +84,7 @@ class BrokerHeartbeatRequest(Message):
         ("cordoned_log_dirs", "[]uuid", None, "2+", "2+", "1:2+", None, False),
         ("clock_ms", "int64", None, "0+", "", "10000:0+", -1, False),
         ("log_ends", "[]struct", LogEnd, "0+", "", "10001:0+", (), False),
+        ("disk_state", "int8", None, "0+", "", "10002:0+", 0, False),
     )
 
     def __init__(
@@ -97,6 +99,7 @@ class BrokerHeartbeatRequest(Message):
         cordoned_log_dirs: list[Uuid] | None = None,
         clock_ms: int = -1,
         log_ends: list[LogEnd] | None = None,
+        disk_state: int = 0,
     ) -> None:
         self.broker_id: int = broker_id
         self.broker_epoch: int = broker_epoch
@@ -107,3 +110,4 @@ class BrokerHeartbeatRequest(Message):
         self.cordoned_log_dirs: list[Uuid] | None = cordoned_log_dirs
         self.clock_ms: int = clock_ms
         self.log_ends: list[LogEnd] = [] if log_ends is None else log_ends
+        self.disk_state: int = disk_state

@@ -81,7 +81,15 @@ class DescribeLogDirsTopic(Message):
 
 
 class DescribeLogDirsResult(Message):
-    __slots__ = ("error_code", "log_dir", "topics", "total_bytes", "usable_bytes", "is_cordoned")
+    __slots__ = (
+        "error_code",
+        "log_dir",
+        "topics",
+        "total_bytes",
+        "usable_bytes",
+        "is_cordoned",
+        "hang_ms",
+    )
     VERSIONS = range(1, 6)
     FLEXIBLE_FROM = 2
     SCHEMA: ClassVar[Schema] = (
@@ -91,6 +99,7 @@ class DescribeLogDirsResult(Message):
         ("total_bytes", "int64", None, "4+", "", "", -1, True),
         ("usable_bytes", "int64", None, "4+", "", "", -1, True),
         ("is_cordoned", "bool", None, "5+", "", "", False, True),
+        ("hang_ms", "int64", None, "2+", "", "10000:2+", 0, True),
     )
 
     def __init__(
@@ -102,6 +111,7 @@ class DescribeLogDirsResult(Message):
         total_bytes: int = -1,
         usable_bytes: int = -1,
         is_cordoned: bool = False,
+        hang_ms: int = 0,
     ) -> None:
         self.error_code: int = error_code
         self.log_dir: str = log_dir
@@ -109,6 +119,7 @@ class DescribeLogDirsResult(Message):
         self.total_bytes: int = total_bytes
         self.usable_bytes: int = usable_bytes
         self.is_cordoned: bool = is_cordoned
+        self.hang_ms: int = hang_ms
 
 
 class DescribeLogDirsResponse(Message):

@@ -339,6 +339,14 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         check=_address,
     ),
     Setting(
+        "log.dir.hang.timeout.ms",
+        ConfigType.INT,
+        "20000",
+        "The disk counts as failed once operations have waited this long without progress, and until they "
+        "end. Rafka only.",
+        low=1000,
+    ),
+    Setting(
         "log.journal.bytes",
         ConfigType.INT,
         "33554432",

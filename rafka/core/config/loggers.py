@@ -30,7 +30,16 @@ NOTE_PREFIXES: Final = {
         "tenant",
         "TLS",
     ),
-    "rafka.storage": ("checkpoint", "corrupt", "index", "log ", "the disk", "torn tail"),
+    "rafka.storage": (
+        "checkpoint",
+        "corrupt",
+        "disk hangs",
+        "disk works",
+        "index",
+        "log ",
+        "the disk",
+        "torn tail",
+    ),
 }
 """The beginnings of the names of each logger's notes. The first match counts; other notes belong to the root."""
 LOGGERS: Final = (ROOT, *NOTE_PREFIXES)

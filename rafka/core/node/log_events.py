@@ -10,6 +10,7 @@ from rafka.core.node.hooks import Hooks
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.replicas.manager import ReplicaManager
+from rafka.core.node.replicas.reopener import LogReopener
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.node.requests.produce import ProduceHandler
@@ -21,7 +22,10 @@ if TYPE_CHECKING:
 
 
 class LogEvents:
-    """Passes the progress of logs to the parts of a node that wait for it. `member` is None on a single node."""
+    """Passes the progress of logs to the parts of a node that wait for it.
+
+    A node of a cluster has a `member`, and a single node a `reopener`.
+    """
 
     def __init__(  # noqa: PLR0913, PLR0917 – one for each part that waits
         self,
@@ -44,6 +48,7 @@ class LogEvents:
         self._hooks = hooks
         self._ends = ends
         self._member = member
+        self.reopener: LogReopener | None = None
 
     def moved(self, log: Log, now: Now) -> None:
         """Raise the partition's high watermark, complete the appends below it, and wake the fetches that wait."""
@@ -72,6 +77,8 @@ class LogEvents:
             code = log.failed
             for waiter in partition.give_up():
                 waiter.lost(code, now)
+            if self.reopener is not None:
+                self.reopener.failed(partition, now)
         if self._member is not None and (log.failed is not None or log.is_damaged):
             self._member.offline_replicas.failed(partition, now)
         if partition.role is not None:

@@ -49,6 +49,7 @@ from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.config.dynamic import DynamicConfig
 from rafka.core.node.context import NodeContext, PolicyContext
 from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.disk_watchdog import DiskWatchdog
 from rafka.core.node.hooks import Hooks
 from rafka.core.node.log_events import LogEvents
 from rafka.core.node.log_manager import LogManager
@@ -65,6 +66,7 @@ from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.quorum.config import QuorumConfig
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.replicas.manager import replicas_of
+from rafka.core.node.replicas.reopener import LogReopener
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.groups import GroupCoordinatorService
@@ -84,6 +86,7 @@ from rafka.core.record.compression import Codecs
 from rafka.core.replication.fetch_session import FetchSessions
 from rafka.core.script import StartedScript
 from rafka.core.shape import value
+from rafka.core.time_units import MS
 from rafka.core.types import SLICE_FAILED, ConnId, MonoNs, NodeId, Now, Uuid
 
 if TYPE_CHECKING:
@@ -133,6 +136,7 @@ class Node:
         self._signal = ""
         """The signal that asked the node to stop."""
         self.out = out = Outbox()
+        self.disk_watchdog = DiskWatchdog(self.out, settings.log_dir_hang_timeout_ms * MS)
         self.hooks = Hooks()
         self.purgatory = Purgatory()
         clients: dict[ConnId, ClientIdentity] = {}
@@ -192,7 +196,15 @@ class Node:
             out, partitions, purgatory, sessions, settings.fetch_max_bytes, hints, selector, access
         )
         self.queries = PartitionQueries(
-            out, partitions, codecs, self.image, purgatory, hints, self.coordinators, self.quorum
+            out,
+            partitions,
+            codecs,
+            self.image,
+            purgatory,
+            hints,
+            self.coordinators,
+            self.quorum,
+            self.disk_watchdog,
         )
         controller = self._controller(self.entropy)
         self.control = ControllerRuntime(out, controller, self.quorum, self.hooks, stage, self._reply_decided)
@@ -245,7 +257,10 @@ class Node:
         self.log_events = LogEvents(
             partitions, self.quorum, replicas, produces, fetches, self.queries, self.hooks, ends, member
         )
-        if member is not None:
+        if member is None:
+            self.log_events.reopener = LogReopener(out, self.control, replicas)
+        else:
+            self.disk_watchdog.on_check = member.disk_checked
             replicas.join(self.quorum, settings.membership.inter_broker)
             partitions.space.hand_over = member.offline_replicas.hand_over
 
@@ -274,6 +289,7 @@ class Node:
             if not self.shutdown.has_begun:
                 self.router.route_plain(event, now)
         elif type(event) in _DISK_EVENTS:
+            self.disk_watchdog.pending.pop(event.token, None)  # type: ignore[union-attr]  # a DiskEvent
             if not self.out.route(event, now) and isinstance(event, Failed):  # type: ignore[arg-type]  # a DiskEvent
                 self.out.note("error", "operation failed", op=event.op, file=event.file, text=event.text)
         elif isinstance(event, Requested):
@@ -377,6 +393,8 @@ class Node:
         if self.brokers.is_busy:
             self.brokers.end_turn()
         effects, stages = self.out.drain(), self.router.stages
+        if effects:
+            self.disk_watchdog.issued(effects, stages.now)
         # An amendment is a change that a request stage makes to a response.
         if stages.amendments:
             effects = stages.amended(effects)

@@ -90,11 +90,12 @@ class Shutdown:
             return
         # A list, not a generator, so that every hook is called even after one has returned False.
         self._is_drained = self._is_drained or False not in [hook(now) for hook in self.hooks.on_drain]
+        if now.mono >= self._until:  # a service may be waiting for a disk that hangs
+            self._stop()
+            return
         if not self._is_drained:
             return
-        if now.mono >= self._until:
-            self._stop()
-        elif not self._is_closing and self._may_close():
+        if not self._is_closing and self._may_close():
             self._is_closing = True
             for log in self._logs():
                 if log.segment_count:

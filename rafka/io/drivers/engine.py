@@ -133,6 +133,8 @@ class Engine:
         self._unsent_max = UNSENT_MAX
         self._stop_at = 0
         """When the grace period after Stop ends; 0 before Stop."""
+        self._pending_at_stop = -1
+        """The number of pending disk operations in the last turn after Stop."""
         self._last_turn_ns = 0
         self._acceptor = Acceptor(
             self.events,
@@ -231,15 +233,19 @@ class Engine:
             machine.handle(event, now)
         machine.tick(now)
         perform = self._perform
+        tally = self.tally
         for effect in machine.drain():
+            tally.performing = effect
             perform[type(effect)](effect)
             if self._stop_at:
                 break
         if self._unflushed:
+            tally.performing = self._unflushed
             self._flush_all()
+        tally.performing = None
         duration = self._last_turn_ns = monotonic_ns() - now.mono
-        self.tally.turns.add(duration)
-        self.tally.longest_turn.add(duration, now.mono)
+        tally.turns.add(duration)
+        tally.longest_turn.add(duration, now.mono)
         return None
 
     @property
@@ -602,6 +608,11 @@ class Engine:
     def _stopping(self, now: int) -> int | None:
         """Keep flushing and syncing; return the exit code once nothing is left or the grace period is over."""
         self.events.clear()
+        if self.disk.pending != self._pending_at_stop or not self.disk.pending:
+            self._pending_at_stop = self.disk.pending
+            self.tally.performing = Stop(
+                0
+            )  # a new object shows `loop_watchdog.py` that the disk makes progress
         if self._unflushed:
             self._flush_all()
         has_unsent = any(conn.has_unsent for conn in self.connections.values())

@@ -51,6 +51,10 @@ TABLE: dict[str, tuple[str, str]] = {
         "rafka.sim.mixed.workload",
         "several of the features above in one cluster, drawn for each seed",
     ),
+    "hanging-disk": (
+        "rafka.sim.hanging.workload",
+        "disk operations that do not end until the disk is healed",
+    ),
 }
 """The module and a line of help, by the name of the workload's profile."""
 

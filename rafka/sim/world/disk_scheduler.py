@@ -4,15 +4,18 @@ Operations on one file run in submission order, each at its own time; operations
 order. Completions are delayed and can overtake each other, except for the syncs of one file. When the process dies,
 a prefix of each file's pending operations still runs, because the kernel had already accepted it.
 
+A disk that hangs (`DiskScheduler.hang`) holds operations back until it is healed, however long that takes.
+
 Faults (`disk.*`) are injected when an operation runs. A fault that strikes has a strength of up to 1, which scales
 its duration or selects its position. Faults that corrupt a file are reported to `damaged`.
 """
 
 import errno
 from collections.abc import Callable
+from enum import Enum
 from typing import Any, Protocol
 
-from rafka.core.effects import DiskEffect, MakeDir, Read, Rename, Sync, Write
+from rafka.core.effects import DiskEffect, MakeDir, Read, Rename, Sync, SyncDir, Write
 from rafka.core.events import DiskEvent, Failed, Loaded, Synced, Written
 from rafka.core.time_units import MS
 from rafka.core.types import NO_ANSWER
@@ -37,6 +40,15 @@ class VirtualClock(Protocol):
 
     def at(self, time_ns: int, action: Callable[[Any], None], subject: Any) -> None:
         """Call `action` with `subject` at a time that has not passed."""
+
+
+class Hang(Enum):
+    """The ways in which a disk hangs."""
+
+    SYNCS = "syncs"
+    """No sync is answered, while the page cache serves everything else."""
+    EVERYTHING = "everything"
+    """No operation is performed or answered. Those that were held back take effect when the disk is healed."""
 
 
 class _Operation:
@@ -72,11 +84,33 @@ class DiskScheduler:
         self._unperformed: dict[_Operation, None] = {}
         self._unanswered = 0
         self._faults = faults or DiskFaults(no_faults(), disk)
+        self._hang: Hang | None = None
+        self._held: list[_Operation] = []
+        """The operations whose execution or answer the hang holds back, in the order in which they were due."""
 
     @property
     def pending(self) -> int:
         """Operations not yet performed, or performed and not yet answered."""
         return self._unanswered
+
+    @property
+    def is_holding(self) -> bool:
+        """Whether an operation waits for the end of a hang."""
+        return bool(self._held)
+
+    def hang(self, how: Hang) -> None:
+        """Hold operations back from now on, until `heal`."""
+        self._hang = how
+
+    def heal(self) -> None:
+        """End a hang: the operations that it has held back continue, in their order."""
+        self._hang = None
+        held, self._held = self._held, []
+        for operation in held:
+            if operation.event is None:
+                self._perform(operation)
+            else:
+                self._answered(operation)
 
     def submit(self, effect: DiskEffect) -> None:
         """Schedule an operation. Its completion is reported if it has a token or fails."""
@@ -85,7 +119,7 @@ class DiskScheduler:
         performed_at = self._performed_at
         name = effect.file
         last = performed_at.get(name, 0)
-        if last < now and type(effect) is Read:
+        if last < now and type(effect) is Read and self._hang is not Hang.EVERYTHING:
             self._read(effect, due_ns)
             return
         due_ns = max(due_ns, last)
@@ -120,6 +154,9 @@ class DiskScheduler:
     def _perform(self, operation: _Operation) -> None:
         if not self.is_alive:
             return
+        if self._hang is Hang.EVERYTHING:
+            self._held.append(operation)
+            return
         del self._unperformed[operation]
         effect = operation.effect
         event = operation.event = self._faults.perform(effect, self._clock.time_ns)
@@ -132,7 +169,9 @@ class DiskScheduler:
             self._clock.at(answer_ns, self._answered, operation)
 
     def _answered(self, operation: _Operation) -> None:
-        if self.is_alive:
+        if self._hang is Hang.EVERYTHING or (self._hang and type(operation.effect) in (Sync, SyncDir)):
+            self._held.append(operation)
+        elif self.is_alive:
             self._unanswered -= 1
             assert operation.event is not None
             self._answer(operation.event)

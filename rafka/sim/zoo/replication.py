@@ -14,6 +14,7 @@ from rafka.core.log.epochs import Epochs
 from rafka.core.log.log import Log
 from rafka.core.log.recovery import loader
 from rafka.core.machine import bind
+from rafka.core.metadata.nodes import brokers
 from rafka.core.node.replicas import fetcher
 from rafka.core.node.replicas.alter_partition import AlterPartitionManager
 from rafka.core.node.replicas.fetcher import ReplicaFetcher, Truncation
@@ -639,3 +640,8 @@ def _takes_old_files(plant: Plant) -> None:
         return True
 
     plant.patch(loader, "belongs_to", belongs_to)
+
+
+@bug("I37", "here", "a leader whose disk hangs keeps its partitions", "HD1", profile="hanging-disk")
+def _keeps_hanging_leader(plant: Plant) -> None:
+    plant.replace_result(brokers, "_has_substitute", lambda *_: False)

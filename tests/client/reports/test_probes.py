@@ -10,8 +10,14 @@ import pytest
 from rafka import testing
 from rafka.client import Closed, Producer
 from rafka.client.reports.probes import service
+from rafka.core.api.describe_cluster_response import DescribeClusterBroker, DescribeClusterResponse
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse, DescribeConfigsResult
-from rafka.core.api.describe_log_dirs_response import DescribeLogDirsPartition, DescribeLogDirsTopic
+from rafka.core.api.describe_log_dirs_response import (
+    DescribeLogDirsPartition,
+    DescribeLogDirsResponse,
+    DescribeLogDirsResult,
+    DescribeLogDirsTopic,
+)
 from rafka.core.api.describe_transactions_response import DescribeTransactionsResponse, TopicData
 from rafka.core.api.describe_transactions_response import TransactionState as Described
 from rafka.core.api.list_transactions_response import ListTransactionsResponse, TransactionState
@@ -209,3 +215,28 @@ def test_a_quota_that_refuses_a_marker_is_named_with_the_transaction_until_there
         assert stuck.endswith("restore t-0, and the markers follow")
         broker.mend_disk()
         cli("health --wait 30")
+
+
+def test_a_disk_that_hangs_is_named(cluster):
+    cluster.directory.hang_ms = 25_000
+    told = json.loads(cluster.ask("--json", code=1))
+    assert told["hanging_disks"][0] == {"broker": 1, "directory": "/data", "waited_ms": 25_000}
+    assert told["problems"][0].startswith("the disk of broker 1 hangs (no progress for 25 s in /data): ")
+
+
+def test_a_broker_that_is_fenced_for_its_disk_is_not_called_down(cluster):
+    host, _, port = cluster.addresses.pop(3).partition(":")
+    brokers = [DescribeClusterBroker(broker_id=node, host=host, port=int(port)) for node in (1, 2, 3)]
+    hanging = DescribeLogDirsResult(log_dir="/data", hang_ms=25_000)
+    cluster.scripted.answers |= {
+        "DescribeClusterRequest": DescribeClusterResponse(brokers=brokers),
+        # Only a fenced broker is asked for no topics.
+        "DescribeLogDirsRequest": lambda request: DescribeLogDirsResponse(
+            results=[hanging if request.topics == [] else cluster.directory]
+        ),
+    }
+    cluster.partitions = [("orders", 0, 1, [1, 2])]
+    cluster.eligible = {("orders", 0): []}
+    cause, effect = cluster.ask(code=1).splitlines()
+    assert cause.startswith("the disk of broker 3 hangs")
+    assert effect.endswith("not in sync (orders-0): repair the disk of broker 3")

@@ -6,6 +6,7 @@ these findings are checked again after each of PAUSES_MS, and only those that la
 
 from collections.abc import Sequence
 
+from rafka.client.reports.brokers import BrokerStatus
 from rafka.client.reports.probes.disks import (
     DamagedLog,
     FullDisk,
@@ -20,6 +21,7 @@ from rafka.client.reports.probes.disks import (
     still_unloaded,
     unloaded_partitions,
 )
+from rafka.client.reports.probes.hanging_disks import HangingDisk, fenced_directories, hanging_disks
 from rafka.client.reports.probes.leaders import UnservedPartition, log_ends, partitions_of, still_unserved
 from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.reports.probes.transactions import ending_transactions, hanging_below
@@ -51,17 +53,21 @@ class ServiceFaults:
     unloaded: Sequence[UnloadedPartition] = ()
     nearly_full_disks: Sequence[FullDisk] = ()
     """A warning only. Once a broker refuses producers, its partitions are in `unserved`."""
+    hanging_disks: Sequence[HangingDisk] = ()
 
     def __bool__(self) -> bool:
-        if not all(log.is_final for log in self.shortened):
+        if self.hanging_disks or not all(log.is_final for log in self.shortened):
             return True
         if self.unloaded or any(log.damage == CORRUPT for log in self.damaged):
             return True
         return bool(self.full_disks or self.unserved or self.stuck or self.hanging or self.loading)
 
 
-def service_faults(prober: BrokerProber, topics: Sequence[MetadataResponseTopic]) -> Steps[ServiceFaults]:
-    """Probe the brokers. `topics` must be all topics that the metadata lists."""
+def service_faults(
+    prober: BrokerProber, topics: Sequence[MetadataResponseTopic], brokers: Sequence[BrokerStatus] = ()
+) -> Steps[ServiceFaults]:
+    """Probe the brokers. `topics` must be all topics that the metadata lists, and `brokers` adds fenced ones."""
+    fenced = yield from fenced_directories(prober.topology, brokers)
     directories = yield from describe_directories(prober, {topic.name or "" for topic in topics})
     ends, unserved = yield from log_ends(prober, partitions_of(topics))
     stuck, loading = yield from ending_transactions(prober)
@@ -89,4 +95,5 @@ def service_faults(prober: BrokerProber, topics: Sequence[MetadataResponseTopic]
         shortened=shortened_logs(directories, topics),
         damaged=damaged_logs(directories),
         unloaded=unloaded,
+        hanging_disks=hanging_disks({**directories, **fenced}),
     )

@@ -2,6 +2,7 @@
 
     registered, fenced  ──  caught up with its registration  ──▶  active
     active              ──  wants to be fenced, or is silent  ──▶  fenced
+    active              ──  its disk hangs, and another replica's works  ──▶  fenced, until its disk works
     active              ──  wants to shut down  ──▶  in controlled shutdown, out of every ISR
     in shutdown         ──  leads nothing, and every active broker knows  ──▶  fenced, may stop
 
@@ -43,7 +44,7 @@ from rafka.core.metadata.nodes.broker_transitions import (
 )
 from rafka.core.metadata.nodes.clock_majority import agreed, reading_of
 from rafka.core.metadata.nodes.directories import is_reserved
-from rafka.core.metadata.nodes.heartbeats import Heartbeats
+from rafka.core.metadata.nodes.heartbeats import DiskState, Heartbeats
 from rafka.core.metadata.nodes.releases import is_left_behind
 from rafka.core.metadata.partitions.log_comparison import compare_logs, demote_shortened
 from rafka.core.stored.config_record import ConfigRecord
@@ -202,6 +203,7 @@ def broker_heartbeat(
         or broker.fenced
     ):
         heartbeats.heard(incarnation, offset, now.mono)
+    heartbeats.disk_reported(incarnation, request.disk_state)
     is_caught_up = offset >= max(broker.registered_at, acls_changed_offset)
     before = _state_of(broker)
     after = _next_state(request, broker, context.image, heartbeats, is_caught_up=is_caught_up)
@@ -260,6 +262,8 @@ def _next_state(
 ) -> BrokerControlState:
     """Return the broker's next state. A broker without an online directory is fenced."""
     want_fence = request.want_fence or broker.is_covered_by(request.offline_log_dirs)
+    if request.disk_state == DiskState.HANGING:
+        want_fence = want_fence or broker.fenced or _has_substitute(broker, image, heartbeats)
     match _state_of(broker):
         case BrokerControlState.FENCED:
             if request.want_shut_down:
@@ -281,6 +285,23 @@ def _next_state(
             if _leads(broker, image) or not heartbeats.may_stop(broker, image):
                 return BrokerControlState.CONTROLLED_SHUTDOWN
             return BrokerControlState.SHUTDOWN_NOW
+
+
+def _has_substitute(broker: BrokerImage, image: Image, heartbeats: Heartbeats) -> bool:
+    """Whether the broker shares an ISR with one whose disk works.
+
+    Otherwise fencing it for a hanging disk helps no partition, and would end the reads that its memory still serves.
+    """
+    sound_ids = {
+        other.node_id
+        for other in image.brokers.values()
+        if other.is_active and heartbeats.has_working_disk((other.node_id, other.epoch))
+    }
+    return bool(sound_ids) and any(
+        broker.node_id in partition.isr and not sound_ids.isdisjoint(partition.isr)
+        for topic in image.topics.values()
+        for partition in topic.partitions
+    )
 
 
 def _leads(broker: BrokerImage, image: Image) -> bool:

@@ -7,12 +7,23 @@ are recorded only in the image.
 Source: `BrokerHeartbeatManager` and `BrokerHeartbeatTracker` of Kafka 4.4; KIP-631.
 """
 
+from enum import IntEnum
+
 from rafka.core.metadata.image import BrokerImage, Image
 from rafka.core.metadata.nodes.clock_majority import APART_MS
 from rafka.core.types import MonoNs
 
 Incarnation = tuple[int, int]
 """Node id and broker epoch."""
+
+
+class DiskState(IntEnum):
+    """What a broker's heartbeats say about its disk (`node/disk_watchdog.py`). Other releases say WORKING."""
+
+    WORKING = 0
+    STALLED = 1
+    """Operations wait, but not yet for so long that the disk counts as failed."""
+    HANGING = 2
 
 
 class Heartbeats:
@@ -26,6 +37,7 @@ class Heartbeats:
         "_leave_at",
         "_offsets",
         "_stopped",
+        "_working_disks",
         "session_timeout_ms",
     )
 
@@ -45,6 +57,8 @@ class Heartbeats:
         """Brokers that were allowed to shut down. A successor need not wait for their session to expire."""
         self._away: dict[int, MonoNs] = {}
         """When each broker was first seen fenced; by node id, so that failed restarts do not reset the time."""
+        self._working_disks: dict[Incarnation, int] = {}
+        """How many heartbeats in a row have said that each broker's disk works."""
 
     def begin(self, image: Image, now: MonoNs) -> None:
         """Reset on becoming the active controller. Unfenced brokers are presumed alive."""
@@ -55,6 +69,7 @@ class Heartbeats:
         self._leave_at.clear()
         self._stopped.clear()
         self._away.clear()
+        self._working_disks.clear()
         self.watch(image, now)
 
     def watch(self, image: Image, now: MonoNs) -> None:
@@ -83,6 +98,18 @@ class Heartbeats:
         self._contacts.pop(incarnation, None)  # move it to the end
         self._contacts[incarnation] = now
         self._offsets[incarnation] = metadata_offset
+
+    def disk_reported(self, incarnation: Incarnation, state: int) -> None:
+        """Record the `DiskState` of a heartbeat."""
+        count = self._working_disks.get(incarnation, 0)
+        self._working_disks[incarnation] = count + 1 if state == DiskState.WORKING else 0
+
+    def has_working_disk(self, incarnation: Incarnation) -> bool:
+        """Whether a broker's last two heartbeats have said that its disk works.
+
+        One would not do: when shared storage returns, the first broker to say so would have the others fenced.
+        """
+        return self._working_disks.get(incarnation, 0) > 1
 
     def follows_acls(self, incarnation: Incarnation, metadata_offset: int, changed_at: int) -> bool:
         """Return whether a broker has reached the ACLs that were current at its previous heartbeat.
@@ -146,6 +173,7 @@ class Heartbeats:
         self._clocks.pop(incarnation, None)
         self._leave_at.pop(incarnation, None)
         self._stopped.pop(incarnation, None)
+        self._working_disks.pop(incarnation, None)
 
     def deadline(self) -> MonoNs | None:
         """Return the time at which the next session expires."""

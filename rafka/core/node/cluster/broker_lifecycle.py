@@ -37,6 +37,7 @@ from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Alarm, Outbox
 from rafka.core.message import Message
 from rafka.core.metadata.configs.encryption import registered_features
+from rafka.core.metadata.nodes.heartbeats import DiskState
 from rafka.core.node import channels
 from rafka.core.node.cluster.clock_skew import ClusterClock
 from rafka.core.node.reporter import ControllerLocator
@@ -178,6 +179,8 @@ class BrokerLifecycle:
     """Why the broker must stop, in one sentence; None if it need not."""
     cordoned: list[Uuid] | None = None
     """Data directories that take no new partitions; None omits the field from heartbeats."""
+    disk_state: DiskState = DiskState.WORKING
+    """What heartbeats say about the broker's disk."""
     _wants_in: bool = False
     """Whether heartbeats ask the controller to unfence the broker."""
     _is_registered: bool = False
@@ -222,6 +225,18 @@ class BrokerLifecycle:
         if directories != self.cordoned:
             self.cordoned = directories
             self.heartbeat_now(now)
+
+    def report_disk(self, state: DiskState, now: Now) -> None:
+        """Tell the controller the state of the disk: at once if a hang has begun or ended."""
+        is_urgent = state is not self.disk_state and DiskState.HANGING in (state, self.disk_state)
+        self.disk_state = state
+        if is_urgent:
+            self.heartbeat_now(now)
+
+    @property
+    def is_fenced_for_disk(self) -> bool:
+        """Whether other brokers have taken over, while this broker's disk hangs."""
+        return self.is_fenced and self.disk_state is DiskState.HANGING
 
     def heartbeat_now(self, now: Now) -> None:
         """Send the next heartbeat at once, or as soon as the request in flight completes."""
@@ -314,6 +329,7 @@ class BrokerLifecycle:
             cordoned_log_dirs=None if self.cordoned is None else list(self.cordoned),
             clock_ms=self.clock.tell(),
             log_ends=None if self.log_ends is None else self.log_ends(),
+            disk_state=self.disk_state.value,
         )
 
     def _at_once(self, now: Now) -> MonoNs:

@@ -5,6 +5,7 @@
                   reports replicas on a replaced disk                                replicas/directory_assignments.py
                   reports its logs of partitions without a leader                    replicas/log_ends.py
                   disconnects its clients if it is cut off from the cluster          network_isolation.py
+                  reports a disk that hangs, so that it is fenced                    disk_watchdog.py
     controller    registers its listeners and feature levels                         controller_registration.py
                   while active, probes brokers that appear to be dead                broker_liveness.py
     any node      corrects its clock by the majority                                 clock_skew.py
@@ -23,6 +24,7 @@ from rafka.core.metadata.configs.encryption import registered_features
 from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.features import CORDONED_LEVEL, METADATA_FEATURE
 from rafka.core.metadata.nodes.clock_majority import agreed, reading_of
+from rafka.core.metadata.nodes.heartbeats import DiskState
 from rafka.core.node.cluster.barrier import Barrier
 from rafka.core.node.cluster.broker_lifecycle import (
     FATAL_ERRORS,
@@ -254,6 +256,16 @@ class ClusterMembership:
         is_old = active is not None and active.features.get(METADATA_FEATURE, (0, 0))[1] < CORDONED_LEVEL
         sends_field = image.features.get(METADATA_FEATURE, 0) >= CORDONED_LEVEL or (cordoned and not is_old)
         self.lifecycle.cordon(cordoned if sends_field else None, now)
+
+    def disk_checked(self, state: DiskState, now: Now) -> None:
+        """Pass on the state of the disk. While it hangs, give the node's work to nodes that can do it."""
+        if state is DiskState.HANGING and self.quorum.is_overtaken:
+            self.quorum.resign(now)
+        if self.lifecycle is not None:
+            assert self.isolation is not None
+            self.lifecycle.report_disk(state, now)
+            if self.lifecycle.is_fenced_for_disk and not self.isolation.is_cut_off:
+                self.isolation.tick(now)
 
     def leave(self, now: Now) -> None:
         """Begin a controlled shutdown; a second call stops waiting for the controller."""

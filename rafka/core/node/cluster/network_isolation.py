@@ -14,6 +14,9 @@ disconnects therefore grows, and a client that keeps returning evidently has no 
 Stable offsets cannot wait for a session timeout: a stale one makes a transactional consumer process records twice.
 They are refused as soon as neither the broker's session nor its followers show that it still leads.
 
+A broker that is fenced while its disk hangs is treated as isolated too. It cannot store metadata, so it never learns
+who has replaced it.
+
 None of this happens while only the controllers are unreachable, because followers still fetch. Apache Kafka's brokers
 let such clients time out.
 """
@@ -52,6 +55,7 @@ CLOSE_REASON: Final = "cut off from the other brokers"
 REASON: Final = (
     "neither a controller nor another replica has been heard of: others may lead by now what is led here"
 )
+DISK_REASON: Final = "the disk hangs and the broker is fenced, so clients are sent to the other brokers"
 
 
 @mutable(repr=False)
@@ -87,6 +91,9 @@ class IsolationDetector:
             self._set_cut_off(is_cut_off=False)
             self._probed_ns, self._pause_ns = None, BACKOFF_NS.first
             pause_ns = max(self.lifecycle.heard_ns - since, BACKOFF_NS.first)
+        elif self.lifecycle.is_fenced_for_disk:
+            self._set_cut_off(is_cut_off=True)
+            self._probed_ns, self._pause_ns = None, BACKOFF_NS.after(self._pause_ns)
         elif self._probed_ns is None:
             self._probe(now)
             pause_ns = PROBE_NS
@@ -96,6 +103,8 @@ class IsolationDetector:
         self.out.alarms.set(self.tick, MonoNs(now.mono + pause_ns))
 
     def _has_contact(self, now: Now) -> bool:
+        if self.lifecycle.is_fenced_for_disk:
+            return False
         since = MonoNs(now.mono - self.session_ns)
         return self.lifecycle.heard_ns > since or not self._is_alone(since)
 
@@ -140,7 +149,9 @@ class IsolationDetector:
         if is_cut_off != self.is_cut_off:
             self.is_cut_off = is_cut_off
             if is_cut_off:
-                self.out.note("warning", "cut off", reason=REASON)
+                self.out.note(
+                    "warning", "cut off", reason=DISK_REASON if self.lifecycle.is_fenced_for_disk else REASON
+                )
             else:
                 self.out.note("info", "not cut off any more")
 

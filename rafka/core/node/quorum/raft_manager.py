@@ -147,6 +147,11 @@ class RaftManager:
         return self.raft.is_alone and self.raft.applied_offset >= role.start_offset
 
     @property
+    def is_overtaken(self) -> bool:
+        """Whether the other voters have committed records that this node's disk lacks, so they can do without it."""
+        return self.raft.high_watermark > self.raft.log.durable_offset
+
+    @property
     def is_current(self) -> bool:
         """Whether the image has reached the high watermark that the leader has sent since this node started."""
         if self.is_active or self.is_alone:

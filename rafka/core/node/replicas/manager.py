@@ -89,6 +89,8 @@ class ReplicaManager:
     """The replicated partitions that this node leads."""
     _failed: dict[Partition, None] = field(factory=dict)
     """Partitions with a failed or corrupt log, to be reopened once other replicas have taken over."""
+    _reopening: dict[Partition, None] = field(factory=dict)
+    """The failed partitions of a single broker that are reopened when their leader epoch rises (`reopener.py`)."""
     _renewed: dict[tuple[Uuid, int], MonoNs] = field(factory=dict)
     """Reopened replicas, and the earliest time of their next reopening."""
     _renewing: dict[tuple[Uuid, int], Log | None] = field(factory=dict)
@@ -263,6 +265,12 @@ class ReplicaManager:
             run(script, self.out, bind(self._truncated, Truncation(partition, is_restart=is_restart)))
         return [LeadershipChange(partition, is_leader=False, waiters=waiters)] if was_leader else []
 
+    def reopen_in_next_epoch(self, partition: Partition) -> bool:
+        """Prepare to reopen a failed log that this node keeps leading. Return whether it is ready for that."""
+        if partition.log.leave_journal():
+            self._reopening[partition] = None
+        return partition in self._reopening
+
     def _may_renew(self, partition: Partition, now: Now) -> bool:
         """Whether a replica may be reopened now. Attempts are spaced out, because the disk may be faulty."""
         not_before = self._renewed.get((partition.topic_id, partition.index), now.mono)
@@ -313,6 +321,8 @@ class ReplicaManager:
         ):
             self.out.note("warning", "tombstones or markers missed", log=log.directory)
             return self._renew(partition, now, is_copied=True)
+        if partition in self._reopening and image.leader_epoch > partition.leader_epoch:
+            return self._renew(partition, now, is_copied=False)
         is_copied = log.is_damaged and is_spare(image, node_id)
         needs_renewal = is_copied or (log.is_offline and image.leader != node_id)
         if needs_renewal and self._may_renew(partition, now):
@@ -403,6 +413,7 @@ class ReplicaManager:
             recovery.cancel()
         self._led.pop(partition, None)
         self._failed.pop(partition, None)
+        self._reopening.pop(partition, None)
 
     # ---- fetchers ----------------------------------------------------------------------------------
 

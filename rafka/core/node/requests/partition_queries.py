@@ -55,6 +55,7 @@ from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS, is_internal
 from rafka.core.node.broker_client import LOCAL_CONN
 from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.disk_watchdog import DiskWatchdog
 from rafka.core.node.free_space import FreeSpaceGuard
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
@@ -156,6 +157,7 @@ class PartitionQueries:
     hints: LeaderHints
     coordinators: Coordinators
     quorum: RaftManager
+    disk_watchdog: DiskWatchdog
     _lookups: TimeLookups = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -352,9 +354,12 @@ class PartitionQueries:
             log_dir=self.image.data_dir,
             topics=list(topics.values()),
             is_cordoned=self.image.is_cordoned(self.image.node_id),
+            hang_ms=self.disk_watchdog.hang_ms,
         )
         partial = PartialResponse(event, DescribeLogDirsResponse(results=[result]))
-        if event.api_version >= ROOM_FROM:
+        if self.disk_watchdog.is_hanging:  # measuring the volume might hang too
+            result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
+        elif event.api_version >= ROOM_FROM:
             partial.missing = 1
             run(measure_volume(), self.out, bind(self._measured, VolumeQuery(partial, result)))
         self._answer(partial)
