@@ -64,7 +64,24 @@ LOG_END: list[Json] = [
     {"name": "WrittenEnd", "type": "int64", "versions": "0+", "tag": 1, "taggedVersions": "0+"},
 ]
 TRANSPORT = {"name": "Transport", "type": "string", "tag": 10_000, "versions": "3+", "ignorable": True}
+GROUP_REBALANCE: list[Json] = [
+    {"name": name, "type": kind, "versions": "0+"}
+    for name, kind in {
+        "TimeMs": "int64",
+        "Epoch": "int32",
+        **dict.fromkeys(("Reason", "ClientReason", "MemberId", "ClientId", "Host"), "string"),
+    }.items()
+]
+WITH_REBALANCES = {"name": "WithRebalances", "type": "bool", "tag": 10_000}
+REBALANCES = {"name": "Rebalances", "type": "[]GroupRebalance", "tag": 10_000, "fields": GROUP_REBALANCE}
 OURS: dict[str, list[Json]] = {
+    "DescribeGroupsRequest": [{**WITH_REBALANCES, "versions": "5+", "ignorable": True}],
+    "DescribeGroupsResponse.DescribedGroup": [{**REBALANCES, "versions": "5+", "ignorable": True}],
+    **{f"{kind}GroupDescribeRequest": [WITH_REBALANCES] for kind in ("Consumer", "Share", "Streams")},
+    **{
+        f"{kind}GroupDescribeResponse.DescribedGroup": [REBALANCES]
+        for kind in ("Consumer", "Share", "Streams")
+    },
     "ApiVersionsRequest": [TRANSPORT],
     "ApiVersionsResponse": [TRANSPORT],
     "BrokerHeartbeatRequest": [

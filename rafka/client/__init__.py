@@ -43,6 +43,7 @@ if TYPE_CHECKING:
         GroupListing,
         MemberDescription,
         PartitionDescription,
+        RebalanceDescription,
         TopicDescription,
     )
     from rafka.client.reports.health import ClusterHealth
@@ -81,7 +82,7 @@ else:
             "offsets": "OffsetAndTimestamp TopicPartition",
             "producer.batches": "BatchDelivery Delivery",
             "reports.descriptions": "BrokerAddress ClusterDescription ConfigEntry GroupDescription GroupListing "
-            "MemberDescription PartitionDescription TopicDescription",
+            "MemberDescription PartitionDescription RebalanceDescription TopicDescription",
             "producer.transaction": "ProducerTransaction",
             "share.records": "ShareRecord",
             "reports.transactions": "ActiveProducer TransactionDescription",
@@ -148,6 +149,7 @@ __all__ = [
     "ProducerTransaction",
     "QuorumReplica",
     "QuorumStatus",
+    "RebalanceDescription",
     "ReceiptIncident",
     "ResourceType",
     "Revoked",

@@ -349,7 +349,7 @@ class AdminMachine(ClientMachine):
 
         def once() -> Steps[GroupDescription]:
             node = yield from group.coordinator()
-            description = yield from describe_any_group(node, group_id)
+            description = yield from describe_any_group(node, group_id, with_rebalances=True)
             if description is None:
                 raise BrokerError(ErrorCode.GROUP_ID_NOT_FOUND, f"group {group_id}")
             return description

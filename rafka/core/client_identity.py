@@ -66,6 +66,15 @@ class ClientIdentity:
         """The prefix of its tenant's stored names, or "". It is part of the principal, so an Envelope carries it."""
         return prefix_of_principal(self.principal)
 
+    @property
+    def log_source(self) -> str:
+        """The key under which the log lines that this client causes are counted and limited."""
+        return f"{self.host} {self.principal} {self.client_id}"
+
+    def log_fields(self) -> dict[str, object]:
+        """Return the fields by which a log line says who has made a change."""
+        return {"principal": self.principal, "client_id": self.client_id or "", "host": self.host}
+
     def with_software(self, name: str, version: str) -> "ClientIdentity":
         """Return the identity after an ApiVersions request that names the client's library."""
         return evolve(self, software=(name[:_SOFTWARE_LENGTH_MAX], version[:_SOFTWARE_LENGTH_MAX]))

@@ -26,7 +26,9 @@ from typing import Concatenate, Generic, NamedTuple, ParamSpec, Protocol, TypeVa
 from rafka.core.effects import Ask, Effect, ForeignLogin, Note, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent, Event, PeerEvent
+from rafka.core.expiry_clock import ExpiryClock
 from rafka.core.message import Message
+from rafka.core.note_limit import LimitedNote, NoteLimit
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import MonoNs, Now, Ticket, Token
 
@@ -205,6 +207,9 @@ class Outbox:
     """
     contain: Callable[[Exception], bool] | None = None
     """The supervisor's method that `contains` calls. Without it every exception is fatal."""
+    note_limit: NoteLimit = field(factory=NoteLimit)
+    expiry_clock: ExpiryClock = field(factory=ExpiryClock)
+    """The time by which all parts of the node decide what is old enough to delete."""
 
     def token(self, owner: Owner) -> Token:
         """Return a new token whose completion goes to `owner`."""
@@ -272,6 +277,23 @@ class Outbox:
             return
         for fields in things:
             self.note(level, name, **fields)
+
+    def note_limited(self, note: LimitedNote, now: Now) -> None:
+        """Log a line that clients can cause at any rate, unless there have been too many like it."""
+        limit = self.note_limit
+        if limit.is_muted:
+            return
+        if now.mono >= limit.period_end:
+            self.report_suppressed(now)
+        if (admitted := limit.admit(note)) is not None:
+            self.effects.append(admitted)
+        else:
+            self.alarms.set(self.report_suppressed, limit.period_end)
+
+    def report_suppressed(self, now: Now) -> None:
+        """Log how many lines `note_limited` has suppressed, and begin a new period."""
+        self.alarms.clear(self.report_suppressed)
+        self.effects += self.note_limit.begin_period(now.mono)
 
     def drain(self) -> list[Effect]:
         """Remove and return all effects."""

@@ -36,6 +36,7 @@ from rafka.core.config.settings import Settings
 from rafka.core.effects import Note
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.core.machine import Machine
+from rafka.core.node.clock_guard import CLOCK_FILE
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.services import services_of
 from rafka.core.node.startup import CANNOT_START, SERVING
@@ -184,7 +185,17 @@ def _identity(directory: DataDir, settings: Settings, notes: LogOutput) -> NodeI
         allows_journal,
         is_upgrading,
         directory.created_by(),
+        saved_clock=_saved_clock(path),
     )
+
+
+def _saved_clock(data_dir: str) -> bytes:
+    """Read the file in which the node keeps the time at which it last ran."""
+    try:
+        with open(f"{data_dir}/{CLOCK_FILE}", "rb") as file:
+            return file.read(4096)
+    except OSError:
+        return b""
 
 
 def _prepare(directory: DataDir, settings: Settings, notes: LogOutput) -> None:

@@ -195,7 +195,10 @@ def _json_line(note: Note, stamp: str) -> str:
     line: dict[str, object] = {"time": stamp, "level": note.level, "name": note.name}
     for key, field in note.fields.items():
         line[key + "_" if key in line else key] = field
-    return json.dumps(line, default=str, ensure_ascii=False) + "\n"
+    text = json.dumps(line, default=str, ensure_ascii=False)
+    if not text.isprintable():  # some readers end a line at U+0085 or U+2028, which JSON leaves as they are
+        text = json.dumps(line, default=str)
+    return text + "\n"
 
 
 def _plain(field: object) -> str:

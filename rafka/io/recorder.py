@@ -414,6 +414,7 @@ def begin(
             "allows_journal": identity.allows_journal,
             "is_upgrading": identity.is_upgrading,
             "created_by": identity.created_by,
+            **({} if identity.saved_clock is None else {"saved_clock": identity.saved_clock.hex()}),
         },
     )
     try:

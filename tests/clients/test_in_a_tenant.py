@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.cli.command import CommandLine
 from tests.clients import test_confluent_consumer_protocol as protocols
 from tests.clients import test_confluent_share as shares
 from tests.clients import test_transactions as transactions
@@ -21,3 +22,13 @@ test_both_group_protocols = (
 def bootstrap(tmp_path_factory):
     with tenant_broker(tmp_path_factory.mktemp("tenant"), SETTINGS) as (broker, _):
         yield broker.address
+
+
+def test_a_tenant_sees_its_groups_rebalances_without_its_prefix(bootstrap):
+    cli = CommandLine(bootstrap)
+    cli("topic create receipts")
+    cli("produce receipts a")
+    cli("consume receipts --group auditors --from-beginning -n 1")
+    described = cli.json("group describe auditors")
+    assert described["rebalances"][0]["reason"] == "a new member joined"
+    assert "_tenant" not in str(described)

@@ -167,3 +167,10 @@ def test_log_output_without_a_reader_is_silent(how):
 def test_standard_error_is_where_it_goes(capfd):
     open_log_output()(Note("info", "hello", {}))
     assert capfd.readouterr().err.endswith("info    hello\n")
+
+
+@pytest.mark.parametrize("form", ["text", "json"])
+@pytest.mark.parametrize("line_break", ["\n", "\r", "\x85", "\u2028"])
+def test_no_line_break_of_a_client_ends_a_line(form, line_break):
+    text = written(Note("info", "topic created", {"client_id": f"a{line_break}b"}), form=form)
+    assert len(text.splitlines()) == 1

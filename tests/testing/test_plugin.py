@@ -68,6 +68,7 @@ def test_fails_later(rafka_broker_of_session):
 
 def test_fails_with_its_own():
     with rafka.testing.broker() as b:
+        b.create_topic("ordres")
         assert False
 """
 
@@ -81,3 +82,4 @@ def test_a_failed_test_shows_the_log_of_its_own_time(tmp_path):
     assert "stopped" not in later
     assert re.search(r"Rafka's log call -+\n127\.0\.0\.1:\d+ \S+Z info ", own), own
     assert "stopped" in own
+    assert "topic created topic=ordres" in own

@@ -11,8 +11,9 @@ from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import run
 from rafka.cli.options import suggested, with_broker
 from rafka.cli.terminal.output import show_json, show_listing, show_table
+from rafka.cli.terminal.text import printable
 from rafka.client.offsets import TopicPartition
-from rafka.client.reports.descriptions import MemberDescription
+from rafka.client.reports.descriptions import MemberDescription, RebalanceDescription
 from rafka.client.reports.groups import GROUP_TYPES, SHARE
 from rafka.client.reports.lag import GroupLag, group_lag
 from rafka.core.api.delete_groups_request import DeleteGroupsRequest
@@ -23,6 +24,7 @@ from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.grouping import grouped
 from rafka.core.types import is_lineage_group
 from rafka.formats.address import join_address
+from rafka.formats.timestamps import iso
 
 ELSEWHERE = {
     "config": "rafka.cli.group.config:config",
@@ -128,7 +130,10 @@ def listed(cluster: ConnectionPool) -> Iterator[tuple[str, str, str, str]]:
 @click.option("--all", "--all-groups", "everyone", is_flag=True, help="Describe all groups.")
 @with_broker
 def describe(*, names: tuple[str, ...], everyone: bool, bootstrap: str, as_json: bool) -> None:
-    """Show the members of each group NAME, their assigned partitions, the committed offsets and the lag."""
+    """Show the members of each group NAME, their assigned partitions, the committed offsets and the lag.
+
+    A Rafka broker also reports the group's last rebalances, and their reasons.
+    """
     if bool(names) == everyone:
         raise click.UsageError("give the NAME of a group, or --all")
     missing = []
@@ -149,7 +154,7 @@ def describe(*, names: tuple[str, ...], everyone: bool, bootstrap: str, as_json:
 
 
 def show_group(name: str, report: GroupLag, *, as_json: bool) -> None:
-    """Print a group's facts, members and partitions."""
+    """Print a group's facts, members, partitions and last rebalances."""
     described = report.group
     coordinator = report.coordinator
     rows = list(lag_rows(report))
@@ -172,7 +177,8 @@ def show_group(name: str, report: GroupLag, *, as_json: bool) -> None:
             }
             for member in described.members
         ]
-        show_json(facts | {"members": members, "partitions": rows})
+        rebalances = [_rebalance_json(rebalance) for rebalance in described.rebalances]
+        show_json(facts | {"members": members, "partitions": rows, "rebalances": rebalances})
         return
     if described.type == "classic":
         del facts["type"]  # scripts count on the lines of version 0.1.0
@@ -183,6 +189,32 @@ def show_group(name: str, report: GroupLag, *, as_json: bool) -> None:
     elif rows:
         click.echo()
         show_table(COLUMNS, [list(row.values()) for row in rows], keys=2, ids=["member_id"])
+    if described.rebalances:
+        click.echo("\nlast rebalances:")
+        for rebalance in described.rebalances:
+            click.echo(printable(_rebalance_line(rebalance)))
+
+
+def _rebalance_json(rebalance: RebalanceDescription) -> dict[str, object]:
+    return {
+        "time": iso(rebalance.time_ms),
+        "epoch": rebalance.epoch,
+        "reason": rebalance.reason,
+        "client_reason": rebalance.client_reason or None,
+        "member_id": rebalance.member_id or None,
+        "client_id": rebalance.client_id or None,
+        "host": rebalance.host or None,
+    }
+
+
+def _rebalance_line(rebalance: RebalanceDescription) -> str:
+    """Describe a rebalance in one line. The reasons are sentences, which a table would have to cut."""
+    line = f"  {iso(rebalance.time_ms)}  epoch {rebalance.epoch}: {rebalance.reason}"
+    if rebalance.member_id:
+        line += f"; client {rebalance.client_id} at {rebalance.host}"
+    if rebalance.client_reason:
+        line += f" says: {rebalance.client_reason}"
+    return line
 
 
 @group.command(short_help="Delete empty groups and their offsets.", examples=["rafka group delete billing"])

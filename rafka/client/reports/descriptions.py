@@ -1,9 +1,12 @@
 """The results of admin operations, as plain values."""
 
+from collections.abc import Iterable
+from typing import Any
+
 from rafka.client.offsets import TopicPartition
 from rafka.core.api.describe_groups_response import DescribedGroup
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
-from rafka.core.shape import value
+from rafka.core.shape import field, value
 from rafka.core.types import Uuid
 
 DEFAULT_SOURCE = 5
@@ -71,6 +74,22 @@ class MemberDescription:
 
 
 @value
+class RebalanceDescription:
+    """When and why a group began to rebalance."""
+
+    time_ms: int
+    epoch: int
+    """The generation or group epoch to which the rebalance led."""
+    reason: str
+    client_reason: str
+    """The explanation that the member's client sent, or ""."""
+    member_id: str
+    """With `client_id` and `host`, the member that caused the rebalance. Empty if no single member did."""
+    client_id: str
+    host: str
+
+
+@value
 class GroupDescription:
     """A group and its members."""
 
@@ -81,6 +100,8 @@ class GroupDescription:
     members: list[MemberDescription]
     type: str = "classic"
     """"classic", "consumer" (KIP-848), "share" or "streams"."""
+    rebalances: list[RebalanceDescription] = field(factory=list, eq=False)
+    """The last rebalances, oldest first. Empty if the broker keeps none, as with Apache Kafka."""
 
 
 @value
@@ -146,5 +167,20 @@ def describe_group(reported: DescribedGroup, *, is_consumers: bool) -> GroupDesc
             )
         )
     return GroupDescription(
-        reported.group_id, reported.group_state, reported.protocol_type, reported.protocol_data, members
+        reported.group_id,
+        reported.group_state,
+        reported.protocol_type,
+        reported.protocol_data,
+        members,
+        rebalances=describe_rebalances(reported.rebalances),
     )
+
+
+def describe_rebalances(reported: Iterable[Any]) -> list[RebalanceDescription]:
+    """Convert a group's rebalances. Each of the four describe responses has its own class for them."""
+    return [
+        RebalanceDescription(
+            row.time_ms, row.epoch, row.reason, row.client_reason, row.member_id, row.client_id, row.host
+        )
+        for row in reported
+    ]

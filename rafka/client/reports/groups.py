@@ -10,7 +10,12 @@ from rafka.client.errors import BrokerError, Unsupported, check
 from rafka.client.group.protocol import PROTOCOL_TYPE
 from rafka.client.group.requests import DEAD
 from rafka.client.offsets import TopicPartition
-from rafka.client.reports.descriptions import GroupDescription, MemberDescription, describe_group
+from rafka.client.reports.descriptions import (
+    GroupDescription,
+    MemberDescription,
+    describe_group,
+    describe_rebalances,
+)
 from rafka.client.script import Steps, call
 from rafka.core.api.describe_groups_request import DescribeGroupsRequest
 from rafka.core.api.describe_groups_response import DescribeGroupsResponse
@@ -23,10 +28,15 @@ SHARE: Final = "share"
 GROUP_TYPES: Final = ("classic", "consumer", SHARE, "streams")
 
 
-def describe_any_group(node: int, group_id: str) -> Steps[GroupDescription | None]:
-    """Return a group's type, state and members; None if there is no such group."""
+def describe_any_group(
+    node: int, group_id: str, *, with_rebalances: bool = False
+) -> Steps[GroupDescription | None]:
+    """Return a group's type, state and members; None if there is no such group.
+
+    `with_rebalances` is sent as a tagged field, which Apache Kafka and older releases ignore.
+    """
     for describe in (_classic, _consumer, _share, _streams):
-        if group := (yield from _if_found(describe(node, group_id))):
+        if group := (yield from _if_found(describe(node, group_id, with_rebalances=with_rebalances))):
             return group
     return None
 
@@ -51,27 +61,28 @@ def _if_found(steps: Steps[GroupDescription]) -> Steps[GroupDescription | None]:
     return None if group.state == DEAD else group
 
 
-def _classic(node: int, group_id: str) -> Steps[GroupDescription]:
-    response = yield from call(DescribeGroupsRequest(groups=[group_id]), DescribeGroupsResponse, node=node)
+def _classic(node: int, group_id: str, *, with_rebalances: bool = False) -> Steps[GroupDescription]:
+    request = DescribeGroupsRequest(groups=[group_id], with_rebalances=with_rebalances)
+    response = yield from call(request, DescribeGroupsResponse, node=node)
     (group,) = response.groups
     check(group.error_code, f"group {group_id}", group.error_message, group_id)
     return describe_group(group, is_consumers=group.protocol_type == PROTOCOL_TYPE)
 
 
-def _consumer(node: int, group_id: str) -> Steps[GroupDescription]:
+def _consumer(node: int, group_id: str, *, with_rebalances: bool = False) -> Steps[GroupDescription]:
     from rafka.core.api.consumer_group_describe_request import ConsumerGroupDescribeRequest
     from rafka.core.api.consumer_group_describe_response import ConsumerGroupDescribeResponse
 
-    request = ConsumerGroupDescribeRequest(group_ids=[group_id])
+    request = ConsumerGroupDescribeRequest(group_ids=[group_id], with_rebalances=with_rebalances)
     (group,) = (yield from call(request, ConsumerGroupDescribeResponse, node=node)).groups
     return _with_assignments(group_id, group, "consumer")
 
 
-def _share(node: int, group_id: str) -> Steps[GroupDescription]:
+def _share(node: int, group_id: str, *, with_rebalances: bool = False) -> Steps[GroupDescription]:
     from rafka.core.api.share_group_describe_request import ShareGroupDescribeRequest
     from rafka.core.api.share_group_describe_response import ShareGroupDescribeResponse
 
-    request = ShareGroupDescribeRequest(group_ids=[group_id])
+    request = ShareGroupDescribeRequest(group_ids=[group_id], with_rebalances=with_rebalances)
     (group,) = (yield from call(request, ShareGroupDescribeResponse, node=node)).groups
     return _with_assignments(group_id, group, SHARE)
 
@@ -92,15 +103,18 @@ def _with_assignments(
         members.append(
             MemberDescription(member.member_id, instance_id, member.client_id, member.client_host, partitions)
         )
-    return GroupDescription(group_id, group.group_state, group_type, group.assignor_name, members, group_type)
+    rebalances = describe_rebalances(group.rebalances)
+    return GroupDescription(
+        group_id, group.group_state, group_type, group.assignor_name, members, group_type, rebalances
+    )
 
 
-def _streams(node: int, group_id: str) -> Steps[GroupDescription]:
+def _streams(node: int, group_id: str, *, with_rebalances: bool = False) -> Steps[GroupDescription]:
     """Describe a streams group. A member's partitions are the inputs of its active tasks."""
     from rafka.core.api.streams_group_describe_request import StreamsGroupDescribeRequest
     from rafka.core.api.streams_group_describe_response import StreamsGroupDescribeResponse
 
-    request = StreamsGroupDescribeRequest(group_ids=[group_id])
+    request = StreamsGroupDescribeRequest(group_ids=[group_id], with_rebalances=with_rebalances)
     (group,) = (yield from call(request, StreamsGroupDescribeResponse, node=node)).groups
     check(group.error_code, f"group {group_id}", group.error_message, group_id)
     inputs = {
@@ -123,6 +137,7 @@ def _streams(node: int, group_id: str) -> Steps[GroupDescription]:
                 member.member_id, member.instance_id, member.client_id, member.client_host, partitions
             )
         )
+    rebalances = describe_rebalances(group.rebalances)
     return GroupDescription(
-        group_id, group.group_state, "streams", group.assignor_name or "", members, "streams"
+        group_id, group.group_state, "streams", group.assignor_name or "", members, "streams", rebalances
     )

@@ -66,7 +66,7 @@ def group_lag(
     node = yield from find_coordinator(topology, group_id)
     rack = next((broker.rack for broker in metadata.brokers if broker.node_id == node), None)
     coordinator = BrokerAddress(node, *topology.addresses[node], rack)
-    group = yield from describe_any_group(node, group_id)
+    group = yield from describe_any_group(node, group_id, with_rebalances=True)
     if group is None:
         return None
     unfinished: dict[TopicPartition, int] = {}

@@ -8,13 +8,14 @@ from rafka.core.message.base import Message, Schema
 
 
 class ConsumerGroupDescribeRequest(Message):
-    __slots__ = ("group_ids", "include_authorized_operations")
+    __slots__ = ("group_ids", "include_authorized_operations", "with_rebalances")
     API_KEY: ClassVar[int] = 69
     VERSIONS = range(0, 2)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("group_ids", "[]string", None, "0+", "", "", (), False),
         ("include_authorized_operations", "bool", None, "0+", "", "", False, False),
+        ("with_rebalances", "bool", None, "0+", "", "10000:0+", False, False),
     )
 
     def __init__(
@@ -22,6 +23,8 @@ class ConsumerGroupDescribeRequest(Message):
         *,
         group_ids: list[str] | None = None,
         include_authorized_operations: bool = False,
+        with_rebalances: bool = False,
     ) -> None:
         self.group_ids: list[str] = [] if group_ids is None else group_ids
         self.include_authorized_operations: bool = include_authorized_operations
+        self.with_rebalances: bool = with_rebalances

@@ -110,6 +110,40 @@ class Member(Message):
         self.member_type: int = member_type
 
 
+class GroupRebalance(Message):
+    __slots__ = ("time_ms", "epoch", "reason", "client_reason", "member_id", "client_id", "host")
+    VERSIONS = range(0, 2)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("time_ms", "int64", None, "0+", "", "", 0, False),
+        ("epoch", "int32", None, "0+", "", "", 0, False),
+        ("reason", "string", None, "0+", "", "", "", False),
+        ("client_reason", "string", None, "0+", "", "", "", False),
+        ("member_id", "string", None, "0+", "", "", "", False),
+        ("client_id", "string", None, "0+", "", "", "", False),
+        ("host", "string", None, "0+", "", "", "", False),
+    )
+
+    def __init__(
+        self,
+        *,
+        time_ms: int = 0,
+        epoch: int = 0,
+        reason: str = "",
+        client_reason: str = "",
+        member_id: str = "",
+        client_id: str = "",
+        host: str = "",
+    ) -> None:
+        self.time_ms: int = time_ms
+        self.epoch: int = epoch
+        self.reason: str = reason
+        self.client_reason: str = client_reason
+        self.member_id: str = member_id
+        self.client_id: str = client_id
+        self.host: str = host
+
+
 class DescribedGroup(Message):
     __slots__ = (
         "error_code",
@@ -121,6 +155,7 @@ class DescribedGroup(Message):
         "assignor_name",
         "members",
         "authorized_operations",
+        "rebalances",
     )
     VERSIONS = range(0, 2)
     FLEXIBLE_FROM = 0
@@ -134,6 +169,7 @@ class DescribedGroup(Message):
         ("assignor_name", "string", None, "0+", "", "", "", False),
         ("members", "[]struct", Member, "0+", "", "", (), False),
         ("authorized_operations", "int32", None, "0+", "", "", -2147483648, False),
+        ("rebalances", "[]struct", GroupRebalance, "0+", "", "10000:0+", (), False),
     )
 
     def __init__(
@@ -148,6 +184,7 @@ class DescribedGroup(Message):
         assignor_name: str = "",
         members: list[Member] | None = None,
         authorized_operations: int = -2147483648,
+        rebalances: list[GroupRebalance] | None = None,
     ) -> None:
         self.error_code: int = error_code
         self.error_message: str | None = error_message
@@ -158,6 +195,7 @@ class DescribedGroup(Message):
         self.assignor_name: str = assignor_name
         self.members: list[Member] = [] if members is None else members
         self.authorized_operations: int = authorized_operations
+        self.rebalances: list[GroupRebalance] = [] if rebalances is None else rebalances
 
 
 class ConsumerGroupDescribeResponse(Message):

@@ -8,13 +8,14 @@ from rafka.core.message.base import Message, Schema
 
 
 class DescribeGroupsRequest(Message):
-    __slots__ = ("groups", "include_authorized_operations")
+    __slots__ = ("groups", "include_authorized_operations", "with_rebalances")
     API_KEY: ClassVar[int] = 15
     VERSIONS = range(0, 7)
     FLEXIBLE_FROM = 5
     SCHEMA: ClassVar[Schema] = (
         ("groups", "[]string", None, "0+", "", "", (), False),
         ("include_authorized_operations", "bool", None, "3+", "", "", False, False),
+        ("with_rebalances", "bool", None, "5+", "", "10000:5+", False, True),
     )
 
     def __init__(
@@ -22,6 +23,8 @@ class DescribeGroupsRequest(Message):
         *,
         groups: list[str] | None = None,
         include_authorized_operations: bool = False,
+        with_rebalances: bool = False,
     ) -> None:
         self.groups: list[str] = [] if groups is None else groups
         self.include_authorized_operations: bool = include_authorized_operations
+        self.with_rebalances: bool = with_rebalances

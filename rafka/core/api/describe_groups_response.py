@@ -45,6 +45,40 @@ class DescribedGroupMember(Message):
         self.member_assignment: bytes = member_assignment
 
 
+class GroupRebalance(Message):
+    __slots__ = ("time_ms", "epoch", "reason", "client_reason", "member_id", "client_id", "host")
+    VERSIONS = range(0, 7)
+    FLEXIBLE_FROM = 5
+    SCHEMA: ClassVar[Schema] = (
+        ("time_ms", "int64", None, "0+", "", "", 0, False),
+        ("epoch", "int32", None, "0+", "", "", 0, False),
+        ("reason", "string", None, "0+", "", "", "", False),
+        ("client_reason", "string", None, "0+", "", "", "", False),
+        ("member_id", "string", None, "0+", "", "", "", False),
+        ("client_id", "string", None, "0+", "", "", "", False),
+        ("host", "string", None, "0+", "", "", "", False),
+    )
+
+    def __init__(
+        self,
+        *,
+        time_ms: int = 0,
+        epoch: int = 0,
+        reason: str = "",
+        client_reason: str = "",
+        member_id: str = "",
+        client_id: str = "",
+        host: str = "",
+    ) -> None:
+        self.time_ms: int = time_ms
+        self.epoch: int = epoch
+        self.reason: str = reason
+        self.client_reason: str = client_reason
+        self.member_id: str = member_id
+        self.client_id: str = client_id
+        self.host: str = host
+
+
 class DescribedGroup(Message):
     __slots__ = (
         "error_code",
@@ -55,6 +89,7 @@ class DescribedGroup(Message):
         "protocol_data",
         "members",
         "authorized_operations",
+        "rebalances",
     )
     VERSIONS = range(0, 7)
     FLEXIBLE_FROM = 5
@@ -67,6 +102,7 @@ class DescribedGroup(Message):
         ("protocol_data", "string", None, "0+", "", "", "", False),
         ("members", "[]struct", DescribedGroupMember, "0+", "", "", (), False),
         ("authorized_operations", "int32", None, "3+", "", "", -2147483648, False),
+        ("rebalances", "[]struct", GroupRebalance, "5+", "", "10000:5+", (), True),
     )
 
     def __init__(
@@ -80,6 +116,7 @@ class DescribedGroup(Message):
         protocol_data: str = "",
         members: list[DescribedGroupMember] | None = None,
         authorized_operations: int = -2147483648,
+        rebalances: list[GroupRebalance] | None = None,
     ) -> None:
         self.error_code: int = error_code
         self.error_message: str | None = error_message
@@ -89,6 +126,7 @@ class DescribedGroup(Message):
         self.protocol_data: str = protocol_data
         self.members: list[DescribedGroupMember] = [] if members is None else members
         self.authorized_operations: int = authorized_operations
+        self.rebalances: list[GroupRebalance] = [] if rebalances is None else rebalances
 
 
 class DescribeGroupsResponse(Message):

@@ -8,7 +8,12 @@ from rafka.core.message.base import Message, Schema
 
 
 class StreamsGroupDescribeRequest(Message):
-    __slots__ = ("group_ids", "include_authorized_operations", "include_topology_description")
+    __slots__ = (
+        "group_ids",
+        "include_authorized_operations",
+        "include_topology_description",
+        "with_rebalances",
+    )
     API_KEY: ClassVar[int] = 89
     VERSIONS = range(0, 2)
     FLEXIBLE_FROM = 0
@@ -16,6 +21,7 @@ class StreamsGroupDescribeRequest(Message):
         ("group_ids", "[]string", None, "0+", "", "", (), False),
         ("include_authorized_operations", "bool", None, "0+", "", "", False, False),
         ("include_topology_description", "bool", None, "1+", "", "", False, False),
+        ("with_rebalances", "bool", None, "0+", "", "10000:0+", False, False),
     )
 
     def __init__(
@@ -24,7 +30,9 @@ class StreamsGroupDescribeRequest(Message):
         group_ids: list[str] | None = None,
         include_authorized_operations: bool = False,
         include_topology_description: bool = False,
+        with_rebalances: bool = False,
     ) -> None:
         self.group_ids: list[str] = [] if group_ids is None else group_ids
         self.include_authorized_operations: bool = include_authorized_operations
         self.include_topology_description: bool = include_topology_description
+        self.with_rebalances: bool = with_rebalances

@@ -366,6 +366,40 @@ class TopologyDescription(Message):
         )
 
 
+class GroupRebalance(Message):
+    __slots__ = ("time_ms", "epoch", "reason", "client_reason", "member_id", "client_id", "host")
+    VERSIONS = range(0, 2)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("time_ms", "int64", None, "0+", "", "", 0, False),
+        ("epoch", "int32", None, "0+", "", "", 0, False),
+        ("reason", "string", None, "0+", "", "", "", False),
+        ("client_reason", "string", None, "0+", "", "", "", False),
+        ("member_id", "string", None, "0+", "", "", "", False),
+        ("client_id", "string", None, "0+", "", "", "", False),
+        ("host", "string", None, "0+", "", "", "", False),
+    )
+
+    def __init__(
+        self,
+        *,
+        time_ms: int = 0,
+        epoch: int = 0,
+        reason: str = "",
+        client_reason: str = "",
+        member_id: str = "",
+        client_id: str = "",
+        host: str = "",
+    ) -> None:
+        self.time_ms: int = time_ms
+        self.epoch: int = epoch
+        self.reason: str = reason
+        self.client_reason: str = client_reason
+        self.member_id: str = member_id
+        self.client_id: str = client_id
+        self.host: str = host
+
+
 class DescribedGroup(Message):
     __slots__ = (
         "error_code",
@@ -380,6 +414,7 @@ class DescribedGroup(Message):
         "topology_description",
         "topology_description_status",
         "assignor_name",
+        "rebalances",
     )
     VERSIONS = range(0, 2)
     FLEXIBLE_FROM = 0
@@ -396,6 +431,7 @@ class DescribedGroup(Message):
         ("topology_description", "struct", TopologyDescription, "1+", "1+", "", None, False),
         ("topology_description_status", "int8", None, "1+", "", "", 0, False),
         ("assignor_name", "string", None, "1+", "1+", "", None, True),
+        ("rebalances", "[]struct", GroupRebalance, "0+", "", "10000:0+", (), False),
     )
 
     def __init__(
@@ -413,6 +449,7 @@ class DescribedGroup(Message):
         topology_description: TopologyDescription | None = None,
         topology_description_status: int = 0,
         assignor_name: str | None = None,
+        rebalances: list[GroupRebalance] | None = None,
     ) -> None:
         self.error_code: int = error_code
         self.error_message: str | None = error_message
@@ -426,6 +463,7 @@ class DescribedGroup(Message):
         self.topology_description: TopologyDescription | None = topology_description
         self.topology_description_status: int = topology_description_status
         self.assignor_name: str | None = assignor_name
+        self.rebalances: list[GroupRebalance] = [] if rebalances is None else rebalances
 
 
 class StreamsGroupDescribeResponse(Message):

@@ -236,6 +236,14 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         dynamic=True,
     ),
     Setting(
+        "clock.leap.grace.ms",
+        ConfigType.LONG,
+        "3600000",
+        "How long retention and expiry ignore a leap of the wall clock, or a downtime, before they catch up with it. "
+        "With 0, they follow the clock at once. Rafka only.",
+        low=0,
+    ),
+    Setting(
         "log.cleaner.backoff.ms",
         ConfigType.LONG,
         "15000",

@@ -16,6 +16,7 @@ SEVERITIES: Final = {"TRACE": 0, "DEBUG": 10, "INFO": 20, "WARN": 30, "ERROR": 4
 NOTE_LEVELS: Final = {"debug": "DEBUG", "info": "INFO", "warning": "WARN", "error": "ERROR"}
 NOTE_PREFIXES: Final = {
     "rafka.cluster": ("broker", "controll", "cut off", "fenced", "let in", "no controller", "not cut off"),
+    "rafka.groups": ("group ", "member ", "offsets "),
     "rafka.network": ("accepting", "connection", "no room", "peer", "protocol violation", "slice"),
     "rafka.quorum": ("another directory", "decision", "election", "quorum", "snapshot"),
     "rafka.replication": ("in-sync", "lead", "log begins anew", "log cut", "log not cut", "replica"),
@@ -37,9 +38,11 @@ NOTE_PREFIXES: Final = {
         "disk works",
         "index",
         "log ",
+        "records deleted",
         "the disk",
         "torn tail",
     ),
+    "rafka.topics": ("setting changed", "topic "),
 }
 """The beginnings of the names of each logger's notes. The first match counts; other notes belong to the root."""
 LOGGERS: Final = (ROOT, *NOTE_PREFIXES)

@@ -24,6 +24,7 @@ from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.message import Message
+from rafka.core.note_limit import LimitedNote
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
 from rafka.core.shape import value
 from rafka.core.types import MonoNs, Now, Offset
@@ -84,6 +85,8 @@ class ShardDecision:
     """A marker to append. A decision with a marker has no records."""
     calls: Sequence[ShardCall] = ()
     """Sent once the batch is committed, and not at all if the write fails."""
+    notes: Sequence[LimitedNote] = ()
+    """Logged once the batch is committed, and not at all if the write fails."""
 
 
 @value

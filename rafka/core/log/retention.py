@@ -18,6 +18,7 @@ from rafka.core.config import LogConfig
 from rafka.core.log import log_start
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
+from rafka.core.note_limit import LimitedNote
 from rafka.core.script import Script
 from rafka.core.types import Now
 
@@ -28,7 +29,8 @@ def retain(log: LogState, high_watermark: int, now: Now) -> Script[int]:
         size_bytes, log.active = log.size_bytes, None
         log_start.drop_segments(log, now)
         return size_bytes
-    count = expired(log.segments, high_watermark, log.log_end_offset, log.config, now.wall)
+    expiry_ms = log.out.expiry_clock.time(now)
+    count = expired(log.segments, high_watermark, log.log_end_offset, log.config, expiry_ms)
     if count == len(log.segments) and log.active is not None and log.active.size_bytes == 0:
         count -= 1  # a segment that a full disk left empty is reused: its successor would have the same name
     if count <= 0 or log.is_offline or log.is_truncating:
@@ -37,16 +39,43 @@ def retain(log: LogState, high_watermark: int, now: Now) -> Script[int]:
     start, end = log.log_start_offset, log.end_of(log.segments[count - 1])
     if end <= start:
         return 0  # a crash left only an empty segment, which is the active one
+    note = _deletion_note(log, log.segments[:count], expiry_ms)
     if count == len(log.segments):
         assert not log.queue, "below the high watermark everything is written"
         log.active = None
     refused = yield from log_start.delete_before(log, end, now)
     if refused is not None:
         return 0
+    log.out.note_limited(note, now)
     open_transactions = {} if log.transactions is None else log.transactions.open
     if producers := [producer_id for producer_id, first in open_transactions.items() if start <= first < end]:
         log.out.note("warning", "retention reached open transactions", log=log.directory, producers=producers)
     return size_bytes
+
+
+def _deletion_note(log: LogState, segments: Sequence[Segment], wall_ms: int) -> LimitedNote:
+    """Return the log line about the oldest segments, which are about to be deleted."""
+    config, last = log.config, segments[-1]
+    last_age_ms = age_ms(last, config, wall_ms)
+    is_local_copy = config.tiering is not None
+    fields = {
+        "log": log.directory,
+        "offsets": f"{log.log_start_offset}-{log.end_of(last) - 1}",
+        "reason": expiry_reason(config, last_age_ms, "local." if is_local_copy else ""),
+        "segments": len(segments),
+        "bytes": sum(segment.size_bytes for segment in segments),
+        "newest_age_s": last_age_ms // 1000,
+    }
+    return LimitedNote(
+        "records deleted locally" if is_local_copy else "records deleted", log.directory, fields
+    )
+
+
+def expiry_reason(config: LogConfig, newest_age_ms: int, setting_prefix: str = "") -> str:
+    """Name the setting by which records are deleted, given the age of the newest of them."""
+    if 0 <= config.retention_ms < newest_age_ms or config.retention_bytes < 0:
+        return f"older than {setting_prefix}retention.ms={config.retention_ms}"
+    return f"beyond {setting_prefix}retention.bytes={config.retention_bytes}"
 
 
 def expired_offset(log: LogState, high_watermark: int, wall_ms: int) -> int:

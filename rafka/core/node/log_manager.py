@@ -137,9 +137,10 @@ class LogManager:
         # The partition may have been closed since the sweep began.
         if self.partitions.of_log(log) is None:
             return cost_ns
-        log.expire_producers(now.wall - self.producer_id_expiration_ms)
+        expiry_ms = self.out.expiry_clock.time(now)
+        log.expire_producers(expiry_ms - self.producer_id_expiration_ms)
         watermark = min(partition.high_watermark, log.removable_offset)
-        if log.is_all_deleted or log.expired_offset(watermark, now.wall) >= 0:
+        if log.is_all_deleted or log.expired_offset(watermark, expiry_ms) >= 0:
             self._pool.add(log.retain(watermark, now))
         return cost_ns
 
@@ -194,7 +195,8 @@ class LogManager:
             return None
         if log.is_offline or log.replays or log.erasure.is_rewriting or log in self.uncleanable:
             return None
-        return survey(log, min(partition.last_stable_offset, log.compactable_offset), now.wall)
+        expiry_ms = self.out.expiry_clock.time(now)
+        return survey(log, min(partition.last_stable_offset, log.compactable_offset), expiry_ms)
 
     def _clean_dirtiest(self, now: Now) -> None:
         """Survey the chosen log again, because it may have changed since its turn, and compact it."""
@@ -216,7 +218,8 @@ class LogManager:
 
         log = candidate.log
         log.removals.expire_holds(now.mono)
-        script = clean(candidate, self.map_bytes, self.codecs, now.wall, self._early_removal(log))
+        expiry_ms = self.out.expiry_clock.time(now)
+        script = clean(candidate, self.map_bytes, self.codecs, expiry_ms, self._early_removal(log))
         return log, run(script, self.out, bind(on_done, log))
 
     def _early_removal(self, log: Log) -> "EarlyRemoval":
@@ -292,10 +295,10 @@ class LogManager:
             rolled_end = partition.log.segments[-1].base_offset
             if candidate is not None and candidate.dirty_bytes and candidate.end_offset >= rolled_end:
                 return candidate
+        expiry_ms = self.out.expiry_clock.time(now)
         for partition in self._coordinator_logs.with_records():
-            candidate = (
-                self._cleanable(partition.log, now) if partition.log.is_past_horizon(now.wall) else None
-            )
+            log = partition.log
+            candidate = self._cleanable(log, now) if log.is_past_horizon(expiry_ms) else None
             if candidate is not None and candidate.has_expired:
                 return candidate.due_part()
         return None

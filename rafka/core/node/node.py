@@ -46,6 +46,7 @@ from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.features import RELEASE
 from rafka.core.metadata.image import Image
 from rafka.core.node.broker_client import BrokerClient
+from rafka.core.node.clock_guard import ClockGuard
 from rafka.core.node.config.dynamic import DynamicConfig
 from rafka.core.node.context import NodeContext, PolicyContext
 from rafka.core.node.coordinators.table import Coordinators
@@ -112,6 +113,11 @@ class NodeIdentity:
     """Whether a release without a journal may have used the directory last, or may use it again."""
     created_by: int = RELEASE
     """The release that wrote the file `.finalized`. Only this tells a single broker that it ran 0.2.0 before."""
+    saved_clock: bytes | None = None
+    """The content of the file in which `ClockGuard` keeps the time; empty if there is no such file.
+
+    None makes the node follow every leap of its clock. Test brokers and the simulator move their clocks on purpose.
+    """
 
 
 class Node:
@@ -137,6 +143,9 @@ class Node:
         """The signal that asked the node to stop."""
         self.out = out = Outbox()
         self.disk_watchdog = DiskWatchdog(self.out, settings.log_dir_hang_timeout_ms * MS)
+        self.clock_guard: ClockGuard | None = None
+        if identity.saved_clock is not None:
+            self.clock_guard = ClockGuard(out, settings.number("clock.leap.grace.ms"), identity.saved_clock)
         self.hooks = Hooks()
         self.purgatory = Purgatory()
         clients: dict[ConnId, ClientIdentity] = {}
@@ -147,7 +156,7 @@ class Node:
         self.image = Image(NodeId(identity.node_id), settings.given, identity.data_dir)
         self.brokers = BrokerClient(out, self.image, settings.membership.inter_broker, self._serve_local)
         self.coordinators = Coordinators(out, self.partitions, self.image, codecs, self.brokers)
-        self.groups = self.coordinators.add(GroupCoordinatorService(settings, self.image, entropy))
+        self.groups = self.coordinators.add(GroupCoordinatorService(settings, self.image, entropy, out))
         self.served: dict[int, tuple[int, int]] = {}
         """The lowest and the highest version that ApiVersions reports, by API key."""
         if quorum_config is None:
@@ -459,6 +468,9 @@ class Node:
         self.publisher.end(now)
         self.services.end(now)
         self.log_manager.end()
+        if self.clock_guard is not None:
+            self.clock_guard.end()
+        self.out.report_suppressed(now)
         self.replicas.end()
         member, epoch = self.member, -1
         if member is not None:

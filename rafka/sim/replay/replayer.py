@@ -368,6 +368,7 @@ class Replay:
             raise RecordingError("not a broker")
         if recorded is not None:
             object.__setattr__(server.node.settings, "secrets", recorded.secrets)
+        server.node.out.note_limit.is_muted = source in MIGRATED_SOURCES
         self.broker = _checked(server, server.node)
         self._lent = _lent_by(server)
 
@@ -442,11 +443,13 @@ def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
         bool(recorded.get("allows_journal")),
         bool(recorded.get("is_upgrading")),
         int(recorded.get("created_by", RELEASE)),
+        saved_clock=bytes.fromhex(str(recorded["saved_clock"])) if "saved_clock" in recorded else None,
     )
     # That release neither raised feature levels by itself nor measured lag, so a replay must not either.
     held_back = {AUTO_UPGRADE: "false", LAG_INTERVAL: "0"} if header.source == RELEASED_SOURCE else {}
     settings = Settings.from_pairs({**header.settings, **held_back})
     node = Node(settings, identity, chance, Compression())
+    node.out.note_limit.is_muted = header.source in MIGRATED_SOURCES
     peers = peers_of(settings, identity.node_id, chance)
     return CheckedBroker(node, protocol_of(node.served), limits_of(settings), peers)
 

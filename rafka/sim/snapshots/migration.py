@@ -31,6 +31,8 @@ from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.config.broker import AUTO_UPGRADE
 from rafka.core.config.log import RECEIPTS_HOLD, LogConfig
 from rafka.core.config.settings import Settings
+from rafka.core.coordinator.group.history import GroupHistory
+from rafka.core.coordinator.group.shard import GroupShard
 from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.counters import Histogram
 from rafka.core.events import Requested
@@ -52,6 +54,7 @@ from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
 from rafka.core.node.replicas.fetcher import ReplicaFetcher
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
 from rafka.core.node.requests.delayed_fetch import DelayedFetch
+from rafka.core.node.requests.groups import GroupCoordinatorService
 from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.loaded_replies import SliceLoad
 from rafka.core.node.requests.partition_queries import DelayedDeleteRecords
@@ -227,6 +230,11 @@ def _add_new_parts(converter: Converter, node: Node) -> None:
             new.partitions = node.partitions
         elif isinstance(new, ShareFetchHandler):
             new._unsent = UnsentRecords(node.out, new.manager.moved)
+        elif isinstance(new, GroupCoordinatorService):
+            new._out = node.out
+        elif isinstance(new, GroupShard):
+            new.out = node.out
+            new.rebalancer.history = GroupHistory(node.out)
 
 
 def _renew_containers(new: object) -> None:

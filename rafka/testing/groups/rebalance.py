@@ -13,6 +13,7 @@ from rafka.core.api.sync_group_request import SyncGroupRequest
 from rafka.core.coordinator.group.classic import GroupState
 from rafka.core.coordinator.group.consumer.group import ConsumerGroup
 from rafka.core.coordinator.group.consumer.transition import GroupTransition
+from rafka.core.coordinator.group.history import Cause
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.events import Requested
@@ -23,6 +24,8 @@ from rafka.core.types import Now
 from rafka.testing.groups.assignment import owned_by
 from rafka.testing.groups.watch import COOPERATIVE, ConsumerWatch
 
+_BY_TEST = Cause("the test asked for a rebalance")
+
 
 def begin_rebalance(name: str, watch: ConsumerWatch, node: Node, now: Now) -> int:
     """Ask the members to give their partitions up. Return the epoch of a consumer group in which they do, or 0."""
@@ -32,7 +35,7 @@ def begin_rebalance(name: str, watch: ConsumerWatch, node: Node, now: Now) -> in
             if group.protocol == COOPERATIVE:
                 watch.to_revoke.add(name)
             # No member has joined yet, so the update stays empty: it gets no records and no replies.
-            shard.rebalancer.begin(group, GroupUpdate(now))
+            shard.rebalancer.begin(group, _BY_TEST, GroupUpdate(now))
             node.groups.tick(index, now)
             return 0
     epoch = max((group.epoch + 1 for _, _, group in _consumer_group(name, node)), default=0)
@@ -79,7 +82,7 @@ def _write_epoch(store: GroupStore, name: str, update: GroupUpdate, *, revokes: 
     """Raise a consumer group's epoch. With `revokes`, also give every member an empty target assignment."""
     if isinstance(group := store.find(name), ConsumerGroup):
         change = GroupTransition(store, group, update)
-        change.refresh(must_bump=True)
+        change.refresh(_BY_TEST)
         if revokes:
             for member_id in group.members:
                 change.write_target(member_id, [])

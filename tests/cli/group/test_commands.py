@@ -160,6 +160,7 @@ def test_describe_shows_assignments_and_lag(billing):
     ]
     assert [m["assignment"] for m in answer["members"]] == [{"orders": [1, 2]}, {}]
     assert (answer["state"], answer["assignor"]) == ("Stable", "range")
+    assert answer["rebalances"] == [], "this broker keeps none, like Apache Kafka"
     assert answer["coordinator"] == f"{billing.bootstrap} (node 1)"
 
 

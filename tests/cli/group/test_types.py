@@ -25,7 +25,11 @@ def check_active(cli, name, kind):
     assert name not in cli("group list --type classic").stdout
     found = cli.json(f"group describe {name}")
     assert (found["type"], found["members"][0]["assignment"]) == (kind, {name: [0]})
-    assert found["members"][0]["member_id"] in cli(f"group describe {name}").stdout
+    text = cli(f"group describe {name}").stdout
+    assert found["members"][0]["member_id"] in text
+    joins = [row["member_id"] for row in found["rebalances"] if row["reason"] == "a new member joined"]
+    assert joins[-1] == found["members"][0]["member_id"]
+    assert ": a new member joined; client " in text
     assert "1 active member" in cli(f"group reset-offsets {name} --to-earliest", 1).stderr
     assert "active members" in cli(f"group delete {name}", 1).stderr
 

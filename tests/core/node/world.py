@@ -102,6 +102,8 @@ class World:
     expects_service_failures = False
     server_class = Server
     node_id = 1
+    ahead_ms = 0
+    """How far the wall clock has leapt."""
 
     def __init__(self, **settings):
         self.pairs = {"offsets.topic.num.partitions": "2"}
@@ -113,12 +115,24 @@ class World:
 
     @property
     def now(self):
-        return Now(MonoNs(self.mono_ns), WallMs(WALL_MS + self.mono_ns // MS))
+        return Now(MonoNs(self.mono_ns), WallMs(WALL_MS + self.ahead_ms + self.mono_ns // MS))
+
+    def saved_clock(self):
+        return None
+
+    def lines(self, name):
+        """Return the fields of the log lines of one kind, since the last start."""
+        return [note.fields for note in self.whole_notes if note.name == name]
 
     def boot(self):
         settings = Settings.from_pairs(self.pairs)
         identity = NodeIdentity(
-            self.node_id, "cluster", Uuid(b"directory-of-one"), "/data", "log.journal.bytes" in self.pairs
+            self.node_id,
+            "cluster",
+            Uuid(b"directory-of-one"),
+            "/data",
+            "log.journal.bytes" in self.pairs,
+            saved_clock=self.saved_clock(),
         )
         self.node = Node(settings, identity, self.chance, Compression())
         protocol = protocol_of(self.node.served, has_plain=self.has_plain)
@@ -126,6 +140,7 @@ class World:
         self.server = self.server_class(self.node, protocol, limits)
         self.clients = {}
         self.notes = []
+        self.whole_notes = []
         self.stopped = None
         self.run()
         assert ("info", "serving") in self.notes, self.notes
@@ -182,6 +197,7 @@ class World:
             case Note():
                 assert effect.name != SERVICE_FAILED or self.expects_service_failures, effect.fields
                 self.notes.append((effect.level, effect.name))
+                self.whole_notes.append(effect)
             case Stop():
                 self.stopped = effect.code
             case Pause() | Resume():

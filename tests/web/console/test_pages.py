@@ -109,7 +109,10 @@ def test_a_group_with_members_is_shown_and_not_reset(broker, console, topic, pro
         next(iter(consumer))
         page = console.go("/group", id=protocol)
         assert f"Type {protocol.capitalize()}" in page.text
-        assert page.rows[-1][0] == MARKUP
+        member, rebalance = page.rows[-2:]
+        assert member[0] == MARKUP
+        assert rebalance[2].startswith("a new member joined")
+        assert rebalance[3] == MARKUP
         assert "has 1 active member" in page.press("Preview").text
 
 
@@ -129,7 +132,8 @@ def test_a_streams_group_shows_the_inputs_of_its_tasks(broker, console, topic):
         )
     page = console.go("/groups").click("app")
     assert "Type Streams" in page.text
-    assert page.values[-1] == f"{topic}-0, {topic}-1"
+    member, rebalance = page.rows[-2:]
+    assert (member[-1], rebalance[2]) == (f"{topic}-0, {topic}-1", "a new member joined")
 
 
 def test_a_partition_without_a_leader_does_not_hide_the_others():
@@ -247,6 +251,14 @@ def test_log_output_is_filtered_by_level(broker):
     with console_of(broker, log_lines=lambda: lines) as page:
         assert [row[1] for row in page.rows] == ["warning", "error", "info"]
         assert page.go("/log", level="error").values == [f"failed why={MARKUP}"]
+
+
+def test_a_line_break_in_a_json_line_stays_within_its_row(broker):
+    line = json.dumps(
+        {"time": "2026-03-01T12:00:01.000Z", "level": "info", "name": "topic created", "client_id": "a\nb"}
+    )
+    with console_of(broker, log_lines=lambda: [line]) as page:
+        assert [row[1:] for row in page.rows] == [["info", 'topic created client_id="a\\nb"']]
 
 
 def test_the_secrets_of_a_connector_are_hidden_and_survive_an_edit(broker):

@@ -20,6 +20,8 @@ from rafka.core.api.describe_groups_response import (
 )
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.group import notes
 from rafka.core.coordinator.group.classic import Group, GroupState, Member
 from rafka.core.coordinator.group.offsets import CommittedOffsets, all_tombstones
 from rafka.core.coordinator.group.rebalance import GroupUpdate
@@ -109,6 +111,7 @@ def delete_groups(
     groups: dict[str, Group],
     store: "GroupStore | None",
     offsets: CommittedOffsets,
+    client: ClientIdentity,
     update: GroupUpdate,
 ) -> DeleteGroupsResponse:
     """Decide to remove groups without members, with all their offsets."""
@@ -129,5 +132,7 @@ def delete_groups(
         else:
             update.rows += all_tombstones(group_id, offsets)
             update.rows.append(group_row(group_id, None))
+        if code is ErrorCode.NONE:
+            update.notes.append(notes.group_deleted(group_id, client))
         results.append(DeletableGroupResult(group_id=group_id, error_code=code))
     return DeleteGroupsResponse(results=results)

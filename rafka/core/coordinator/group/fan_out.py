@@ -44,6 +44,7 @@ from rafka.core.coordinator.group.modern.types import is_modern
 from rafka.core.coordinator.group.rebalance import join_refused, sync_refused
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
+from rafka.core.message.base import replaced
 
 TXN_OFFSET_COMMIT = 28
 MEMBERSHIP_RESPONSES = (
@@ -99,8 +100,7 @@ def cut(request: object, names: list[str]) -> Message:
     """Return the part of a request that is about some of its groups."""
     match request:
         case DescribeGroupsRequest():
-            flag = request.include_authorized_operations
-            return DescribeGroupsRequest(groups=names, include_authorized_operations=flag)
+            return replaced(request, groups=names)
         case DeleteGroupsRequest():
             return DeleteGroupsRequest(groups_names=names)
         case OffsetFetchRequest():

@@ -13,6 +13,7 @@ group's protocol. Source: Kafka's GroupMetadataManager.
 
 from rafka.core.api.join_group_request import JoinGroupRequest
 from rafka.core.coordinator.group.classic import Group, GroupState, Member, ReplyAddress
+from rafka.core.coordinator.group.history import JOINED, REPLACED, caused_by
 from rafka.core.coordinator.group.rebalance import (
     NEW_MEMBER_JOIN_TIMEOUT_MS,
     GroupUpdate,
@@ -25,6 +26,8 @@ from rafka.core.coordinator.group.records import group_row
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.shape import value
+
+_CHANGED_METADATA = "the member rejoined with another subscription, or with other owned partitions"
 
 
 @value
@@ -64,7 +67,7 @@ def on_join(rebalancer: Rebalancer, join: Join, update: GroupUpdate) -> None:
     if not _has_room(group, request.member_id, rebalancer.settings.group_max_size):
         _refuse(join, ErrorCode.GROUP_MAX_SIZE_REACHED, update, member_id="")
         if request.member_id in group.members:  # the limit was lowered: the rebalance must not wait for it
-            rebalancer.leave(group, request.member_id, update)
+            rebalancer.leave(group, request.member_id, "the group is larger than group.max.size", update)
     elif not group.supports(request.protocol_type, names):
         _refuse(join, ErrorCode.INCONSISTENT_GROUP_PROTOCOL, update)
     elif request.member_id == "":
@@ -121,7 +124,7 @@ def _add(rebalancer: Rebalancer, join: Join, member_id: str, update: GroupUpdate
     group.add(member)
     group.has_newcomer = True
     rebalancer.alarms.set(("session", group.group_id, member_id), update.after(NEW_MEMBER_JOIN_TIMEOUT_MS))
-    _rebalance(rebalancer, group, update)
+    _rebalance(rebalancer, join, member, JOINED, update)
 
 
 def _join_again(rebalancer: Rebalancer, join: Join, update: GroupUpdate) -> None:
@@ -139,7 +142,8 @@ def _join_again(rebalancer: Rebalancer, join: Join, update: GroupUpdate) -> None
         update.replies.append(join.address().reply(joined(group, member.member_id, with_members=False)))
     else:
         _update(rebalancer, join, member, update)
-        _rebalance(rebalancer, group, update)
+        reason = "the leader rejoined, as it does when the topics change" if is_same else _CHANGED_METADATA
+        _rebalance(rebalancer, join, member, reason, update)
 
 
 def _update(rebalancer: Rebalancer, join: Join, member: Member, update: GroupUpdate) -> None:
@@ -160,11 +164,12 @@ def _renew(join: Join, member: Member) -> None:
     member.client_host = join.client_host
 
 
-def _rebalance(rebalancer: Rebalancer, group: Group, update: GroupUpdate) -> None:
+def _rebalance(rebalancer: Rebalancer, join: Join, member: Member, reason: str, update: GroupUpdate) -> None:
+    group = join.group
     if group.state is GroupState.PREPARING:
         rebalancer.complete_if_joined(group, update)
     else:
-        rebalancer.begin(group, update)
+        rebalancer.begin(group, caused_by(member.member_id, member, reason, join.request.reason), update)
 
 
 def _replace_static(rebalancer: Rebalancer, join: Join, old_id: str, update: GroupUpdate) -> None:
@@ -172,6 +177,8 @@ def _replace_static(rebalancer: Rebalancer, join: Join, old_id: str, update: Gro
     group = join.group
     old_leader = group.leader or ""
     rebalancer.alarms.clear(("session", group.group_id, old_id))
+    cause = caused_by(old_id, group.members[old_id], REPLACED, join.request.reason)
+    rebalancer.history.member_removed(group.group_id, cause, update.now)
     member = group.rename(old_id, join.fresh_id)
     if member.joining is not None:
         update.replies.append(join_refusal(member.joining, ErrorCode.FENCED_INSTANCE_ID, old_id))
@@ -185,7 +192,7 @@ def _replace_static(rebalancer: Rebalancer, join: Join, old_id: str, update: Gro
         return
     member.joining = join.address()
     member.is_new = False
-    _rebalance(rebalancer, group, update)
+    _rebalance(rebalancer, join, member, "a static member restarted", update)
 
 
 def _keep_place(

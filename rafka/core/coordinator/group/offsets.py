@@ -24,6 +24,8 @@ from rafka.core.api.offset_delete_response import (
     OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
 )
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.group import notes
 from rafka.core.coordinator.group.classic import Group, GroupState
 from rafka.core.coordinator.group.pending_offsets import OffsetKey, PendingOffsets
 from rafka.core.coordinator.group.rebalance import GroupUpdate
@@ -217,6 +219,7 @@ def delete(
     group: "Group | ModernGroup | None",
     offsets: CommittedOffsets,
     topics: Topics,
+    client: ClientIdentity,
     update: GroupUpdate,
 ) -> OffsetDeleteResponse:
     """Decide an OffsetDelete (KIP-496). Offsets of a topic that the group consumes are kept."""
@@ -242,6 +245,9 @@ def delete(
             verdicts.append((index, code))
         decided.append((topic.name, verdicts))
     update.rows += [offset_row(request.group_id, *key, None) for key in to_delete]
+    if to_delete:
+        topic_names = dict.fromkeys(name for name, _ in to_delete)
+        update.notes.append(notes.offsets_deleted(request.group_id, topic_names, client))
     answers = []
     for name, verdicts in _in_response_order(decided):
         rows = [

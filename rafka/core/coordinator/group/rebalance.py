@@ -21,12 +21,21 @@ from typing import Final
 from rafka.core.api.join_group_response import JoinGroupResponse, JoinGroupResponseMember
 from rafka.core.api.sync_group_response import SyncGroupResponse
 from rafka.core.coordinator.group.classic import Group, GroupState, Member, ReplyAddress
+from rafka.core.coordinator.group.history import (
+    NOT_REJOINED,
+    NOT_SYNCED,
+    Cause,
+    GroupHistory,
+    caused_by,
+    session_expired,
+)
 from rafka.core.coordinator.group.records import group_row
 from rafka.core.coordinator.group.settings import GroupSettings
 from rafka.core.coordinator.shard import ShardCall, ShardDecision, ShardRecord
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Alarms
+from rafka.core.note_limit import LimitedNote
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
@@ -38,17 +47,18 @@ class GroupUpdate:
     """The output that is collected while one request, or one round of timers, is handled.
 
     `rows` are the records to append to __consumer_offsets. The `replies` to clients and the `calls` to other
-    brokers are sent once those are committed.
+    brokers are sent, and the `notes` are logged, once those are committed.
     """
 
     now: Now
     rows: list[ShardRecord] = field(factory=list)
     replies: list[Reply] = field(factory=list)
     calls: list[ShardCall] = field(factory=list)
+    notes: list[LimitedNote] = field(factory=list)
 
     def decision(self) -> ShardDecision:
         """Return what was collected."""
-        return ShardDecision(self.rows, self.replies, calls=self.calls)
+        return ShardDecision(self.rows, self.replies, calls=self.calls, notes=self.notes)
 
     def after(self, timeout_ms: int) -> MonoNs:
         """Return the time `timeout_ms` from now."""
@@ -61,11 +71,13 @@ class Rebalancer:
 
     settings: GroupSettings
     alarms: Alarms[Hashable] = field(factory=Alarms)
+    history: GroupHistory = field(factory=GroupHistory)
 
     # ---- the join phase ----------------------------------------------------------------------
 
-    def begin(self, group: Group, update: GroupUpdate) -> None:
+    def begin(self, group: Group, cause: Cause, update: GroupUpdate) -> None:
         """Begin a rebalance: parked syncs fail, and every member must rejoin."""
+        self.history.rebalancing(group.group_id, "classic", group.generation + 1, cause, update.now)
         for member in list(group.members.values()):
             if group.state is GroupState.COMPLETING:
                 member.assignment = b""  # the generation ends before its leader has assigned anything
@@ -107,7 +119,7 @@ class Rebalancer:
     def _complete_join(self, group: Group, update: GroupUpdate) -> None:
         for member in list(group.members.values()):
             if member.joining is None and member.instance_id is None:
-                self.forget(group, member.member_id)
+                self.forget(group, member, NOT_REJOINED, update)
         if group.members and not _elect_joined_leader(group):
             self.alarms.set(("rebalance", group.group_id), update.after(group.rebalance_timeout_ms()))
             return  # only static members remain and none has rejoined: they stay in the group
@@ -143,6 +155,7 @@ class Rebalancer:
         for member in group.members.values():
             member.assignment = assignments.get(member.member_id, b"")
         group.move(GroupState.STABLE, update.now.wall)
+        self.history.stable(group.group_id, group.generation, len(group.members), update.now)
         update.rows.append(group_row(group.group_id, group.stored()))
         for member in group.members.values():
             if member.syncing is not None:
@@ -156,12 +169,11 @@ class Rebalancer:
 
     def sync_phase_over(self, group: Group, update: GroupUpdate) -> None:
         """Remove the members that have not synced, and rebalance without them."""
-        late = [member.member_id for member in group.members.values() if not member.has_synced]
+        late = [member for member in group.members.values() if not member.has_synced]
         if group.state not in (GroupState.COMPLETING, GroupState.STABLE) or not late:
             return
-        for member_id in late:
-            self.forget(group, member_id)
-        self.begin(group, update)
+        causes = [self.forget(group, member, NOT_SYNCED, update) for member in late]
+        self.begin(group, causes[0], update)
 
     def answer_sync(self, group: Group, member: Member, code: ErrorCode, update: GroupUpdate) -> None:
         """Answer the parked SyncGroup of a member with its assignment or an error."""
@@ -196,20 +208,28 @@ class Rebalancer:
         if phase is not None:
             self.alarms.set((phase, group.group_id), update.after(group.rebalance_timeout_ms()))
 
-    def forget(self, group: Group, member_id: str) -> Member:
-        """Remove a member and its session timer."""
-        self.alarms.clear(("session", group.group_id, member_id))
-        return group.remove(member_id)
+    def forget(
+        self, group: Group, member: Member, reason: str, update: GroupUpdate, client_reason: str | None = None
+    ) -> Cause:
+        """Remove a member and its session timer, and log why. Return the cause for the rebalance that follows."""
+        cause = caused_by(member.member_id, member, reason, client_reason)
+        self.history.member_removed(group.group_id, cause, update.now)
+        self.alarms.clear(("session", group.group_id, member.member_id))
+        group.remove(member.member_id)
+        return cause
 
-    def leave(self, group: Group, member_id: str, update: GroupUpdate) -> None:
+    def leave(
+        self, group: Group, member_id: str, reason: str, update: GroupUpdate, client_reason: str | None = None
+    ) -> None:
         """Remove a member that left or timed out, fail its parked requests, and rebalance the rest."""
-        member = self.forget(group, member_id)
+        member = group.members[member_id]
+        cause = self.forget(group, member, reason, update, client_reason)
         if member.joining is not None:
             update.replies.append(join_refusal(member.joining, ErrorCode.UNKNOWN_MEMBER_ID, member_id))
         if member.syncing is not None:
             update.replies.append(member.syncing.reply(sync_refused(ErrorCode.UNKNOWN_MEMBER_ID)))
         if group.state in (GroupState.STABLE, GroupState.COMPLETING):
-            self.begin(group, update)
+            self.begin(group, cause, update)
         else:
             self.complete_if_joined(group, update)
 
@@ -219,8 +239,12 @@ class Rebalancer:
         if member is None:
             return
         is_parked = member.joining is not None or member.syncing is not None
-        if member.is_new or not is_parked:
-            self.leave(group, member_id, update)
+        if member.is_new:
+            self.leave(
+                group, member_id, "the new member's join waited five minutes for the other members", update
+            )
+        elif not is_parked:
+            self.leave(group, member_id, session_expired(member.session_timeout_ms), update)
 
     def forget_pending(self, group: Group, member_id: str, update: GroupUpdate) -> None:
         """Stop waiting for a pending member id (KIP-394)."""

@@ -31,9 +31,11 @@ from rafka.core.api.offset_delete_request import OffsetDeleteRequest
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest
 from rafka.core.api.sync_group_request import SyncGroupRequest
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.group import notes
 from rafka.core.coordinator.group.admin import delete_groups, describe_groups, list_groups
 from rafka.core.coordinator.group.classic import Group, GroupState, ReplyAddress, restored
 from rafka.core.coordinator.group.fan_out import is_txn_commit
+from rafka.core.coordinator.group.history import Cause, GroupHistory
 from rafka.core.coordinator.group.join import Join, on_join
 from rafka.core.coordinator.group.modern.types import TIMER, TYPE_BY_API, TYPE_BY_RECORD
 from rafka.core.coordinator.group.offset_fetch import committed_in_topic, distinct_groups, fetch
@@ -58,7 +60,7 @@ from rafka.core.coordinator.shard import MetadataChange, ShardDecision, ShardRec
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
-from rafka.core.machine import Entropy
+from rafka.core.machine import Entropy, Outbox
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
 from rafka.core.shape import field, mutable
 from rafka.core.stored.group_metadata_key import GroupMetadataKey
@@ -89,6 +91,8 @@ class GroupShard:
     topics: Topics
     entropy: Entropy
     index: int = 0
+    out: Outbox = field(factory=Outbox)
+    """The node's outbox, for its log output and its expiry clock."""
     groups: dict[str, Group] = field(factory=dict)
     offsets: CommittedOffsets = field(factory=CommittedOffsets)
     rebalancer: Rebalancer = field(init=False)
@@ -106,7 +110,7 @@ class GroupShard:
     """The groups that such an expiry check has yet to finish."""
 
     def __attrs_post_init__(self) -> None:
-        self.rebalancer = Rebalancer(self.settings)
+        self.rebalancer = Rebalancer(self.settings, history=GroupHistory(self.out))
 
     # ---- decide --------------------------------------------------------------------------------
 
@@ -129,10 +133,12 @@ class GroupShard:
             case SyncGroupRequest():
                 on_sync(self.rebalancer, self.groups.get(event.body.group_id), event.body, address, update)
             case _:
-                update.replies.append(address.reply(self._answer(event, update)))
+                update.replies.append(address.reply(self._answer(event, client, update)))
+        if getattr(event.body, "with_rebalances", False):
+            self.rebalancer.history.add_to(update.replies[-1].body)
         return update.decision()
 
-    def _answer(self, event: Requested, update: GroupUpdate) -> object:
+    def _answer(self, event: Requested, client: ClientIdentity, update: GroupUpdate) -> object:
         version = event.api_version
         match event.body:
             case HeartbeatRequest() as body:
@@ -145,18 +151,18 @@ class GroupShard:
                     return LeaveGroupResponse(error_code=ErrorCode.INVALID_GROUP_ID)
                 return on_leave(self.rebalancer, self.groups.get(body.group_id), body, version, update)
             case OffsetCommitRequest() as body:
-                return self._on_commit(body, version, update)
+                return self._on_commit(body, version, client, update)
             case OffsetFetchRequest() as body:
                 return self._on_fetch(body, version)
             case OffsetDeleteRequest() as body:
                 group = self._modern(body.group_id) or self.groups.get(body.group_id)
-                return delete(body, group, self.offsets, self.topics, update)
+                return delete(body, group, self.offsets, self.topics, client, update)
             case ListGroupsRequest() as body:
                 return list_groups(body, self.groups, self.modern or ())
             case DescribeGroupsRequest() as body:
                 return describe_groups(body, version, self.groups)
             case DeleteGroupsRequest() as body:
-                return delete_groups(body, self.groups, self.modern, self.offsets, update)
+                return delete_groups(body, self.groups, self.modern, self.offsets, client, update)
             case _:
                 raise AssertionError(f"not a request of groups: {event.body!r}")
 
@@ -200,7 +206,9 @@ class GroupShard:
         digits = self.entropy.bytes(16).hex()
         return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))
 
-    def _on_commit(self, request: OffsetCommitRequest, version: int, update: GroupUpdate) -> object:
+    def _on_commit(
+        self, request: OffsetCommitRequest, version: int, client: ClientIdentity, update: GroupUpdate
+    ) -> object:
         group = self.groups.get(request.group_id)
         refusal = self._refusal_of_commit(request, version)
         if refusal is ErrorCode.NONE and group is not None and request.member_id in group.members:
@@ -211,7 +219,38 @@ class GroupShard:
             refusal = ErrorCode.UNSTABLE_OFFSET_COMMIT
         response = commit(request, version, refusal, self.topics, self.settings, update)
         self._committing.update(key for key, _ in update.rows)
+        if update.rows and not request.member_id:
+            self._log_resets(request, client, update)
         return response
+
+    def _log_resets(self, request: OffsetCommitRequest, client: ClientIdentity, update: GroupUpdate) -> None:
+        """Log a commit from outside the group, if it looks like a reset of offsets.
+
+        A consumer that assigns its own partitions sends the same request. In a group that has never had members,
+        only an offset that moves backwards therefore counts as a reset. A mirror's commits never do.
+        """
+        group_id = request.group_id
+        classic = self.groups.get(group_id)
+        had_members = self._modern(group_id) is not None or (classic is not None and classic.generation > 0)
+        written_keys = {key for key, _ in update.rows}
+        for topic in request.topics:
+            name = topic.name or self.topics.name_of(topic.topic_id) or ""
+            moves: dict[int, tuple[int | None, int]] = {}
+            for partition in topic.partitions:
+                index, new_offset = partition.partition_index, partition.committed_offset
+                committed = self.offsets.find(group_id, (name, index))
+                old_offset = None if committed is None else committed.offset
+                is_backwards = old_offset is not None and new_offset < old_offset
+                is_reset = is_backwards or (had_members and new_offset != old_offset)
+                is_by_mirror = partition.expected_offset >= -1
+                if (
+                    is_reset
+                    and not is_by_mirror
+                    and offset_row(group_id, name, index, None)[0] in written_keys
+                ):
+                    moves[index] = old_offset, new_offset
+            if moves:
+                update.notes.append(notes.offsets_reset(group_id, name, moves, client))
 
     def _is_as_expected(self, request: OffsetCommitRequest) -> bool:
         """Whether each partition still has the `expected_offset` of the request, and no commit for it is pending.
@@ -319,6 +358,10 @@ class GroupShard:
         elif classic is not None and (classic.is_restored or not classic.members):
             self.rebalancer.stop_timers(self.groups.pop(group_id))
 
+    def _forget_history_if_gone(self, group_id: str) -> None:
+        if group_id not in self.groups and self._modern(group_id) is None:
+            self.rebalancer.history.forget(group_id)
+
     # ---- time ----------------------------------------------------------------------------------
 
     def deadline(self) -> MonoNs | None:
@@ -379,30 +422,44 @@ class GroupShard:
         if not unchecked:
             unchecked += [*self.groups, *(group.group_id for group in modern or ())]
         limit = len(update.rows) + EXPIRED_MAX
+        expiry_ms = self.out.expiry_clock.time(update.now)
         while unchecked:
             group_id = unchecked.popleft()
-            start = len(update.rows)
             group = self.groups.get(group_id) or (None if modern is None else modern.find(group_id))
             if group is None:
                 continue
-            for topic, index in expired(group, self.offsets, self.settings, update.now.wall):
+            removed = []
+            for topic, index in expired(group, self.offsets, self.settings, expiry_ms):
                 row = offset_row(group.group_id, topic, index, None)
                 if row[0] not in self._committing:
                     update.rows.append(row)
+                    removed.append((topic, index))
                 if len(update.rows) >= limit:
                     break
+            if removed:
+                update.notes.append(
+                    notes.offsets_expired(group_id, removed, self._expiry_reason(group_id, removed[0]))
+                )
             # The group's offsets that outlive the tombstones of this check.
-            remaining = len(self.offsets.partitions_of(group.group_id)) - (len(update.rows) - start)
+            remaining = len(self.offsets.partitions_of(group.group_id)) - len(removed)
             if not isinstance(group, Group):
                 if group.is_empty and remaining == 0 and group.commits_offsets:
                     self._store().remove(group, update)
+                    update.notes.append(notes.group_expired(group_id))
             elif group.state is GroupState.EMPTY and remaining == 0 and not group.pending:
                 update.rows.append(group_row(group.group_id, None))
+                update.notes.append(notes.group_expired(group_id))
             if len(update.rows) >= limit:
                 self._last_expired = update.rows[-1]
                 unchecked.appendleft(group_id)
                 break
         self._expect_expiry(update.now)
+
+    def _expiry_reason(self, group_id: str, key: tuple[str, int]) -> str:
+        committed = self.offsets.find(group_id, key)
+        if committed is not None and committed.expire_timestamp != -1:
+            return "the retention time that the client gave with its commit has passed"
+        return f"unused for offsets.retention.minutes={self.settings.offsets_retention_minutes}"
 
     def _expect_expiry(self, now: Now) -> None:
         interval_ns = check_interval_ns(self.settings.offsets_retention_check_interval_ms, self.index)
@@ -416,7 +473,9 @@ class GroupShard:
             if group.state is GroupState.STABLE and len(group.members) > self.settings.group_max_size:
                 group.is_restored = False
                 # No member has joined yet, so the update gets no records and no replies.
-                self.rebalancer.begin(group, GroupUpdate(now))
+                self.rebalancer.begin(
+                    group, Cause("the group is larger than group.max.size"), GroupUpdate(now)
+                )
             elif group.state is GroupState.PREPARING:  # stored so, or begun by an earlier call
                 until = GroupUpdate(now).after(group.rebalance_timeout_ms())
                 self.rebalancer.alarms.set(("rebalance", group.group_id), until)
@@ -431,12 +490,10 @@ class GroupShard:
             self.modern.metadata_changed(change, update)
         if not (deleted := set(change.deleted_topics)):
             return update.decision()
-        update.rows += [
-            offset_row(group_id, topic, index, None)
-            for group_id in dict.fromkeys([*self.offsets.of, *self.offsets.pending.of])
-            for topic, index in self.offsets.partitions_of(group_id)
-            if topic in deleted
-        ]
+        for group_id in dict.fromkeys([*self.offsets.of, *self.offsets.pending.of]):
+            if removed := [key for key in self.offsets.partitions_of(group_id) if key[0] in deleted]:
+                update.rows += [offset_row(group_id, topic, index, None) for topic, index in removed]
+                update.notes.append(notes.offsets_expired(group_id, removed, "the topic was deleted"))
         return update.decision()
 
     def ended(self) -> list[Reply]:
@@ -458,6 +515,8 @@ class GroupShard:
         if key[:2] in TYPE_BY_RECORD:
             if (group_id := self._store().apply(record)) is not None:
                 self._adopt_offsets(group_id)
+                if value is None:
+                    self._forget_history_if_gone(group_id)
             return
         if self._committing and value is not None:
             self._end_commit(key)
@@ -509,6 +568,7 @@ class GroupShard:
         if classic is not None:
             self.rebalancer.stop_timers(self.groups.pop(group_id))
         self._adopt_offsets(group_id)
+        self._forget_history_if_gone(group_id)
 
     def _end_commit(self, key: bytes) -> None:
         """Stop counting a pending commit of this key, if there is one."""
@@ -541,7 +601,7 @@ class GroupShard:
             group = self.groups[group_id] = replaced
             self.rebalancer.restart_timers(group, update)
         if group is not None and group.state is GroupState.STABLE:
-            self.rebalancer.begin(group, update)
+            self.rebalancer.begin(group, Cause("the coordinator could not store the generation"), update)
 
     def _finish_rollbacks(self, update: GroupUpdate) -> None:
         """After rollbacks, resolve ids that belong to both a classic and a modern group, or to neither.

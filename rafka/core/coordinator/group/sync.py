@@ -12,6 +12,7 @@ from rafka.core.api.leave_group_request import LeaveGroupRequest, MemberIdentity
 from rafka.core.api.leave_group_response import LeaveGroupResponse, MemberResponse
 from rafka.core.api.sync_group_request import SyncGroupRequest
 from rafka.core.coordinator.group.classic import Group, GroupState, ReplyAddress
+from rafka.core.coordinator.group.history import LEFT
 from rafka.core.coordinator.group.rebalance import GroupUpdate, Rebalancer, sync_refused, synced
 from rafka.core.errors import ErrorCode
 
@@ -124,5 +125,5 @@ def _leave(
         return ErrorCode.NONE
     code = group.validate(member_id, instance_id)
     if code is ErrorCode.NONE:
-        rebalancer.leave(group, member_id, update)
+        rebalancer.leave(group, member_id, LEFT, update, identity.reason)
     return code

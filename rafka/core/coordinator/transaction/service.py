@@ -20,6 +20,7 @@ from rafka.core.coordinator.transaction import admin, requests
 from rafka.core.coordinator.transaction.shard import TransactionCounts, TransactionSettings, TransactionShard
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
+from rafka.core.expiry_clock import ExpiryClock
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import TRANSACTION_STATE
 
@@ -31,9 +32,10 @@ class TransactionCoordinatorService:
     name = "transactions"
     write_timeout_ms = 5_000
 
-    def __init__(self, settings: Settings, image: Image) -> None:
+    def __init__(self, settings: Settings, image: Image, expiry_clock: ExpiryClock) -> None:
         self.counts = TransactionCounts()
         self._image = image
+        self._expiry_clock = expiry_clock
         self._settings = TransactionSettings(
             timeout_ms_max=settings.number("transaction.max.timeout.ms"),
             abort_check_ms=settings.number("transaction.abort.timed.out.transaction.cleanup.interval.ms"),
@@ -43,7 +45,7 @@ class TransactionCoordinatorService:
 
     def new_shard(self, partition: ShardPartition) -> TransactionShard:
         """Create a shard without transactional ids."""
-        return TransactionShard(self._settings, self._image, partition, self.counts)
+        return TransactionShard(self._settings, self._image, partition, self.counts, self._expiry_clock)
 
     def split(self, event: Requested, partition_count: int) -> list[tuple[int, object]]:
         """Split a request by the partitions of its ids, and a broker's request into its transactions."""

@@ -50,6 +50,7 @@ from rafka.core.coordinator.transaction.transitions import NextState, Transition
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
+from rafka.core.expiry_clock import ExpiryClock
 from rafka.core.machine import Alarms
 from rafka.core.message import Message
 from rafka.core.metadata.features import TRANSACTION_FEATURE
@@ -134,6 +135,7 @@ class TransactionShard:
     image: Image
     partition: ShardPartition
     counts: TransactionCounts
+    expiry_clock: ExpiryClock = field(factory=ExpiryClock)
     states: dict[str, TransactionMetadata] = field(factory=dict)
     unfinished: dict[str, int] = field(factory=dict)
     """The ids with an open or prepared transaction, each with its timeout on the monotonic clock.
@@ -466,7 +468,8 @@ class TransactionShard:
             return (
                 state.started_ms + state.timeout_ms < now.wall or self.unfinished[transactional_id] < now.mono
             )
-        return state.status not in PREPARED and state.updated_ms + self.settings.id_expiration_ms <= now.wall
+        expires_at_ms = state.updated_ms + self.settings.id_expiration_ms
+        return state.status not in PREPARED and expires_at_ms <= self.expiry_clock.time(now)
 
     def _predates_restore(self, transactional_id: str) -> bool:
         """Return whether the id's producer id was handed out before the cluster was restored from a backup."""

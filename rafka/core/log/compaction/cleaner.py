@@ -428,7 +428,8 @@ class _Cleaner:
         `is_last` says that the batch is the last of the new segment, so that its header must stay.
         """
         is_needed = is_last or self.log.producers.needs(header, self.log.durable_offset)
-        retention_ms = self.log.config.delete_retention_ms
+        # After a leap of the clock `wall_ms` is behind, which must not make a new delete horizon earlier.
+        retention_ms = self.log.config.delete_retention_ms + self.log.out.expiry_clock.behind_ms
         is_cleanable = header.is_transactional and header.last_offset < self.offsets.end_offset
         codecs, now = self.codecs, self.wall_ms
         is_expired = self.early.markers if header.is_control else self.early.tombstones

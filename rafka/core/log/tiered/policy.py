@@ -77,6 +77,16 @@ def expired_offset(log: LogState, extents: Extents, end: int, high_watermark: in
     return log.end_of(local_segments[count - 1]) if count else expired_to
 
 
+def expiry_reason(log: LogState, extents: Extents, offset: int, wall_ms: int) -> str:
+    """Return for the log output why the whole log has expired below an offset."""
+    config = whole_log_config(log.config)
+    if (extent := extents.after(offset - 1)) is not None:
+        latest_ms = extent.max_timestamp
+    else:
+        latest_ms = retention.latest_ms(log.segment_of(offset - 1), wall_ms) if log.segments else wall_ms
+    return retention.expiry_reason(config, wall_ms - latest_ms)
+
+
 def open_bytes(log: LogState) -> int:
     """Return the size of the active segment."""
     return 0 if log.active is None else log.active.size_bytes

@@ -190,7 +190,8 @@ class BackupCoordinator:
             self.writer = self._start(last[0].chain, {})
             self.writer.resume(*last)
         self._has_listed = True
-        yield from self.upkeep.delete_expired(catalogue, now.wall - self._setting(BACKUP_RETENTION))
+        expiry_ms = self.node.out.expiry_clock.time(now)
+        yield from self.upkeep.delete_expired(catalogue, expiry_ms - self._setting(BACKUP_RETENTION))
         if (
             not self.node.image.first_producer_id
         ):  # a restored copy of a cluster's disks has that cluster's id

@@ -275,7 +275,10 @@ class CoordinatorRuntime(Generic[S]):
         write = _Write(self, partition.index, self.shards[partition.index], ShardDecision(marker=marker))
         partition.acks.wait(partition.log.log_end_offset, write)
 
-    def _call(self, index: int, shard: Shard, decision: ShardDecision) -> None:
+    def _follow_up(self, index: int, shard: Shard, decision: ShardDecision, now: Now) -> None:
+        """Log the lines of a decision that has taken effect, and send its calls."""
+        for note in decision.notes:
+            self.out.note_limited(note, now)
         for call in decision.calls:
             self._calls[self.brokers.send(self, call.node_id, call.request)] = index, shard, call
 
@@ -351,7 +354,7 @@ class CoordinatorRuntime(Generic[S]):
             self._start_timeout(partition, write, now)
         else:
             self._replies.send(decision.replies)
-            self._call(index, shard, decision)
+            self._follow_up(index, shard, decision, now)
         self._arm(index, shard)
 
     def _reveals_pending_writes(self, decision: ShardDecision) -> bool:
@@ -375,7 +378,7 @@ class CoordinatorRuntime(Generic[S]):
                 shard.apply(record, Offset(offset), decision.producer, now)
         self._answer(write, code)
         if code is ErrorCode.NONE:
-            self._call(write.index, shard, decision)
+            self._follow_up(write.index, shard, decision, now)
         self._arm(write.index, shard)
 
     def _answer(self, write: _Write, code: ErrorCode) -> None:

@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
+from rafka.core.api.create_topics_request import CreateTopicsRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.client_identity import ClientIdentity
@@ -24,6 +25,8 @@ from rafka.core.metadata.image import Image
 from rafka.core.node.hooks import Hooks
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.quorum.restored_copy import RestoredCopy
+from rafka.core.node.requests.metadata_notes import MetadataNotes
+from rafka.core.note_limit import LimitedNote
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
@@ -92,6 +95,10 @@ class ControllerRuntime:
     """Whether the start-up records have yet to be proposed."""
     _replaced: tuple[int, ...] = ()
     """The brokers whose replacement has been logged."""
+    _request: tuple[Requested, ClientIdentity] | None = None
+    """The request that is being decided, with its sender. None while the controller decides on its own."""
+    _notes: list[LimitedNote] = field(factory=list)
+    """The lines to log once the decision in flight is committed."""
 
     def __attrs_post_init__(self) -> None:
         self.restored = RestoredCopy(self.out, self.quorum)
@@ -167,7 +174,10 @@ class ControllerRuntime:
         allowance: MutationAllowance | None = None
         for hook in self.hooks.on_decision:
             allowance = hook(event, client, now) or allowance
+        wanted_count = len(self.controller.wanted)
         decision = self.controller.handle(event, client, now, allowance)
+        if len(self.controller.wanted) > wanted_count:
+            self._log_wanted_topics(self.controller.wanted[wanted_count:], client, now)
         if decision.records and (self._is_deciding or self._awaits_own_election()):
             self._line.append((event, client))
             return
@@ -178,7 +188,16 @@ class ControllerRuntime:
             throttle_ms = allowance.settle()
             if not isinstance(response, MetadataResponse):  # a producer would hold back its other topics too
                 response.throttle_time_ms = throttle_ms
+        self._request = event, client
         self._decide(decision, now)
+        self._request = None
+
+    def _log_wanted_topics(self, requests: Sequence[Message], client: ClientIdentity, now: Now) -> None:
+        """Log for which client this broker asks for a topic. The active controller sees only the broker."""
+        for request in requests:
+            for topic in request.topics if isinstance(request, CreateTopicsRequest) else ():
+                fields = {"topic": topic.name, "automatic": True, **client.log_fields()}
+                self.out.note_limited(LimitedNote("topic requested", client.log_source, fields), now)
 
     def _after_restore(self, decision: Decision[Message], request: object, now: Now) -> Decision[Message]:
         """Return a decision, or the one that must replace it because the metadata was restored from a backup.
@@ -237,6 +256,9 @@ class ControllerRuntime:
     def committed(self, decision: Decision[Message], now: Now) -> None:
         """Send the replies of a decision that the image now contains, and decide the queued requests."""
         self._is_deciding = False
+        notes, self._notes = self._notes, []
+        for note in notes:
+            self.out.note_limited(note, now)
         if decision is self._boot:
             self._boot = None
         elif decision is self._restore:
@@ -278,6 +300,7 @@ class ControllerRuntime:
             self.out.effects += decision.replies
             return
         self._is_deciding = True
+        self._notes = MetadataNotes(self.image, decision.records, self._request).build()
         proposed = _ProposedDecision(self, decision)
         if len(decision.records) > RECORDS_AT_ONCE:
             self._deferred = proposed

@@ -15,7 +15,7 @@ from rafka.core.coordinator.group.settings import GroupSettings
 from rafka.core.coordinator.shard import ShardPartition
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
-from rafka.core.machine import Entropy
+from rafka.core.machine import Entropy, Outbox
 from rafka.core.metadata.image import Image
 from rafka.core.types import Uuid
 
@@ -29,7 +29,8 @@ class GroupCoordinatorService:
     topic = OFFSETS_TOPIC
     name = "groups"
 
-    def __init__(self, settings: Settings, image: Image, entropy: Entropy) -> None:
+    def __init__(self, settings: Settings, image: Image, entropy: Entropy, out: Outbox) -> None:
+        self._out = out
         self.write_timeout_ms = settings.offsets_commit_timeout_ms
         self._settings = _group_settings(settings)
         self._topics = ImageTopics(image)
@@ -39,7 +40,7 @@ class GroupCoordinatorService:
         """Create a shard without groups."""
         from rafka.core.coordinator.group.shard import GroupShard
 
-        return GroupShard(self._settings, self._topics, self._entropy, partition.index)
+        return GroupShard(self._settings, self._topics, self._entropy, partition.index, self._out)
 
     def split(
         self, event: Requested, partition_count: int

@@ -62,6 +62,7 @@ from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.time_lookups import TimeLookups, TimestampLookupResult
+from rafka.core.note_limit import LimitedNote
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run, run_inline
@@ -117,7 +118,7 @@ class TimestampQuery:
 class DelayedDeleteRecords:
     """A DeleteRecords on one partition, and the part of the response that it fills."""
 
-    __slots__ = ("partial", "partition", "result", "target", "ticket")
+    __slots__ = ("note", "partial", "partition", "result", "target", "ticket")
 
     def __init__(
         self,
@@ -130,6 +131,8 @@ class DelayedDeleteRecords:
         self.partition = partition
         self.result = result
         self.target = target
+        self.note: LimitedNote | None = None
+        """The line to log once the records are deleted; None if there are none to delete."""
         self.ticket = Ticket(0)
         """Its ticket in the purgatory while it waits for the other replicas; 0 before that."""
 
@@ -170,9 +173,11 @@ class PartitionQueries:
 
             self._reply(event, record_history(event.body, self.partitions, client))
             return
+        if isinstance(event.body, DeleteRecordsRequest):
+            self._on_delete_records(event, client, now)
+            return
         handlers = {
             "ListOffsets": self._on_list_offsets,
-            "DeleteRecords": self._on_delete_records,
             "OffsetForLeaderEpoch": self._on_epochs,
             "AlterReplicaLogDirs": self._on_alter_log_dirs,
             "DescribeLogDirs": self._on_log_dirs,
@@ -255,7 +260,7 @@ class PartitionQueries:
             return None, self.hints.refusal(topic, index)
         return partition, None if partition.following is None else ErrorCode.NOT_LEADER_OR_FOLLOWER
 
-    def _on_delete_records(self, event: Requested, now: Now) -> None:
+    def _on_delete_records(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Answer DeleteRecords, once every new log start is durable."""
         request = event.body
         assert isinstance(request, DeleteRecordsRequest)
@@ -274,12 +279,14 @@ class PartitionQueries:
                 elif partition is None or refusal is not None:
                     result.error_code = refusal or MISSING
                 else:
-                    self._delete_before(partial, partition, requested.offset, result, now)
+                    self._delete_before(partial, partition, requested.offset, result, client, now)
             response.topics.append(DeleteRecordsTopicResult(name=topic.name, partitions=results))
         self._answer(partial)
 
     def _deleted(self, deletion: DelayedDeleteRecords, outcome: object, now: Now) -> None:
         """Take the outcome of raising a log's start; wait for the other replicas, if there are any."""
+        if deletion.note is not None and not isinstance(outcome, ErrorCode):
+            self.out.note_limited(deletion.note, now)
         if isinstance(outcome, ErrorCode):
             self._fail(deletion, outcome)
         elif deletion.partition.following is not None:  # the leadership was lost meanwhile
@@ -425,6 +432,7 @@ class PartitionQueries:
         partition: Partition,
         offset: int,
         result: DeleteRecordsPartitionResult,
+        client: ClientIdentity,
         now: Now,
     ) -> None:
         high_watermark = partition.high_watermark
@@ -441,6 +449,7 @@ class PartitionQueries:
             partial.missing += 1
             deletion, request = DelayedDeleteRecords(partial, partition, result, target), partial.event.body
             assert isinstance(request, DeleteRecordsRequest)
+            deletion.note = _deletion_note(partition, target, client)
             if partition.log.remote is None or target <= partition.log.remote_start:
                 self._trimmed(deletion, None, now)
             else:
@@ -467,6 +476,15 @@ class PartitionQueries:
 
     def _reply(self, event: Requested, body: Message) -> None:
         self.out.effects.append(Reply(event.conn, event.correlation, body))
+
+
+def _deletion_note(partition: Partition, target: int, client: ClientIdentity) -> LimitedNote | None:
+    """Return the log line about a DeleteRecords. The coordinators prune their own topics without one."""
+    log = partition.log
+    if target <= log.earliest_offset or is_internal(partition.topic):
+        return None
+    fields = {"log": log.directory, "offsets": f"{log.earliest_offset}-{target - 1}", **client.log_fields()}
+    return LimitedNote("records deleted on request", client.log_source, fields)
 
 
 def _described(partition: Partition, space: FreeSpaceGuard, now: Now) -> DescribeLogDirsPartition:

@@ -25,7 +25,7 @@ from rafka.core.types import ZERO_UUID
 
 SUMMARY_MAX: Final = 64 << 10
 SUCCESS: Final = "ok"
-_PUBLIC_SETTINGS: Final = frozenset(
+PUBLIC_SETTINGS: Final = frozenset(
     name
     for table in (
         BROKER_SETTINGS,
@@ -85,7 +85,7 @@ def _fields(message: Any) -> dict[str, object]:
             content = [urlsafe_b64encode(uuid).rstrip(b"=").decode() for uuid in content]
         elif name in _ACL_CODES and hasattr(message, "permission_type"):
             content = _ACL_CODES[name](content).label
-        elif name == "value" and field_type == "string" and message.name not in _PUBLIC_SETTINGS:
+        elif name == "value" and field_type == "string" and message.name not in PUBLIC_SETTINGS:
             content = HIDDEN
         fields[name] = content
     return fields

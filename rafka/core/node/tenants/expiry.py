@@ -46,8 +46,9 @@ class TenantExpiry:
 
     def _next_batch(self, now: Now) -> list[Message]:
         image = self.control.image
+        expiry_ms = self.control.out.expiry_clock.time(now)
         for tenant in image.tenants.by_name.values():
-            if tenant.expires_at_ms is not None and tenant.expires_at_ms <= now.wall:
+            if tenant.expires_at_ms is not None and tenant.expires_at_ms <= expiry_ms:
                 self.control.out.note("info", "tenant expired", tenant=tenant.name)
                 return deletion_records(image, tenant)
         if now.mono < self._search_at_ns:

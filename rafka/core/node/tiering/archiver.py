@@ -38,6 +38,7 @@ from rafka.core.node.tiering.damage import DamagedObjects
 from rafka.core.node.tiering.eraser import StoreEraser
 from rafka.core.node.tiering.reader import RemoteReader
 from rafka.core.node.tiering.tails import TailWait
+from rafka.core.note_limit import LimitedNote
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run, run_inline, until
@@ -241,7 +242,7 @@ class Archiver:
         elif (extent := self._uploaded) is not None:
             self._ask(ExtentOperation.APPEND, bind(self._changed, extent), extents=extent.row)
         elif (offset := self._wanted_start(now)) > head.start_offset:
-            self._ask(ExtentOperation.TRIM, bind(self._changed, None), offset)
+            self._ask(ExtentOperation.TRIM, bind(self._start_trimmed, offset), offset)
         elif log.log_start_offset < (
             offset := min(head.start_offset, log.removable_offset, self.partition.high_watermark)
         ):
@@ -253,7 +254,8 @@ class Archiver:
     def _wanted_start(self, now: Now) -> int:
         """Return the log start offset that retention and the DeleteRecords requests ask for."""
         log, committed = self.partition.log, self.partition.high_watermark
-        expired = policy.expired_offset(log, self.extents, self.end_offset, committed, now.wall)
+        expiry_ms = log.out.expiry_clock.time(now)
+        expired = policy.expired_offset(log, self.extents, self.end_offset, committed, expiry_ms)
         return max([expired, log.remote_start, *(offset for offset, _, _ in self._purges)])
 
     def _end_purges(self, now: Now) -> None:
@@ -382,6 +384,20 @@ class Archiver:
             self._has_strays and self._list is not None and self._list.list_version == head.list_version
         )
         self._take_head(head)
+
+    def _start_trimmed(self, offset: int, head: UpdateExtentsResponse, now: Now) -> None:
+        """Apply a committed trim, and log it if retention has asked for it. DeleteRecords has its own log line."""
+        log = self.partition.log
+        start = log.remote_start
+        if offset > max([start, *(purge_offset for purge_offset, _, _ in self._purges)]):
+            reason = policy.expiry_reason(log, self.extents, offset, log.out.expiry_clock.time(now))
+            fields: dict[str, object] = {
+                "log": log.directory,
+                "offsets": f"{start}-{offset - 1}",
+                "reason": reason,
+            }
+            log.out.note_limited(LimitedNote("records deleted", log.directory, fields), now)
+        self._changed(None, head, now)
 
     def _take_head(self, head: UpdateExtentsResponse) -> None:
         """Apply the list's committed start and end offsets to the log, which may then delete what is uploaded."""

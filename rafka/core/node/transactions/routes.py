@@ -83,4 +83,7 @@ class TransactionRoutes:
     def _build(self) -> Coordinator[Any]:
         from rafka.core.coordinator.transaction.service import TransactionCoordinatorService
 
-        return TransactionCoordinatorService(self._settings, self._coordinators.image)
+        coordinators = self._coordinators
+        return TransactionCoordinatorService(
+            self._settings, coordinators.image, coordinators.out.expiry_clock
+        )

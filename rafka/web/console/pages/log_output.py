@@ -37,13 +37,19 @@ async def listing(page: PageRequest) -> Response:
     return page.render("log.html", lines=shown, levels=LEVELS)
 
 
+def _one_line(field: object) -> str:
+    """Return a field of a JSON line as text, with escapes if it has line breaks or other control characters."""
+    text = str(field)
+    return text if text.isprintable() else json.dumps(text)
+
+
 def _parsed(line: str) -> LogLine:
     """Parse a log line in text or JSON format. Any other line is returned without a time and a level."""
     if line.startswith("{"):
         with suppress(ValueError, KeyError, RecursionError):
             fields = json.loads(line)
             head = [str(fields.pop(name)) for name in ("time", "level", "name")]
-            line = " ".join(head + [f"{name}={value}" for name, value in fields.items()])
+            line = " ".join(head + [f"{name}={_one_line(value)}" for name, value in fields.items()])
     match = LINE.fullmatch(line)
     if match is None:
         return LogLine("", "", line)

@@ -31,6 +31,7 @@ from rafka.core.coordinator.group.consumer.migration import (
 from rafka.core.coordinator.group.consumer.reconciliation import STABLE, UNRELEASED, UNREVOKED
 from rafka.core.coordinator.group.consumer.transition import GroupTransition
 from rafka.core.coordinator.group.fan_out import unavailable
+from rafka.core.coordinator.group.history import LEFT, Cause, caused_by
 from rafka.core.coordinator.group.modern.group import GroupError
 from rafka.core.coordinator.group.rebalance import join_refused
 from rafka.core.errors import ErrorCode, RemoteProtocolError
@@ -95,7 +96,9 @@ def _join(
         metadata.rack_id = metadata.rack_id or existing.rack_id
         metadata.server_assignor = existing.server_assignor
     change.stop_timers(member_id)
-    change.subscribe(member_id, metadata, owned_by(member, group.group_id, change.store.image))
+    change.subscribe(
+        member_id, metadata, owned_by(member, group.group_id, change.store.image), request.reason
+    )
     change.expect("sync", member_id)
     response = JoinGroupResponse(
         generation_id=group.assignment(member_id).epoch,
@@ -156,7 +159,7 @@ def _heartbeat(change: GroupTransition, request: HeartbeatRequest) -> Message:
 def _leave(change: GroupTransition, request: LeaveGroupRequest, version: int) -> Message:
     """Remove members of either protocol: administrators use this request too."""
     group = change.group
-    leaving: dict[str, None] = {}
+    leaving: dict[str, Cause] = {}
     results = []
     for identity in request.members if version >= 3 else [MemberIdentity(member_id=request.member_id)]:
         results.append(
@@ -165,7 +168,7 @@ def _leave(change: GroupTransition, request: LeaveGroupRequest, version: int) ->
         member_id = identity.member_id or group.instances.get(identity.group_instance_id or "", "")
         try:
             group.validate(member_id, identity.group_instance_id)
-            leaving[member_id] = None
+            leaving[member_id] = caused_by(member_id, group.members[member_id], LEFT, identity.reason)
         except GroupError as error:
             results[-1].error_code = error.code
     if leaving:

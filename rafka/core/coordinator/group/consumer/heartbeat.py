@@ -26,6 +26,7 @@ from rafka.core.coordinator.group.consumer.reconciliation import (
 )
 from rafka.core.coordinator.group.consumer.topic_pattern import TopicPattern
 from rafka.core.coordinator.group.consumer.transition import GroupTransition, create_group
+from rafka.core.coordinator.group.history import LEFT, caused_by
 from rafka.core.coordinator.group.modern.group import GroupError, check_size
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
@@ -193,7 +194,7 @@ def _admit(
 
 def _leave(change: GroupTransition, member_id: str, epoch: int) -> None:
     if epoch == LEAVE:
-        fence(change, [member_id])
+        fence(change, {member_id: caused_by(member_id, change.group.members[member_id], LEFT)})
         return
     current = change.group.assignment(member_id)
     # A static member that will return keeps its assigned partitions, and has nothing left to revoke. Their

@@ -16,6 +16,13 @@ from rafka.core.coordinator.group.consumer.group import CONSUMER, ConsumerGroup
 from rafka.core.coordinator.group.consumer.heartbeat import answer_heartbeat
 from rafka.core.coordinator.group.consumer.migration import fence
 from rafka.core.coordinator.group.consumer.transition import GroupTransition
+from rafka.core.coordinator.group.history import (
+    NOT_REJOINED,
+    NOT_REVOKED,
+    NOT_SYNCED,
+    caused_by,
+    session_expired,
+)
 from rafka.core.coordinator.group.modern.group import GroupManager
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.modern.types import is_modern
@@ -27,6 +34,8 @@ from rafka.core.message import Message
 from rafka.core.metadata.features import GROUP_FEATURE
 from rafka.core.shape import field, mutable
 from rafka.core.types import TopicIdPartition
+
+_TIMER_REASONS: dict[Hashable, str] = {"revocation": NOT_REVOKED, "join": NOT_REJOINED, "sync": NOT_SYNCED}
 
 
 @mutable
@@ -68,7 +77,8 @@ class ConsumerGroupManager:
                 change.refresh()
             case (name, str(member_id)) if member_id in group.members:
                 if name != "revocation" or group.assignment(member_id).revoking:
-                    fence(change, [member_id])
+                    reason = _TIMER_REASONS.get(name) or session_expired(change.session_timeout_ms(member_id))
+                    fence(change, {member_id: caused_by(member_id, group.members[member_id], reason)})
             case _:
                 pass
 

@@ -7,7 +7,7 @@ Classic members embed their subscriptions and assignments as versioned bytes. In
 topic names without the prefix that the broker adds to all names of the tenant.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any, TypeVar
 
 from rafka.core.coordinator.group.classic import CONSUMER_PROTOCOL, Group, GroupState, Member
@@ -19,6 +19,7 @@ from rafka.core.coordinator.group.consumer.reconciliation import (
     by_topic,
 )
 from rafka.core.coordinator.group.consumer.transition import GroupTransition, create_group
+from rafka.core.coordinator.group.history import Cause
 from rafka.core.coordinator.group.modern.group import GroupError
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
@@ -104,13 +105,13 @@ def downgrade_if_classic(change: GroupTransition, generation: int) -> None:
     update.rows.append(group_row(group.group_id, stored))
     rebalancer.restart_timers(classic, update)
     if not is_stable:
-        rebalancer.begin(classic, update)
+        rebalancer.begin(classic, Cause("the group returned to the classic protocol"), update)
 
 
-def fence(change: GroupTransition, member_ids: Iterable[str]) -> None:
-    """Remove members that have left or timed out, which may downgrade the group."""
+def fence(change: GroupTransition, causes: Mapping[str, Cause]) -> None:
+    """Remove members that have left or timed out, which may downgrade the group. `causes` is by member id."""
     generation = change.group.epoch
-    change.remove(member_ids)
+    change.remove(causes)
     downgrade_if_classic(change, generation)
 
 

@@ -13,7 +13,7 @@ Nothing here refuses a request, so callers validate first. The timers:
     ("patterns",)           more topics are to be matched
 """
 
-from collections.abc import Collection, Hashable, Iterable
+from collections.abc import Collection, Hashable, Iterable, Mapping
 from typing import Final
 
 from rafka.core.coordinator.group.consumer.assignors import ASSIGNORS, MemberSubscription
@@ -26,6 +26,15 @@ from rafka.core.coordinator.group.consumer.reconciliation import (
     without_unsubscribed,
 )
 from rafka.core.coordinator.group.consumer.topic_pattern import STEP_COST_MAX, STEP_PAUSE_MS, TopicPattern
+from rafka.core.coordinator.group.history import (
+    ID_REUSED,
+    JOINED,
+    REPLACED,
+    RESUBSCRIBED,
+    TOPICS_CHANGED,
+    Cause,
+    caused_by,
+)
 from rafka.core.coordinator.group.modern.group import GroupError
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
@@ -73,6 +82,7 @@ class GroupTransition:
         member_id: str,
         member: ConsumerGroupMemberMetadataValue,
         owned: Collection[TopicIdPartition] | None,
+        client_reason: str | None = None,
     ) -> None:
         """Store a member's metadata, update the group, target and member epochs, and renew the member's session."""
         group = self.group
@@ -82,7 +92,14 @@ class GroupTransition:
             self.write_member(member_id, member)
         has_other_topics = _subscription(member) != _subscription(before)
         has_other_rack = before is not None and member.rack_id != before.rack_id
-        self.refresh(must_bump=has_other_topics or has_other_rack or self.assignor() != assignor)
+        reason = None
+        if has_other_topics:
+            reason = JOINED if before is None else RESUBSCRIBED
+        elif has_other_rack:
+            reason = "the member moved to another rack"
+        elif self.assignor() != assignor:
+            reason = "the members prefer another assignor"
+        self.refresh(None if reason is None else caused_by(member_id, member, reason, client_reason))
         self.assign()
         if has_other_topics or not group.is_reconciled(member_id):
             self._reconcile(member_id, owned, has_other_topics)
@@ -95,17 +112,19 @@ class GroupTransition:
         target = group.targets.get(old_id, [])
         old = group.assignment(old_id)
         if new_id != old_id and new_id in group.members:
-            self.remove([new_id])
+            self.remove({new_id: caused_by(new_id, group.members[new_id], ID_REUSED)})
+        self.store.log_removal(group, caused_by(old_id, member, REPLACED), self.update)
         self._erase(old_id)
         self.write_member(new_id, member)
         self.write_target(new_id, target)
         self.write_assignment(new_id, CurrentAssignment(0, 0, old.state, old.assigned, old.revoking))
 
-    def remove(self, member_ids: Iterable[str]) -> None:
-        """Remove members, which frees their partitions."""
-        for member_id in member_ids:
+    def remove(self, causes: Mapping[str, Cause]) -> None:
+        """Remove one or more members, which frees their partitions. `causes` is by member id."""
+        for member_id, cause in causes.items():
+            self.store.log_removal(self.group, cause, self.update)
             self._erase(member_id)
-        self.refresh(must_bump=True)
+        self.refresh(next(iter(causes.values())))
         if self.group.is_empty:
             self.write_target_epoch(0)
 
@@ -136,14 +155,15 @@ class GroupTransition:
 
     # ---- the group's epoch and its target ------------------------------------------------------
 
-    def refresh(self, *, must_bump: bool = False) -> None:
-        """Bump the group's epoch if asked to, or if its topics have changed."""
+    def refresh(self, cause: Cause | None = None) -> None:
+        """Bump the group's epoch if there is a cause, or if its topics have changed."""
         group, store = self.group, self.store
-        if not must_bump and group.refreshed_at == store.metadata_epoch:
+        if cause is None and group.refreshed_at == store.metadata_epoch:
             return
         has_other_matches, is_resolved = self._resolve_patterns()
         metadata_hash = store.metadata_hash(group.subscribed_topics())
-        if must_bump or has_other_matches or metadata_hash != group.metadata_hash:
+        if cause is not None or has_other_matches or metadata_hash != group.metadata_hash:
+            store.log_rebalance(group, group.epoch + 1, cause or Cause(TOPICS_CHANGED), self.update)
             self.write_epoch(group.epoch + 1, metadata_hash)
         if is_resolved:
             group.refreshed_at = store.metadata_epoch
@@ -224,12 +244,15 @@ class GroupTransition:
     # ---- timers --------------------------------------------------------------------------------
 
     def start_session(self, member_id: str) -> None:
-        """Expect a member's next heartbeat. A classic member has chosen its own timeout."""
-        classic = self.group.members[member_id].classic_member_metadata
-        timeout_ms = (
-            self.config.consumer_session_timeout_ms if classic is None else classic.session_timeout_ms
+        """Expect a member's next heartbeat."""
+        self.store.set_timer(
+            self.group, ("session", member_id), self.session_timeout_ms(member_id), self.update
         )
-        self.store.set_timer(self.group, ("session", member_id), timeout_ms, self.update)
+
+    def session_timeout_ms(self, member_id: str) -> int:
+        """Return a member's session timeout. A classic member has chosen its own."""
+        classic = self.group.members[member_id].classic_member_metadata
+        return self.config.consumer_session_timeout_ms if classic is None else classic.session_timeout_ms
 
     def await_revocation(self, member_id: str) -> None:
         """Limit the time for a revocation, if there is one. A classic member revokes by rejoining."""

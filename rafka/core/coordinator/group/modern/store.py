@@ -16,6 +16,7 @@ from typing import Any, Protocol
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.group.classic import Group, GroupState
 from rafka.core.coordinator.group.fan_out import unavailable
+from rafka.core.coordinator.group.history import Cause
 from rafka.core.coordinator.group.modern.fan_out import error_response
 from rafka.core.coordinator.group.modern.group import GroupError, GroupManager, ModernGroup
 from rafka.core.coordinator.group.modern.types import TIMER, TYPE_BY_RECORD
@@ -211,6 +212,18 @@ class GroupStore:
         manager.groups[group_id].fold(decoded_key, value)
         if not keys:
             del self._keys[group_type, group_id], manager.groups[group_id]
+
+    # ---- the history ---------------------------------------------------------------------------
+
+    def log_rebalance(self, group: ModernGroup, epoch: int, cause: Cause, update: GroupUpdate) -> None:
+        """Log and remember why a group begins a new epoch."""
+        self.classic.rebalancer.history.rebalancing(
+            group.group_id, group.group_type, epoch, cause, update.now
+        )
+
+    def log_removal(self, group: ModernGroup, cause: Cause, update: GroupUpdate) -> None:
+        """Log why the member that `cause` names is removed."""
+        self.classic.rebalancer.history.member_removed(group.group_id, cause, update.now)
 
     # ---- timers --------------------------------------------------------------------------------
 

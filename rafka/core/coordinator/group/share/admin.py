@@ -5,11 +5,15 @@ Each request is therefore parked, that is, kept unanswered, while `StatePartitio
 the change. A callback then builds the response. After an error the request can be repeated.
 """
 
+from functools import partial
+
 from rafka.core.api import alter_share_group_offsets_response as altered
 from rafka.core.api import delete_share_group_offsets_response as deleted
 from rafka.core.api.alter_share_group_offsets_request import AlterShareGroupOffsetsRequest
 from rafka.core.api.delete_groups_response import DeletableGroupResult, DeleteGroupsResponse
 from rafka.core.api.delete_share_group_offsets_request import DeleteShareGroupOffsetsRequest
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.group import notes
 from rafka.core.coordinator.group.modern.group import GroupError
 from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.coordinator.group.share.group import ShareGroup
@@ -30,7 +34,11 @@ class ShareGroupAdmin:
     states: StatePartitions
 
     def alter_offsets(
-        self, event: Requested, request: AlterShareGroupOffsetsRequest, update: GroupUpdate
+        self,
+        event: Requested,
+        request: AlterShareGroupOffsetsRequest,
+        client: ClientIdentity,
+        update: GroupUpdate,
     ) -> None:
         """Set start offsets, and discard all delivery state after them. A missing group is created."""
         group = self._begin(event, request.group_id, update, may_create=True)
@@ -42,22 +50,34 @@ class ShareGroupAdmin:
             if 0 <= partition.partition_index < len(topic.partitions)
         }
         raise_epoch(self.states.store, group, update)  # fences an earlier reset that is still under way
-        self.states.initialize(group, offsets, event, self._altered, update)
+        self.states.initialize(group, offsets, event, partial(self._altered, client), update)
 
     def delete_offsets(
-        self, event: Requested, request: DeleteShareGroupOffsetsRequest, update: GroupUpdate
+        self,
+        event: Requested,
+        request: DeleteShareGroupOffsetsRequest,
+        client: ClientIdentity,
+        update: GroupUpdate,
     ) -> None:
         """Delete the state of topics."""
         group = self._begin(event, request.group_id, update)
         requested_ids = {self._id_of(topic.topic_name) for topic in request.topics}
         self.states.delete(
-            group, requested_ids.intersection(group.topics_with_state()), event, self._offsets_deleted, update
+            group,
+            requested_ids.intersection(group.topics_with_state()),
+            event,
+            partial(self._offsets_deleted, client),
+            update,
         )
 
-    def delete_group(self, event: Requested, group_id: str, update: GroupUpdate) -> None:
+    def delete_group(
+        self, event: Requested, group_id: str, client: ClientIdentity, update: GroupUpdate
+    ) -> None:
         """Delete all state of a group, and then the group."""
         group = self._begin(event, group_id, update)
-        self.states.delete(group, group.topics_with_state(), event, self._group_deleted, update)
+        self.states.delete(
+            group, group.topics_with_state(), event, partial(self._group_deleted, client), update
+        )
 
     def _begin(
         self, event: Requested, group_id: str, update: GroupUpdate, *, may_create: bool = False
@@ -79,7 +99,7 @@ class ShareGroupAdmin:
         topic = self.states.store.image.topic(name)
         return ZERO_UUID if topic is None else topic.topic_id
 
-    def _altered(self, operation: ShareOperation, update: GroupUpdate) -> None:
+    def _altered(self, client: ClientIdentity, operation: ShareOperation, update: GroupUpdate) -> None:
         event = operation.event
         response = altered.AlterShareGroupOffsetsResponse()
         assert event is not None
@@ -95,10 +115,19 @@ class ShareGroupAdmin:
                 )
                 for partition in topic.partitions
             ]
+            moves = {
+                partition.partition_index: (None, partition.start_offset)
+                for partition, outcome in zip(topic.partitions, result.partitions, strict=True)
+                if not outcome.error_code
+            }
+            if moves:
+                update.notes.append(notes.offsets_reset(event.body.group_id, topic.topic_name, moves, client))
             response.responses.append(result)
         self.states.store.answer(event, response, update)
 
-    def _offsets_deleted(self, operation: ShareOperation, update: GroupUpdate) -> None:
+    def _offsets_deleted(
+        self, client: ClientIdentity, operation: ShareOperation, update: GroupUpdate
+    ) -> None:
         event = operation.event
         response = deleted.DeleteShareGroupOffsetsResponse()
         assert event is not None
@@ -115,9 +144,11 @@ class ShareGroupAdmin:
                 result.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
                 result.error_message = "The group has no offsets in this topic."
             response.responses.append(result)
+        if topic_names := [result.topic_name for result in response.responses if not result.error_code]:
+            update.notes.append(notes.offsets_deleted(event.body.group_id, topic_names, client))
         self.states.store.answer(event, response, update)
 
-    def _group_deleted(self, operation: ShareOperation, update: GroupUpdate) -> None:
+    def _group_deleted(self, client: ClientIdentity, operation: ShareOperation, update: GroupUpdate) -> None:
         store = self.states.store
         group_id = operation.calls.group_id
         group = self.states.groups.get(group_id)
@@ -129,6 +160,7 @@ class ShareGroupAdmin:
             and not any(map(store.image.topic_by_id, group.topics_with_state()))
         ):
             store.remove(group, update)
+            update.notes.append(notes.group_deleted(group_id, client))
             code = ErrorCode.NONE
         assert operation.event is not None
         store.answer(operation.event, group_deletion_response(group_id, code), update)

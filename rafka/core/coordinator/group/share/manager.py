@@ -22,6 +22,7 @@ from rafka.core.api.share_group_describe_response import (
 from rafka.core.api.share_group_heartbeat_request import ShareGroupHeartbeatRequest
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.group.admin import EVERYTHING
+from rafka.core.coordinator.group.history import session_expired
 from rafka.core.coordinator.group.modern.group import GroupError, GroupManager
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
@@ -34,6 +35,7 @@ from rafka.core.coordinator.shard import MetadataChange
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.message import Message
+from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.features import SHARE_FEATURE, disabled_message
 
 
@@ -63,7 +65,7 @@ class ShareGroupManager:
         match request := event.body:
             case DeleteGroupsRequest():
                 try:
-                    self._admin.delete_group(event, request.groups_names[0], update)
+                    self._admin.delete_group(event, request.groups_names[0], client, update)
                 except GroupError as error:
                     return group_deletion_response(request.groups_names[0], error.code)
             case _ if not self._store.image.features.get(SHARE_FEATURE, 0):
@@ -77,9 +79,9 @@ class ShareGroupManager:
                     ]
                 )
             case AlterShareGroupOffsetsRequest():
-                self._admin.alter_offsets(event, request, update)
+                self._admin.alter_offsets(event, request, client, update)
             case DeleteShareGroupOffsetsRequest():
-                self._admin.delete_offsets(event, request, update)
+                self._admin.delete_offsets(event, request, client, update)
             case _:
                 assert isinstance(request, DescribeShareGroupOffsetsRequest)
                 asked = request.groups[-1]  # any others repeat its group
@@ -104,7 +106,8 @@ class ShareGroupManager:
         if timer == ("topics",):
             self._states.forget_deleted_topics(group, update)
         elif timer[1] in group.members:
-            remove_member(self._store, group, str(timer[1]), update)
+            timeout_ms = group_config(self._store.image, group.group_id).share_session_timeout_ms
+            remove_member(self._store, group, str(timer[1]), session_expired(timeout_ms), update)
 
     def metadata_changed(self, change: MetadataChange, update: GroupUpdate) -> None:
         """Leave deleted topics to a timer. Timers run only once the broker's metadata has caught up."""

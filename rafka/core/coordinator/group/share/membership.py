@@ -15,6 +15,7 @@ from rafka.core.api.share_group_heartbeat_response import (
     TopicPartitions,
 )
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.group.history import JOINED, LEFT, RESUBSCRIBED, TOPICS_CHANGED, Cause, caused_by
 from rafka.core.coordinator.group.modern.group import GroupError, check_size
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
@@ -54,14 +55,15 @@ def heartbeat(
     group = find_group(states, request.group_id, update, may_create=request.member_epoch == JOINING)
     _admit(states, group, request)
     if request.member_epoch == LEAVING:
-        remove_member(store, group, member_id, update)
+        remove_member(store, group, member_id, LEFT, update)
         return ShareGroupHeartbeatResponse(member_id=member_id, member_epoch=LEAVING)
     config = group_config(store.image, group.group_id)
-    if (
-        _update_member(store, group, request, client, update)
-        or _hash(store.image, group) != group.metadata_hash
-    ):
-        raise_epoch(store, group, update)
+    is_new = member_id not in group.members
+    if _update_member(store, group, request, client, update):
+        cause = caused_by(member_id, group.members[member_id], JOINED if is_new else RESUBSCRIBED)
+        _rebalance(store, group, cause, update)
+    elif _hash(store.image, group) != group.metadata_hash:
+        _rebalance(store, group, Cause(TOPICS_CHANGED), update)
     # The assignor runs at most once in an assignment interval, unless no member has any partition yet.
     is_too_soon = 0 <= update.now.wall - group.assigned_at_ms < config.share_assignment_interval_ms
     if group.assignment_epoch < group.epoch and not (is_too_soon and any(group.targets.values())):
@@ -114,8 +116,12 @@ def start_session(store: GroupStore, group: ShareGroup, member_id: str, update: 
     )
 
 
-def remove_member(store: GroupStore, group: ShareGroup, member_id: str, update: GroupUpdate) -> None:
+def remove_member(
+    store: GroupStore, group: ShareGroup, member_id: str, reason: str, update: GroupUpdate
+) -> None:
     """Remove a member that has left or expired."""
+    cause = caused_by(member_id, group.members[member_id], reason)
+    store.log_removal(group, cause, update)
     for key in (
         ShareGroupCurrentMemberAssignmentKey,
         ShareGroupTargetAssignmentMemberKey,
@@ -123,6 +129,11 @@ def remove_member(store: GroupStore, group: ShareGroup, member_id: str, update: 
     ):
         store.write(key(group_id=group.group_id, member_id=member_id), None, update)
     store.clear_timer(group, ("session", member_id))
+    _rebalance(store, group, cause, update)
+
+
+def _rebalance(store: GroupStore, group: ShareGroup, cause: Cause, update: GroupUpdate) -> None:
+    store.log_rebalance(group, group.epoch + 1, cause, update)
     raise_epoch(store, group, update)
 
 

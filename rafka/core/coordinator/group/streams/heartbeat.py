@@ -17,6 +17,7 @@ from rafka.core.api.streams_group_heartbeat_request import StreamsGroupHeartbeat
 from rafka.core.api.streams_group_heartbeat_response import Status, StreamsGroupHeartbeatResponse, TaskIds
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.group import GroupConfig
+from rafka.core.coordinator.group.history import ID_REUSED, JOINED, REPLACED, TOPICS_CHANGED, Cause, caused_by
 from rafka.core.coordinator.group.modern.fan_out import MESSAGE_MAX
 from rafka.core.coordinator.group.streams.admission import JOIN_EPOCH, STATIC_LEAVE_EPOCH
 from rafka.core.coordinator.group.streams.assignor import TaskCandidate, assign_tasks
@@ -61,7 +62,7 @@ class StreamsHeartbeat:
         if group.is_empty and config.streams_initial_rebalance_delay_ms:
             store.set_timer(group, _INITIAL_DELAY, config.streams_initial_rebalance_delay_ms, self._update)
         self._replace_static()
-        self._update_epoch(has_member_changed=self._update_member(client))
+        self._update_epoch(self._update_member(client))
         self._take_offsets()
         delay = self._update_target()
         before = group.tasks_of(self._member_id)
@@ -104,22 +105,28 @@ class StreamsHeartbeat:
             target = group.target.get(former, {})
             tasks = group.tasks_of(former)
             if self._member_id != former and self._member_id in group.members:
-                write.fence(self._member_id)
-            write.remove(former)
+                write.fence(self._member_id, ID_REUSED)
+            write.remove(former, REPLACED)
             write.member(self._member_id, member)
             write.target(self._member_id, target)
             write.current(self._member_id, tasks)
 
-    def _update_member(self, client: ClientIdentity) -> bool:
-        """Store the member's metadata, and return whether that calls for a new assignment."""
+    def _update_member(self, client: ClientIdentity) -> Cause | None:
+        """Store the member's metadata. Return the cause for a new assignment, if the change calls for one."""
         before = self._group.members.get(self._member_id)
         after = _updated(before, self._request, client)
         if after == before:
-            return False
+            return None
         self._write.member(self._member_id, after)
-        return before is None or after.instance_id is None or _placement(before) != _placement(after)
+        if before is None:
+            return caused_by(self._member_id, after, JOINED)
+        if after.instance_id is None or _placement(before) != _placement(after):
+            return caused_by(
+                self._member_id, after, "the member's process, rack, tags or other metadata changed"
+            )
+        return None
 
-    def _update_epoch(self, *, has_member_changed: bool) -> None:
+    def _update_epoch(self, member_cause: Cause | None) -> None:
         group = self._group
         settings = {
             "num.standby.replicas": str(self._config.streams_num_standby_replicas),
@@ -131,8 +138,12 @@ class StreamsHeartbeat:
         metadata.last_assignment_configs = [
             LastAssignmentConfig(key=key, value=text) for key, text in settings.items() if text
         ]
-        if has_member_changed or metadata != group.metadata:
-            self._write.next_epoch(metadata)
+        if member_cause is not None:
+            self._write.next_epoch(metadata, member_cause)
+        elif metadata.last_assignment_configs != group.metadata.last_assignment_configs:
+            self._write.next_epoch(metadata, Cause("the group's assignment settings changed"))
+        elif metadata != group.metadata:
+            self._write.next_epoch(metadata, Cause(TOPICS_CHANGED))
 
     def _take_offsets(self) -> None:
         group, request = self._group, self._request

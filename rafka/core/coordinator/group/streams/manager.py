@@ -18,6 +18,7 @@ from rafka.core.api.streams_group_topology_description_update_response import (
     StreamsGroupTopologyDescriptionUpdateResponse,
 )
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.group.history import LEFT, NOT_REVOKED, session_expired
 from rafka.core.coordinator.group.modern.fan_out import groups_of
 from rafka.core.coordinator.group.modern.group import GroupError
 from rafka.core.coordinator.group.modern.store import GroupStore
@@ -78,7 +79,9 @@ class StreamsGroupManager:
     def on_timer(self, group: StreamsGroup, timer: tuple[Hashable, ...], update: GroupUpdate) -> None:
         """Remove a member that is silent or revokes too slowly. Other timers only mark a period."""
         if _needs(group, timer[0], member_id := str(timer[-1])):
-            StreamsWriter(self.store, group, update).fence(member_id)
+            session_ms = group_config(self.store.image, group.group_id).streams_session_timeout_ms
+            reason = session_expired(session_ms) if timer[0] == SESSION else NOT_REVOKED
+            StreamsWriter(self.store, group, update).fence(member_id, reason)
 
     def metadata_changed(self, change: MetadataChange, update: GroupUpdate) -> None:
         """Do nothing: each group compares its topics at its next heartbeat."""
@@ -207,7 +210,7 @@ def _leave(write: StreamsWriter, request: StreamsGroupHeartbeatRequest) -> Strea
             member_id, MemberTasks(epoch, tasks.previous_epoch, tasks.state, tasks.assigned, {}, since)
         )
     else:
-        write.fence(member_id)
+        write.fence(member_id, LEFT)
     return StreamsGroupHeartbeatResponse(member_id=member_id, member_epoch=epoch, status=[])
 
 

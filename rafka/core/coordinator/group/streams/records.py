@@ -6,6 +6,7 @@ Source: `StreamsCoordinatorRecordHelpers` of Kafka 4.4.
 from copy import copy
 from typing import Final
 
+from rafka.core.coordinator.group.history import Cause, caused_by
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.coordinator.group.streams.group import StreamsGroup
@@ -44,8 +45,9 @@ class StreamsWriter:
     group: StreamsGroup
     update: GroupUpdate
 
-    def next_epoch(self, metadata: StreamsGroupMetadataValue) -> None:
+    def next_epoch(self, metadata: StreamsGroupMetadataValue, cause: Cause) -> None:
         """Write the group's metadata with the next epoch."""
+        self.store.log_rebalance(self.group, self.group.metadata.epoch + 1, cause, self.update)
         metadata = copy(metadata)
         metadata.epoch = self.group.metadata.epoch + 1
         self.store.write(StreamsGroupMetadataKey(group_id=self.group.group_id), metadata, self.update)
@@ -85,8 +87,10 @@ class StreamsWriter:
         else:
             self.store.clear_timer(self.group, (REVOCATION, member_id))
 
-    def remove(self, member_id: str) -> None:
-        """Remove a member's records and timers."""
+    def remove(self, member_id: str, reason: str) -> Cause:
+        """Remove a member's records and timers, and log why. Return the cause for a rebalance that follows."""
+        cause = caused_by(member_id, self.group.members[member_id], reason)
+        self.store.log_removal(self.group, cause, self.update)
         for key in (
             StreamsGroupCurrentMemberAssignmentKey,
             StreamsGroupTargetAssignmentMemberKey,
@@ -95,10 +99,11 @@ class StreamsWriter:
             self.store.write(key(group_id=self.group.group_id, member_id=member_id), None, self.update)
         for timer in (SESSION, REVOCATION):
             self.store.clear_timer(self.group, (timer, member_id))
+        return cause
 
-    def fence(self, member_id: str) -> None:
+    def fence(self, member_id: str, reason: str) -> None:
         """Remove a member, so that its tasks go to the others."""
-        self.remove(member_id)
-        self.next_epoch(self.group.metadata)
+        cause = self.remove(member_id, reason)
+        self.next_epoch(self.group.metadata, cause)
         if self.group.is_empty:
             self.target_epoch(0)

@@ -1,7 +1,6 @@
 """Streams groups on a whole node. tests/jvm/differential compares epochs and error codes with Apache Kafka's."""
 
 import errno
-import pickle
 from random import Random
 
 import pytest
@@ -18,6 +17,7 @@ from rafka.core.api.streams_group_topology_description_update_request import (
 from rafka.core.coordinator.group.streams.tasks import ACTIVE, STANDBY
 from rafka.core.coordinator.group.streams.topology import StreamsStatus
 from rafka.core.errors import ErrorCode
+from rafka.core.recording.frozen import freeze
 from tests.core.coordinator.group.streams.thread import StreamThread, describe, stateful
 from tests.core.node.world import World
 
@@ -200,4 +200,4 @@ def test_replicas_never_collide_and_the_group_settles_despite_lost_responses_and
         assert (len(set(active)), len(set(placed))) == (len(active), len(placed))
     app.settle(*threads)
     assert sorted(role for one in threads for role in one.tasks.values()) == [ACTIVE] * 7 + [STANDBY] * 7
-    assert pickle.dumps(app.world.node.groups.shards)
+    assert freeze(app.world.server, app.world.chance)
