@@ -33,7 +33,8 @@ KEPT_BYTES_MAX = 8 << 10
 def flush(log: LogState, now: Now) -> None:
     """Issue the Write and, under flush=fsync, the Sync for the appended batches; once a turn."""
     if not log.is_offline and not log.rollback_token:
-        review_trust(log, now)
+        if now.mono >= log.trust_review_at:  # saves a call for each write
+            review_trust(log, now)
         _write(log, now)
         _sync(log, now)
 
