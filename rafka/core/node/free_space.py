@@ -57,6 +57,8 @@ class FreeSpaceGuard:
     """Makes another replica the leader of a partition; None on a single node."""
     setting: int = AUTOMATIC
     """The value of log.min.free.bytes."""
+    is_enabled: bool = True
+    """False in the replay of an earlier release's recording, in which nothing was measured."""
     is_low: bool = False
     """Whether the last measurement left no room, or too little for a batch that was recently refused."""
     _room_bytes: int = UNLIMITED
@@ -80,7 +82,8 @@ class FreeSpaceGuard:
     def configure(self, setting: int, now: Now) -> None:
         """Apply log.min.free.bytes. The first call starts the guard."""
         self.setting = setting
-        self._measure(now)
+        if self.is_enabled:
+            self._measure(now)
 
     def has_room(self, log: Log, size_bytes: int) -> bool:
         """Return whether a producer's batch may be appended."""

@@ -449,7 +449,9 @@ def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
     held_back = {AUTO_UPGRADE: "false", LAG_INTERVAL: "0"} if header.source == RELEASED_SOURCE else {}
     settings = Settings.from_pairs({**header.settings, **held_back})
     node = Node(settings, identity, chance, Compression())
-    node.out.note_limit.is_muted = header.source in MIGRATED_SOURCES
+    if header.source in MIGRATED_SOURCES:  # the new effects would not be in the recording
+        node.out.note_limit.is_muted = True
+        node.startup.ends.is_enabled = node.partitions.space.is_enabled = False
     peers = peers_of(settings, identity.node_id, chance)
     return CheckedBroker(node, protocol_of(node.served), limits_of(settings), peers)
 

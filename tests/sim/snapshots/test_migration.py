@@ -12,6 +12,7 @@ import pytest
 
 from rafka.core.config.security.secret import Secret
 from rafka.core.effects import Note, Send, Write
+from rafka.core.log.segment import Segment
 from rafka.core.metadata.features import RELEASE
 from rafka.core.metadata.nodes import releases
 from rafka.core.node.free_space import FreeSpaceGuard
@@ -160,6 +161,8 @@ def test_a_replay_continues_with_the_recorded_effects_but_for_deliberate_changes
     monkeypatch.setattr(LeaderState, "advance", lambda state: state.has_enough and advance(state))
     # It did not measure its free space.
     monkeypatch.setattr(FreeSpaceGuard, "configure", lambda *_: None)
+    # It trusted the batches that it had written for as long as it ran.
+    monkeypatch.setattr(Segment, "distrust_before", lambda *_: None)
     # Its nodes were not in the middle of an upgrade.
     monkeypatch.setattr(releases, "_oldest", lambda *_, **__: RELEASE)
     monkeypatch.setattr(Server, "_answer", watch_answer)
