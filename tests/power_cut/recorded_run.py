@@ -42,9 +42,9 @@ class PowerCut:
 class RecordedRun:
     """Starts a broker under strace, takes `steps` steps of each workload at once, and stops the broker."""
 
-    def __init__(self, directory: Path, steps: int, settings: dict[str, str]) -> None:
+    def __init__(self, directory: Path, steps: int, settings: dict[str, str], workloads=WORKLOADS) -> None:
         self.directory = directory
-        self.workloads = [workload_class() for workload_class in WORKLOADS]
+        self.workloads = [workload_class() for workload_class in workloads]
         self._settings = SMALL | settings
         trace, data = directory / "trace", directory / "data"
         data.mkdir()

@@ -10,6 +10,7 @@ import shutil
 import pytest
 
 from tests.power_cut.recorded_run import PowerCut, RecordedRun
+from tests.power_cut.workloads import TrimmedOrders
 
 pytestmark = pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not on the PATH")
 MANY_CUTS = int(os.environ.get("POWER_CUTS", "150"))
@@ -36,7 +37,7 @@ def test_many_power_cuts_lose_nothing(tmp_path, settings):
 
 
 def test_the_check_finds_the_losses_of_a_broker_that_does_not_sync(tmp_path):
-    run = RecordedRun(tmp_path, 5, {"flush": "os"})
-    after_last_response = max(run.history.response_times.values()) + 1
+    run = RecordedRun(tmp_path, 5, {"flush": "os"}, [TrimmedOrders])
+    after_last_response = run.history.response_times[run.workloads[0].step_ids[-1]] + 1
     losses = run.losses_after(PowerCut(after_last_response, loss=1, seed=0), may_log_errors=True)
     assert any(loss.startswith("TrimmedOrders: 5 records were acknowledged") for loss in losses), losses
