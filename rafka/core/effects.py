@@ -114,7 +114,10 @@ class Truncate:
 
 @value
 class Rename:
-    """Give `file` the name `to`, replacing any such file. Works for directories too. Answered by Done."""
+    """Give `file` the name `to`, replacing any such file. Works for directories too. Answered by Done.
+
+    A deleted log's directory (`log.directory.is_deletion`) is removed instead, if the disk has no space for the name.
+    """
 
     file: File
     to: File

@@ -1,30 +1,27 @@
-"""The disk reserve: space that is set aside for the writes that must succeed before a full disk can be freed.
+"""The disk reserve: space that is set aside for the operations that must succeed before a full disk can be freed.
 
-    purpose        writes                                                           share of the reserve
-    checkpoints    the log start offset, producer snapshots, elections              all
-    metadata       the metadata log: a start, a changed setting, a deleted topic    1/2
-    cleaning       a compacted copy; a hash tree, which retention may not pass      1/4
-    transactions   markers and the coordinator's outcomes, which compaction awaits  1/8
+Producers are refused long before the disk is full (`node/free_space.py`). The reserve is for a disk that fills up
+nevertheless, usually through another program. It allows a start and a deletion, and nothing else:
 
-Each purpose has its own share, so none can starve another. Clients' records have none. This module only keeps the
-account. The I/O drivers of the broker and of the simulator consult it when a write finds the disk full, and return
-freed space to the reserve before anybody else gets it.
+    purpose        operations                                                         share of the reserve
+    checkpoints    the log start offset, producer snapshots, elections, new names     all
+    metadata       the metadata log: a start, a changed setting, a deleted topic      1/2
+    recovery       a start's rewrite of a segment, if the file system copies on write 1/2
+    hash trees     the tree of a topic with receipts, which retention may not pass    1/4
+
+The shares keep a purpose that clients can repeat without end from starving the others. This module only keeps the
+account. The I/O drivers of the broker and of the simulator consult it when an operation finds the disk full, and
+return freed space to the reserve before anybody else gets it.
 """
 
-from collections.abc import Iterable
-from enum import Enum
+from enum import Enum, auto
 from typing import Final
 
-from rafka.core.coordinator.shard import ShardRecord
-from rafka.core.effects import Write
-from rafka.core.log.compaction.swap import CLEANED
-from rafka.core.log.directory import RECEIPTS_PREFIX
+from rafka.core.effects import MakeDir, Rename, Write
+from rafka.core.log.directory import RECEIPTS_PREFIX, STRAY
 from rafka.core.log.formats.checkpoint import TEMPORARY
 from rafka.core.log.segment import SUFFIX
-from rafka.core.metadata.topics.names import CLUSTER_METADATA, TRANSACTION_STATE
-from rafka.core.record.batch import CODEC_MASK, HEADER_BYTES, Header
-from rafka.core.record.builder import records_of
-from rafka.core.types import Buffer
+from rafka.core.metadata.topics.names import CLUSTER_METADATA
 
 BLOCK_BYTES: Final = 4 << 10
 BYTES_MIN: Final = 128 << 10
@@ -32,12 +29,20 @@ BYTES_MAX: Final = 2 << 20
 
 
 class Purpose(Enum):
-    """What a write is for. The value is its share, in eighths."""
+    """What an operation that may use the reserve is for."""
 
-    CHECKPOINTS = 8
-    METADATA = 4
-    CLEANING = 2
-    TRANSACTIONS = 1
+    CHECKPOINTS = auto()
+    METADATA = auto()
+    RECOVERY = auto()
+    HASH_TREES = auto()
+
+
+_SHARES: Final = {
+    Purpose.CHECKPOINTS: 1,
+    Purpose.METADATA: 0.5,
+    Purpose.RECOVERY: 0.5,
+    Purpose.HASH_TREES: 0.25,
+}
 
 
 class Reserve:
@@ -50,14 +55,18 @@ class Reserve:
         self._taken: list[tuple[Purpose, int]] = []
         """The purpose and size of each withdrawal that has not been returned yet, oldest first."""
 
-    def take(self, write: Write) -> bool:
-        """Withdraw the blocks for a write if its purpose may have them. Return whether it may."""
-        purpose = purpose_of(write)
+    def take(self, effect: Write | Rename | MakeDir, file_bytes: int = 0) -> bool:
+        """Withdraw the blocks for an operation if its purpose may have them. Return whether it may.
+
+        `file_bytes` is the present size of the file that a write goes to.
+        """
+        purpose = purpose_of(effect, file_bytes)
         if purpose is None:
             return False
-        wanted = (sum(map(len, write.buffers)) // BLOCK_BYTES + 1) * BLOCK_BYTES
+        written_bytes = sum(map(len, effect.buffers)) if isinstance(effect, Write) else 0
+        wanted = (written_bytes // BLOCK_BYTES + 1) * BLOCK_BYTES
         spent = sum(size_bytes for other, size_bytes in self._taken if other is purpose)
-        if wanted > min(self.size_bytes, self._largest_bytes * purpose.value // 8 - spent):
+        if wanted > min(self.size_bytes, self._largest_bytes * _SHARES[purpose] - spent):
             return False
         self.size_bytes -= wanted
         self._taken.append((purpose, wanted))
@@ -87,35 +96,18 @@ def is_metadata_segment(name: str) -> bool:
     return name.startswith(f"{CLUSTER_METADATA}-0/") and name.endswith(SUFFIX)
 
 
-def purpose_of(write: Write) -> Purpose | None:
-    """Return why a write may use the reserve; None if it may not."""
-    directory, _, name = write.file.rpartition("/")
+def purpose_of(effect: Write | Rename | MakeDir, file_bytes: int = 0) -> Purpose | None:
+    """Return why an operation may use the reserve; None if it may not."""
+    if isinstance(effect, Rename):
+        return Purpose.CHECKPOINTS
+    if isinstance(effect, MakeDir):
+        # A replica's copies of truncated records are moved to such a directory before the replica is deleted.
+        return Purpose.CHECKPOINTS if effect.file.endswith(STRAY) else None
+    directory, _, name = effect.file.rpartition("/")
     if name.endswith(TEMPORARY):
         return Purpose.CHECKPOINTS
-    if is_metadata_segment(write.file):
+    if name.endswith(SUFFIX) and effect.position + sum(map(len, effect.buffers)) <= file_bytes:
+        return Purpose.RECOVERY
+    if is_metadata_segment(effect.file):
         return Purpose.METADATA
-    if name.endswith(CLEANED) or (directory and name.startswith(RECEIPTS_PREFIX)):
-        return Purpose.CLEANING
-    topic = directory.rpartition("-")[0]
-    if name.endswith(SUFFIX) and all(_ends_transaction(topic, batch) for batch in write.buffers):
-        return Purpose.TRANSACTIONS
-    return None
-
-
-def are_outcomes(topic: str, records: Iterable[ShardRecord]) -> bool:
-    """Return whether a coordinator's records all decide or complete transactions."""
-    if topic != TRANSACTION_STATE:
-        return False
-    from rafka.core.coordinator.transaction.metadata import is_outcome
-
-    return all(map(is_outcome, records))
-
-
-def _ends_transaction(topic: str, batch: Buffer) -> bool:
-    """Whether a batch is a marker, or has a coordinator's outcomes. A log writes each batch as one buffer."""
-    if len(batch) < HEADER_BYTES:
-        return False
-    header = Header(batch)
-    if topic != TRANSACTION_STATE or header.attributes & CODEC_MASK:
-        return header.is_control
-    return are_outcomes(topic, ((record.key or b"", record.value) for record in records_of(batch)))
+    return Purpose.HASH_TREES if directory and name.startswith(RECEIPTS_PREFIX) else None

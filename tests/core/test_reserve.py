@@ -1,50 +1,39 @@
-"""Which writes get the space that is set aside on a full disk."""
+"""Which operations get the space that is set aside on a full disk."""
 
 import pytest
 
-from rafka.core.coordinator.transaction.metadata import (
-    TransactionMetadata,
-    TransactionStatus,
-    transaction_record,
-)
-from rafka.core.effects import Write
+from rafka.core.effects import MakeDir, Rename, Write
 from rafka.core.record.batch import batch_of_pairs
-from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
 from rafka.core.reserve import BLOCK_BYTES, BYTES_MIN, Purpose, Reserve, purpose_of
 
-MARKER = build_marker(TransactionMarker(ProducerIdAndEpoch(1, 0), False, 0), 5)
 RECORD = batch_of_pairs([(b"key", b"value")], 5)
-
-
-def state(status):
-    return batch_of_pairs([transaction_record("id", TransactionMetadata(1, 0, 1000, 5, status), 2)], 5)
-
-
 WRITES = {
-    Purpose.TRANSACTIONS: Write("t-0/0.log", 0, [MARKER]),
-    Purpose.CLEANING: Write("t-0/0.log.cleaned", 0, [RECORD]),
+    Purpose.HASH_TREES: Write("t-0/receipts.0.tiles", 0, [b"tile"]),
     Purpose.METADATA: Write("__cluster_metadata-0/0.log", 0, [RECORD]),
     Purpose.CHECKPOINTS: Write("t-0/log-start-offset-checkpoint.1.tmp", 0, [b"0\n"]),
 }
 
 
 @pytest.mark.parametrize(
-    ("file", "buffers", "purpose"),
+    ("effect", "purpose"),
     [
-        *((write.file, write.buffers, purpose) for purpose, write in WRITES.items()),
-        ("t-0/receipts.0.tiles", [b"tile"], Purpose.CLEANING),
-        ("__transaction_state-3/0.log", [state(TransactionStatus.PREPARE_ABORT)], Purpose.TRANSACTIONS),
-        ("__transaction_state-3/0.log", [state(TransactionStatus.COMPLETE_COMMIT)], Purpose.TRANSACTIONS),
-        ("__transaction_state-3/0.log", [state(TransactionStatus.ONGOING)], None),
-        ("t-0/0.log", [state(TransactionStatus.PREPARE_ABORT)], None),
-        ("t-0/0.log", [MARKER, RECORD], None),
-        ("receipts-0/0.log", [RECORD], None),
-        ("__cluster_metadata-copy-0/0.log", [RECORD], None),
-        ("t-0/0.index", [bytes(64)], None),
+        *((write, purpose) for purpose, write in WRITES.items()),
+        (Rename("t-0", "t-0.0a-delete"), Purpose.CHECKPOINTS),
+        (MakeDir("t-0.0a-stray"), Purpose.CHECKPOINTS),
+        (MakeDir("t-0"), None),
+        (Write("t-0/0.log", 0, [RECORD]), None),
+        (Write("receipts-0/0.log", 0, [RECORD]), None),
+        (Write("__cluster_metadata-copy-0/0.log", 0, [RECORD]), None),
+        (Write("t-0/0.index", 0, [bytes(64)]), None),
     ],
 )
-def test_only_writes_that_lead_to_free_space_have_a_share(file, buffers, purpose):
-    assert purpose_of(Write(file, 0, buffers)) is purpose
+def test_only_operations_that_lead_to_free_space_have_a_share(effect, purpose):
+    assert purpose_of(effect) is purpose
+
+
+def test_a_segment_may_be_rewritten_but_not_extended():
+    write = Write("t-0/0.log", 100, [bytes(50)])
+    assert (purpose_of(write, file_bytes=150), purpose_of(write, file_bytes=149)) == (Purpose.RECOVERY, None)
 
 
 def drained(reserve, purpose):
@@ -54,7 +43,7 @@ def drained(reserve, purpose):
 def test_no_purpose_starves_another():
     assert BYTES_MIN == 32 * BLOCK_BYTES
     reserve = Reserve(BYTES_MIN)
-    assert [drained(reserve, purpose) for purpose in WRITES] == [4, 8, 16, 4]
+    assert [drained(reserve, purpose) for purpose in WRITES] == [8, 16, 8]
     reserve.resize(BYTES_MIN)
     assert drained(reserve, Purpose.METADATA) == 16
 
@@ -62,6 +51,6 @@ def test_no_purpose_starves_another():
 def test_space_that_comes_back_renews_only_the_share_that_took_it_last():
     reserve = Reserve(BYTES_MIN)
     drained(reserve, Purpose.METADATA)
-    assert reserve.take(WRITES[Purpose.CLEANING])
+    assert reserve.take(WRITES[Purpose.HASH_TREES])
     reserve.resize(reserve.size_bytes + BLOCK_BYTES)
-    assert (drained(reserve, Purpose.METADATA), drained(reserve, Purpose.CLEANING)) == (0, 8)
+    assert (drained(reserve, Purpose.METADATA), drained(reserve, Purpose.HASH_TREES)) == (0, 8)

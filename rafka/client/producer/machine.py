@@ -581,7 +581,11 @@ class ProducerMachine(ClientMachine):
         elif code in produce.TOO_LARGE and batch.count > 1:
             self._open |= dict.fromkeys(queue.split(batch), self._open.pop(batch))
         elif code in RETRIABLE and self.cluster.may_retry(BrokerError(code, about, result.error_message)):
-            self._retry(queue, batch, code.name, now)
+            # Only the message tells a full disk from a failed one.
+            has_advice = code is ErrorCode.KAFKA_STORAGE_ERROR and result.error_message
+            self._retry(
+                queue, batch, f"{code.name}: {result.error_message}" if has_advice else code.name, now
+            )
         else:
             self._give_up(queue, batch, BrokerError(code, about, result.error_message), is_refused=True)
 

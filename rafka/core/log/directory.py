@@ -10,6 +10,9 @@ A deleted topic's directory is renamed to `<topic>-<partition>.<32 hex digits>-d
 crash, the next start finds it by that name (`leftovers`) and removes it. A directory that ends in `-stray` stays
 until an operator removes it.
 
+The longer name may need disk space. If not even the reserve has it, the driver removes the directory in place of the
+rename (`is_deletion`). A script cannot do that itself, because a new log may take the name right after the rename.
+
 Sources: Kafka's `PartitionMetadataFile`, `LocalLog.logDeleteDirName`, `logStrayDirName`; KIP-516.
 """
 
@@ -122,6 +125,16 @@ def deleted_name(directory: File, topic_id: Uuid) -> File:
     The topic id makes the name unique. If the name would be too long, only the topic's name is shortened.
     """
     return _marked(directory, topic_id, DELETED)
+
+
+def is_deletion(rename: Rename) -> bool:
+    """Return whether a rename begins the deletion of a log's directory."""
+    return _is_deleted(rename.to)
+
+
+def removal_order(names: Iterable[str]) -> list[str]:
+    """Sort a log's files for removal in place. The topic id goes last: a start after a crash needs it to go on."""
+    return sorted(names, key=lambda name: (name.endswith(IDENTITY), name))
 
 
 def name_aside(directory: File, topic_id: Uuid) -> File:

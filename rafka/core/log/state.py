@@ -276,6 +276,7 @@ class LogState:
         "is_damaged": "Whether stored data is corrupt, so that the log must be copied from a complete replica.",
         "salvaged": "The offsets of the sound batches that recovery has cut off behind damage, and kept in a file.",
         "written_end": "The last leader epoch and the end offset of a log that cannot be opened; None: unknown.",
+        "lacks_space": "Whether the log is offline only because the disk had no space to recover it.",
         "failed_searches": "The number of consecutive searches that ended in a disk error.",
         "failed_reads": "How often each read of a segment, by file, position and length, has failed in a row.",
         "next_verification_at": "The earliest time for the next `verify`.",
@@ -351,6 +352,7 @@ class LogState:
         self.is_damaged = False
         self.salvaged: tuple[int, int] | None = None
         self.written_end: tuple[int, int] | None = None
+        self.lacks_space = False
         self.failed_searches = 0
         self.failed_reads: dict[tuple[File, int, int], int] = {}
         self.next_verification_at = 0
@@ -586,11 +588,6 @@ class LogState:
         """Refuse appends as on a full disk, or accept them again; for example until a leader epoch is recorded."""
         self.retry_at = NEVER if is_held else 0
 
-    def end_pause(self) -> None:
-        """End the pause after a full disk at once, for a batch that may use the reserved space."""
-        if self.retry_at != NEVER:
-            self.retry_at = 0
-
     def move_hold(self, initial: Hold, *, keep_from: int, compact_to: int) -> None:
         """Let retention and compaction go this far, if `config.holds` has this hold. A restart forgets it."""
         moved = Hold(initial.name, keep_from, compact_to, initial.needs_originals)
@@ -625,6 +622,12 @@ class LogState:
         """Refuse appends for good."""
         self.failed = ErrorCode.KAFKA_STORAGE_ERROR
         self.is_offline = True
+
+    def wait_for_space(self) -> None:
+        """Go offline as a log that cannot be opened, but ask in `out.moved` to be recovered again later."""
+        self.go_offline()
+        self.is_damaged = self.lacks_space = True
+        self.out.moved.append(self)
 
     def invalidate_lookups(self) -> None:
         """Make searches in progress start again, and the results of earlier ones stale."""

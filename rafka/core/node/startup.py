@@ -49,7 +49,9 @@ from rafka.core.log.directory import (
 )
 from rafka.core.log.formats.checkpoint import forget
 from rafka.core.log.formats.journal import JOURNAL
-from rafka.core.log.journal.replay import replay_journal
+from rafka.core.log.journal.journal import Journal
+from rafka.core.log.journal.postponed import PostponedReplay
+from rafka.core.log.journal.replay import SegmentWrites, replay_journal
 from rafka.core.machine import Outbox
 from rafka.core.metadata.configs.encryption import missing_keys
 from rafka.core.metadata.image import NO_LEADER, TopicImage
@@ -120,6 +122,8 @@ class Startup:
     _pool: ScriptPool = field(init=False)
     _restored: dict[File, range] = field(factory=dict)
     """The bytes of segments that the journal's replay has made durable."""
+    _postponed: PostponedReplay | None = None
+    """The rest of that replay if the disk is full, until the logs are open."""
 
     def __attrs_post_init__(self) -> None:
         self.epochs = LeaderEpochs(self.out, self.control, self.partitions)
@@ -231,10 +235,16 @@ class Startup:
 
     def _open_journal(self, entries: list[Entry]) -> Script[None]:
         """Replay the journal that a crash has left, whatever the settings are now. Raises StorageError."""
+        partitions = self.partitions
+        postponed: SegmentWrites = {}
         if any(entry.name == JOURNAL for entry in entries):
-            self._restored = yield from replay_journal(self.out, LOGS_AT_ONCE)
-        if self.partitions.journal is not None:
-            self.partitions.journal.begin()
+            self._restored = yield from replay_journal(self.out, LOGS_AT_ONCE, postponed)
+        if postponed:
+            # Even if the journal is now turned off, the logs must learn from one that they are held.
+            partitions.journal = partitions.journal or Journal(self.out, self.control.controller.entropy, 0)
+            self._postponed = PostponedReplay(partitions.journal, postponed, self._restored)
+        elif partitions.journal is not None:
+            partitions.journal.begin()
 
     def _note_start(self, member: "ClusterMembership", entries: list[Entry]) -> Script[None]:
         """Read the earlier incarnations, and add this one. A full disk must not prevent the start."""
@@ -381,6 +391,9 @@ class Startup:
     def _load(self, now: Now) -> None:
         self.stage = Stage.LOADING
         self.ends.begin(now)
+        if self._postponed is not None:
+            self._postponed.begin((partition.log for partition in self.partitions), now)
+            self._postponed = None
         if self.member is None:
             self.epochs.begin(now)
         self.coordinators.load(self._pool, now)

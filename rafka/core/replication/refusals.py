@@ -29,6 +29,8 @@ def refusal_of(partition: "Partition", now: Now) -> str:
     log, stored = partition.log, partition.stored
     if log.failed is not None and not log.is_offline and now.mono < log.retry_at + REMEMBERED_NS:
         return NO_SPACE
+    if log.lacks_space:
+        return NO_SPACE
     if stored is not None and (stored.is_failing or stored.is_stalled(now)):
         return NO_STORE
     return NO_KEY if log.lacks_key else ""
@@ -39,6 +41,6 @@ def damage_of(partition: "Partition") -> str:
 
     A cut counts only in the sole replica, because any other gets committed batches back from its leader.
     """
-    if partition.log.is_damaged:
+    if partition.log.is_damaged and not partition.log.lacks_space:
         return CORRUPT
     return CUT_BEHIND_DAMAGE if partition.log.salvaged and partition.role is None else ""

@@ -44,7 +44,7 @@ from rafka.core.effects import (
 )
 from rafka.core.errors import DISK_FULL
 from rafka.core.events import DiskEvent, Done, Event, Failed, Listed, Loaded, Measured, Synced, Written
-from rafka.core.log.directory import DELETED
+from rafka.core.log.directory import DELETED, is_deletion, removal_order
 from rafka.core.types import NO_ANSWER, File, Token
 from rafka.io.storage.files import OpenFile, OpenFiles
 from rafka.io.storage.headroom import Headroom
@@ -171,18 +171,12 @@ class Disk:
             self.answers.append(Written(effect.file, effect.token))
 
     def _write_from_reserve(self, effect: Write, opened: OpenFile | None = None) -> bool:
-        """Retry a write on a full disk while the reserve can release space; return whether it succeeded."""
-        headroom = self._headroom
-        while headroom.release(effect) or headroom.release_inode(effect.file):
-            try:
-                self.files.write(opened or self.files.created(effect.file), effect.position, effect.buffers)
-            except OSError as error:
-                if error.errno not in DISK_FULL:
-                    break
-            else:
-                return True
-        headroom.refill()
-        return False
+        """Retry a write on a full disk with space from the reserve; return whether it succeeded."""
+
+        def write() -> None:
+            self.files.write(opened or self.files.created(effect.file), effect.position, effect.buffers)
+
+        return self._headroom.retry(effect, write)
 
     def _in_order(self, effect: Sync | Read | Truncate) -> None:
         """Start an effect on an existing file, or let it wait for the file's earlier operations."""
@@ -298,7 +292,7 @@ class Disk:
             # short, they are freed at once, so that the reserve gets the space before a producer does.
             if reclaimer is not None and removed is not None and not self._headroom.is_short:
                 held_fd = hold(self.files.path(removed))
-            change()
+            self._change_with_reserve(effect, change)
         except OSError as error:
             if held_fd is not None:
                 os.close(held_fd)
@@ -316,6 +310,21 @@ class Disk:
             )
         if not is_deferred:
             self.answer(Done(effect.file, effect.token))
+
+    def _change_with_reserve(self, effect: Rename | Unlink | MakeDir, change: Callable[[], None]) -> None:
+        """Change a name, on a full disk with space from the reserve. Raises OSError."""
+        try:
+            change()
+        except OSError as error:
+            if error.errno not in DISK_FULL or isinstance(effect, Unlink):
+                raise
+            if self._headroom.retry(effect, change):
+                return
+            if not (isinstance(effect, Rename) and is_deletion(effect)):
+                raise
+            for name in removal_order(os.listdir(self.files.path(effect.file))):
+                self.files.unlink(f"{effect.file}/{name}")
+            self.files.unlink(effect.file)
 
     def _reclaimed(self, done: Done) -> None:
         self.pending -= 1

@@ -1,16 +1,17 @@
 """Manages the file `.reserve`: disk space that is set aside so that data can still be deleted on a full disk.
 
-Deleting needs small writes of its own. When such a write finds the disk full, the file shrinks and the write is
-repeated. The file grows back before producers get space again. `core/reserve.py` decides which writes may have how
-much; each start divides the remaining reserve anew.
+Deleting needs small writes and renames of its own. When such an operation finds the disk full, the file shrinks and
+the operation is repeated. The file grows back before producers get space again. `core/reserve.py` decides which
+operations may have how much; each start divides the remaining reserve anew.
 """
 
 import contextlib
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
-from rafka.core.effects import Write
+from rafka.core.effects import MakeDir, Rename, Write
+from rafka.core.errors import DISK_FULL
 from rafka.core.log.formats.checkpoint import TEMPORARY
 from rafka.core.log.formats.index import INDEX, TIME_INDEX
 from rafka.core.reserve import BLOCK_BYTES, BYTES_MAX, Reserve, is_metadata_segment, reserve_bytes
@@ -34,26 +35,38 @@ class Headroom:
         """Whether the reserve has given up space that it has not got back."""
         return self._reserve.size_bytes < self._wanted
 
-    def release(self, write: Write) -> bool:
-        """Free space for a failed write, if it may use the reserve; return whether to retry."""
-        if not self._reserve.take(write):
-            return False
+    def retry(self, effect: Write | Rename | MakeDir, operation: Callable[[], None]) -> bool:
+        """Repeat an operation that found the disk full, if it may use the reserve. Return whether it succeeded."""
         try:
-            os.truncate(self._path, self._reserve.size_bytes)
+            for _ in self._releases(effect):
+                try:
+                    operation()
+                except OSError as error:
+                    if error.errno not in DISK_FULL:
+                        return False
+                else:
+                    return True
         except OSError:
             return False
-        return True
+        finally:
+            self.refill()
+        return False
 
-    def release_inode(self, file: str) -> bool:
-        """Delete the reserve for a checkpoint file that could not be created; return whether to retry."""
-        if not (self._wanted and file.endswith(TEMPORARY)) or os.path.exists(f"{self._root}/{file}"):
-            return False
-        try:
+    def _releases(self, effect: Write | Rename | MakeDir) -> Iterator[None]:
+        """Release ever more of the reserve, and yield after each step. Raises OSError."""
+        target = f"{self._root}/{effect.file}"
+        if self._reserve.take(effect, _size_of(target)):
+            # Only what the operation needs, because another program may take whatever is free.
+            os.truncate(self._path, self._reserve.size_bytes)
+            yield
+            # XFS demands more free blocks than it then uses, and Btrfs frees only whole extents.
+            os.truncate(self._path, 0)
+            yield
+        needs_inode = effect.file.endswith(TEMPORARY) and not os.path.exists(target)
+        if self._wanted and needs_inode:
             os.unlink(self._path)
-        except OSError:
-            return False
-        self._reserve.resize(0)
-        return True
+            self._reserve.resize(0)
+            yield
 
     def refill(self) -> None:
         """Grow the reserve back, as far as there is space."""

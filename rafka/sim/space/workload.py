@@ -3,17 +3,22 @@
 This happens once the other faults have ended. A trim is a DeleteRecords request.
 
     SP1   retention, a trim or a deletion frees a topic's space on every full disk, and writes succeed again
-    SP2   a single broker with a full disk ends a transaction
+    SP2   a single broker whose disk a producer has filled ends a transaction
 
-Space comes back only when files are deleted. Meanwhile a transaction is open, the topic may have receipts, and the
-power of all hosts may fail. Retention and trims leave uncommitted records (docs/guarantees.md). If nothing else is
-left, and too few replicas have room to commit them, the operator deletes the topic.
+A producer writes until it is refused. Meanwhile a transaction is open, the topic may have receipts, and the power of
+all hosts may fail. Another program may take the space that the brokers keep from producers, also before they restart.
+Space comes back only when files are deleted.
+
+If another program has filled the disks, the operator deletes the topic in place of a milder remedy in two cases.
+Retention and trims leave uncommitted records (docs/guarantees.md), and too few replicas may have room to commit them.
+And they cannot work on a log that a start had no space to recover.
 
 Each client is a script: a generator that yields requests and receives the responses. Its `route` moves its one
 connection between brokers, and `route.ask` returns None if that is lost. `chance` is its random stream, and
 `shared.is_over` is set when the faults end.
 """
 
+from functools import partial
 from typing import Any, Final
 
 from rafka.client.group.requests import TRANSACTION_KEY
@@ -33,11 +38,14 @@ from rafka.core.api.incremental_alter_configs_request import (
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.config.free_space import MIN_FREE_BYTES
 from rafka.core.log.segment import SUFFIX
 from rafka.core.message import Message
 from rafka.core.metadata.image import TOPIC
 from rafka.core.node.cluster.forwarder import error_codes
+from rafka.core.node.free_space import INTERVAL_NS
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.replication.partition import Partition
 from rafka.core.time_units import MS
 from rafka.sim.clients.broker_route import BrokerRoute, RoutedClients
 from rafka.sim.clients.scripted_client import Wait, WorkloadScript, WorkloadSubscript
@@ -61,6 +69,8 @@ _REFUSALS: Final = 5
 So many retries take longer than a log pauses after a failed write.
 """
 _RECORD_BYTES: Final = 9_000
+_KEPT_BYTES: Final = 256 << 10
+"""The setting log.min.free.bytes. The simulator's tiny segments take several blocks each for their indexes."""
 FILLS_DISKS: Final = Knob(
     "fills_disks",
     "Whether a producer fills every disk after the faults, and an operator frees them.",
@@ -113,18 +123,32 @@ class SpaceClients(WorkloadClients):
             sum(_bulk_bytes(host) >= 8 * _RECORD_BYTES for host in world.hosts) < self._shared.knobs.replicas
         ):
             yield Wait(_RETRY_MS)  # a replica is out of sync
-        for host in filter(_bulk_bytes, world.hosts):
-            host.disk.limit(chance.one_of(1, 4, 8) * _RECORD_BYTES)
+        surroundings = chance.fork("volumes")
+        copies_on_write, is_shared = surroundings.happens(0.3), surroundings.happens(0.5)
+        limited_hosts = list(filter(_bulk_bytes, world.hosts))
+        for host in limited_hosts:
+            free_bytes = _KEPT_BYTES + chance.one_of(1, 4, 8) * _RECORD_BYTES
+            host.disk.limit(free_bytes, copies_on_write=copies_on_write)
         acks = chance.one_of(-1, 1)
+        # The first append after this time makes the brokers measure their volumes, which have just shrunk.
+        yield Wait(INTERVAL_NS // MS)
+        shared_hosts = limited_hosts if is_shared else []
+        _take_free_space([host for host in shared_hosts if surroundings.happens(0.3)])
         yield from self._fill(route, acks)
         if chance.happens(0.5):
-            world.at(world.time_ns + 1, _fail_power, world.hosts)
+            world.at(world.time_ns + 1, partial(_fail_power, world.hosts), shared_hosts)
             yield Wait(_RETRY_MS)
-        if len(world.hosts) == 1 and chance.happens(0.5):
+        else:
+            _take_free_space(shared_hosts)
+        if len(world.hosts) == 1 and not is_shared:
             yield from self._insist(route, None, abort, version=5, invariant="SP2")
             yield from self._await_stable(route)
             ledger.count("SP2")
-        yield from self._free(route, chance.one_of("retention.ms", "retention.bytes", "trim", "delete"), acks)
+        remedy = chance.one_of("retention.ms", "retention.bytes", "trim", "delete")
+        yield from self._free(route, remedy, acks, is_shared=is_shared)
+        for host in shared_hosts:
+            assert host.disk.volume is not None
+            host.disk.volume.foreign_bytes = 0
         yield from self._insist(route, SPARE, _produce(SPARE, _RECORD_BYTES), version=12, invariant="SP1")
         ledger.count("SP1")
         for host in world.hosts:
@@ -141,7 +165,7 @@ class SpaceClients(WorkloadClients):
         return EndTxnRequest(transactional_id=_TRANSACTIONAL_ID, committed=False, **producer)
 
     def _fill(self, route: BrokerRoute, acks: int) -> WorkloadScript:
-        """Write ever smaller records, until not even a marker fits."""
+        """Write ever smaller records, until not even the smallest is accepted."""
         for size_bytes in (_RECORD_BYTES, 600, 1):
             refusals = 0
             while refusals < _REFUSALS:
@@ -149,16 +173,19 @@ class SpaceClients(WorkloadClients):
                 refusals = 0 if response else refusals + 1
                 yield Wait(_RETRY_MS if refusals else 0)
 
-    def _free(self, route: BrokerRoute, remedy: str, acks: int) -> WorkloadScript:
-        """Apply a remedy until no disk has the topic's records. A trim is repeated as more of them are committed."""
+    def _free(self, route: BrokerRoute, remedy: str, acks: int, *, is_shared: bool) -> WorkloadScript:
+        """Apply a remedy until no disk has the topic's records. A trim is repeated as more of them are committed.
+
+        `is_shared` says that another program has filled the disks. Only then may a remedy fail.
+        """
         until = self._world.time_ns + _PATIENCE_MS * MS
         request, version = _remedy(remedy)
         is_applied = False
         while full_hosts := [host.name for host in self._world.hosts if _bulk_bytes(host) >= _RECORD_BYTES]:
             if self._world.time_ns > until:
-                if is_applied and remedy != "delete" and acks == 1 and self._keeps_only_uncommitted():
-                    self._shared.ledger.count("topics deleted for their uncommitted records")
-                    yield from self._free(route, "delete", acks)
+                if is_shared and remedy != "delete" and (excuse := self._excuse(acks, is_applied=is_applied)):
+                    self._shared.ledger.count(f"topics deleted for {excuse}")
+                    yield from self._free(route, "delete", acks, is_shared=True)
                     return
                 outcome = "frees nothing on" if is_applied else "is refused, and the records stay on"
                 raise Violation("SP1", f"on full disks, {remedy} {outcome} {', '.join(full_hosts)}")
@@ -166,12 +193,24 @@ class SpaceClients(WorkloadClients):
                 is_applied = bool((yield from _send(route, BULK, request, version)))
             yield Wait(_RETRY_MS)
 
-    def _keeps_only_uncommitted(self) -> bool:
-        """Return whether all committed segments are gone, and too few disks have room for the other records."""
+    def _excuse(self, acks: int, *, is_applied: bool) -> str:
+        """Return the documented reason why only a deletion frees the disks, if there is one."""
+        if any(replica.log.lacks_space for replica in self._replicas()):
+            return "lack of space to recover them"
+        return (
+            "their uncommitted records" if is_applied and acks == 1 and self._keeps_only_uncommitted() else ""
+        )
+
+    def _replicas(self) -> list[Partition]:
+        """Return the replicas of the bulk topic on the running brokers."""
         nodes: list[Any] = [
             getattr(host.process and host.process.machine, "core", None) for host in self._world.hosts
         ]
-        replicas = [partition for node in nodes if node and (partition := node.partitions.find(BULK, 0))]
+        return [partition for node in nodes if node and (partition := node.partitions.find(BULK, 0))]
+
+    def _keeps_only_uncommitted(self) -> bool:
+        """Return whether all committed segments are gone, and too few disks have room for the other records."""
+        replicas = self._replicas()
         committed = max(replica.high_watermark for replica in replicas)
         logs = [replica.log for replica in replicas]
         longest = max(log.durable_offset for log in logs)
@@ -242,9 +281,16 @@ def _bulk_bytes(host: Host) -> int:
     )
 
 
-def _fail_power(hosts: list[Host]) -> None:
+def _take_free_space(hosts: list[Host]) -> None:
+    for host in hosts:
+        host.disk.fill()
+
+
+def _fail_power(hosts: list[Host], shared_hosts: list[Host]) -> None:
+    """Cut the power of all hosts. Another program fills the disks of `shared_hosts` before the brokers start."""
     for host in hosts:
         host.crash(power=True)
+    _take_free_space(shared_hosts)
     for host in hosts:
         host.start()
 
@@ -267,9 +313,9 @@ WORKLOAD: Final = Workload(
     knobs=[FILLS_DISKS],
     promises={
         "SP1": "Retention, a trim or a deletion frees space on every full disk, and records are taken again",
-        "SP2": "A single broker with a full disk ends a transaction",
+        "SP2": "A single broker whose disk a producer has filled ends a transaction",
     },
     clients=SpaceClients,
-    settings=TRANSACTION_SETTINGS,
+    settings={**TRANSACTION_SETTINGS, MIN_FREE_BYTES: str(_KEPT_BYTES)},
 )
 """The workload's entry in the simulator: its faults, its parameters (knobs) and its invariants (promises)."""

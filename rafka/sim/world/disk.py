@@ -27,7 +27,9 @@ from rafka.core.effects import (
     Write,
 )
 from rafka.core.events import DiskEvent, Done, Entry, Failed, Listed, Loaded, Measured, Synced, Written
+from rafka.core.log.directory import is_deletion, removal_order
 from rafka.core.record.hashing import hash_batches
+from rafka.core.types import File
 from rafka.sim.world.volume import Volume, blocks_bytes
 
 SECTOR_BYTES = 512
@@ -133,9 +135,14 @@ class SimDisk:
         """Make the operation `op` ("write", "sync", ...) fail once, after `after` more calls."""
         self.failures[op, self._counts.get(op, -1) + 1 + after] = error
 
-    def limit(self, free_bytes: int) -> None:
+    def limit(self, free_bytes: int, *, copies_on_write: bool = False) -> None:
         """Leave only this much space. From now on it follows from what is written and deleted."""
-        self.volume = Volume(self._used_bytes(), free_bytes)
+        self.volume = Volume(self._used_bytes(), free_bytes, copies_on_write=copies_on_write)
+
+    def fill(self) -> None:
+        """Let another program take the free space of a disk that has a limit."""
+        assert self.volume is not None
+        self.volume.foreign_bytes += self.volume.free_bytes(self._used_bytes())
 
     def perform(self, effect: DiskEffect) -> DiskEvent:
         """Perform one effect and answer it."""
@@ -326,8 +333,8 @@ class SimDisk:
             self._put(effect.file, inode)
         buffers = effect.buffers
         if self.volume is not None and not self.volume.admits(effect, len(inode.data), self._used_bytes()):
-            fitting = max(0, blocks_bytes(len(inode.data)) - effect.position)
-            inode.apply(effect.position, b"".join(buffers)[:fitting])
+            if (fitting := blocks_bytes(len(inode.data)) - effect.position) > 0:
+                inode.apply(effect.position, b"".join(buffers)[:fitting])
             raise OSError(errno.ENOSPC, "no space left")
         inode.apply(effect.position, bytes(buffers[0]) if len(buffers) == 1 else b"".join(buffers))
         self._touch(inode)
@@ -341,6 +348,12 @@ class SimDisk:
         if effect.file not in self.files:
             raise FileNotFoundError(errno.ENOENT, "not there")
         self._need_dir(_parent(effect.to))
+        if not self._has_space(effect):
+            if not is_deletion(effect):
+                raise OSError(errno.ENOSPC, "no space left")
+            for name in (*removal_order(self.names_in(effect.file)), effect.file):
+                self._unlink(Unlink(File(name)))
+            return Done(effect.file, effect.token)
         for name in (effect.file, *self.names_in(effect.file)):
             self._put(effect.to + name[len(effect.file) :], self.files.pop(name))
             self._changed.setdefault(_parent(name), {})[name] = None
@@ -356,6 +369,8 @@ class SimDisk:
     def _make_dir(self, effect: MakeDir) -> DiskEvent:
         self._need_dir(_parent(effect.file))
         if effect.file not in self.files:
+            if not self._has_space(effect):
+                raise OSError(errno.ENOSPC, "no space left")
             if effect.file not in self._durable:
                 former = self._changed.get(effect.file, ())
                 self._orphans |= {name: self._durable[name] for name in former if name in self._durable}
@@ -386,6 +401,9 @@ class SimDisk:
 
     def _used_bytes(self) -> int:
         return sum(blocks_bytes(len(inode.data)) for inode in self.files.values() if inode is not None)
+
+    def _has_space(self, effect: Rename | MakeDir) -> bool:
+        return self.volume is None or self.volume.admits(effect, 0, self._used_bytes())
 
     def _need_dir(self, name: str) -> None:
         # `self` stands for a missing name, because None means a directory.

@@ -7,7 +7,6 @@ the bug's source, a description, the checkers that may report it (such as "LO1")
 
 from typing import Any
 
-from rafka.core import reserve
 from rafka.core.coordinator.group.pending_offsets import PendingOffsets
 from rafka.core.coordinator.group.shard import GroupShard
 from rafka.core.coordinator.transaction import markers, transitions
@@ -21,6 +20,7 @@ from rafka.core.log.formats.txn_index import AbortIndex
 from rafka.core.log.log import Log
 from rafka.core.log.recovery import transaction_files
 from rafka.core.log.transactions import LogTransactions
+from rafka.core.node import free_space
 from rafka.core.node.quorum import restore_records
 from rafka.core.node.transactions.verifier import TransactionVerifier
 from rafka.core.node.validation import repeats
@@ -264,10 +264,8 @@ def _retention_waits(plant: Plant) -> None:
 
 
 @bug("T56", "here", "a marker finds no room on a full disk", "SP2", profile="space")
-def _markers_without_reserve(plant: Plant) -> None:
-    plant.replace_result(
-        reserve, "purpose_of", lambda purpose, _: None if purpose is reserve.Purpose.TRANSACTIONS else purpose
-    )
+def _producers_fill_the_disk(plant: Plant) -> None:
+    plant.replace_result(free_space, "threshold_bytes", lambda *_: -free_space.UNLIMITED)
 
 
 # ---- offsets -----------------------------------------------------------------------------------------

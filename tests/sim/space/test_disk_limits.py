@@ -25,5 +25,5 @@ def test_the_disks_get_their_limits_only_once_every_replica_has_the_first_record
     assert next(script) != "filling"
     assert [disk.volume for disk in disks] == [None] * 3
     disks[2].hold(records)
-    assert next(script) == "filling"
+    assert "filling" in (next(script), next(script))
     assert None not in [disk.volume for disk in disks]

@@ -62,7 +62,7 @@ class Operator:
     def free_by_trim(self):
         chance = RandomStream(1, "run")
         shared = SharedState(self, Ledger(SimDisk(), {}), Knobs(nodes=3), chance)
-        for pause in SpaceClients(self, shared, chance)._free(self, "trim", acks=1):
+        for pause in SpaceClients(self, shared, chance)._free(self, "trim", acks=1, is_shared=True):
             self.cluster.wait(pause.ms)
 
     def brokers_with_records(self):

@@ -149,12 +149,6 @@ def read_transaction_record(record: ShardRecord) -> tuple[str, TransactionMetada
     return transactional_id, _state_of(stored)
 
 
-def is_outcome(record: ShardRecord) -> bool:
-    """Return whether a record decides or completes a transaction."""
-    _, state = read_transaction_record(record) or ("", None)
-    return state is not None and state.status in PREPARED + COMPLETED
-
-
 def _state_of(stored: TransactionLogValue) -> TransactionMetadata:
     status, epoch = TransactionStatus(stored.transaction_status), stored.producer_epoch
     previous_epoch = -1  # it is not stored, but follows from a bump

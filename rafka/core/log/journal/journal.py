@@ -72,7 +72,7 @@ class Journal:
     """A node's journal.
 
     A checkpoint is due when the open file reaches `file_bytes`. If the other file is not ready, the open one goes
-    on taking frames up to twice that size.
+    on taking frames up to twice that size. A journal of size 0 never begins.
     """
 
     def __init__(self, out: Outbox, entropy: Entropy, file_bytes: int) -> None:
@@ -129,7 +129,7 @@ class Journal:
 
     def begin(self) -> None:
         """Start, once the journal of the last process is replayed."""
-        self.is_active = not self._is_closing
+        self.is_active = self.file_bytes > 0 and not self._is_closing
 
     def close(self) -> None:
         """Take no more writes, and remove all files after their checkpoint. `is_active` ends then."""
@@ -201,7 +201,7 @@ class Journal:
         for log, write in writes:
             log.direct_offset = max(log.direct_offset, write.end_offset)
             writer.flush(log, now)
-        self._update_held(now)
+        self.update_held(now)
 
     def _pause(self, now: Now) -> None:
         self._paused_until = now.mono + PAUSE_NS
@@ -325,13 +325,13 @@ class Journal:
     def _on_finished(self, error: StorageError | None, now: Now) -> None:
         self._is_working = False
         if error is None:
-            self._update_held(now)
+            self.update_held(now)
         else:
             self._warn(error)
             self._retry_at = now.mono + RETRY_NS
             self._pause(now)
 
-    def _update_held(self, now: Now) -> None:
+    def update_held(self, now: Now) -> None:
         """Forget the directories that have no entries any more, and continue the logs that waited for that."""
         queue = self.queue
         held = queue.held = {}

@@ -20,7 +20,7 @@ class JournalQueue(Generic[L, W]):
     `L` is the type of a log and `W` that of a write. They are parameters because the log's module imports this one.
     """
 
-    __slots__ = ("blocked", "held", "is_checkpoint_due", "is_disk_full", "is_open", "writes")
+    __slots__ = ("blocked", "held", "is_checkpoint_due", "is_disk_full", "is_open", "unreplayed", "writes")
 
     def __init__(self) -> None:
         self.is_open = False
@@ -30,6 +30,8 @@ class JournalQueue(Generic[L, W]):
         """The log directories that have entries in the journal, each with the base offset of its oldest such
         segment.
         """
+        self.unreplayed: set[File] = set()
+        """The log directories that still lack entries of the last process's journal (`postponed.py`)."""
         self.blocked: dict[L, None] = {}
         """The logs to flush after the next checkpoint."""
         self.is_checkpoint_due = False

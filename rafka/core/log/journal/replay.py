@@ -13,7 +13,7 @@ from collections.abc import Container, Iterable
 from errno import ENOENT
 
 from rafka.core.effects import DiskEffect, Read, Sync, SyncDir, Unlink, Write
-from rafka.core.errors import StorageError
+from rafka.core.errors import DISK_FULL, StorageError
 from rafka.core.events import DiskEvent, Failed
 from rafka.core.log.directory import ROOT, data_of, ensure, entries_of
 from rafka.core.log.formats.journal import FRAME, JOURNAL, entries_in, frames_in, id_of, path_of
@@ -28,10 +28,13 @@ DAMAGED = "journal damaged"
 READ_BYTES = 1 << 20
 
 
-def replay_journal(out: Outbox, at_once: int = 1) -> Script[dict[File, range]]:
+def replay_journal(
+    out: Outbox, at_once: int = 1, postponed: SegmentWrites | None = None
+) -> Script[dict[File, range]]:
     """Replay the journal that a crash has left, and remove it. No log may be open. Raises StorageError.
 
     `at_once` segments are restored concurrently. With more than one, the caller must also perform `out.effects`.
+    If `postponed` is given, it receives the entries for which the disk has no space, and the journal then stays.
 
     Return the last range of bytes that was written and synced in each segment. Recovery need not write these bytes
     again.
@@ -43,8 +46,10 @@ def replay_journal(out: Outbox, at_once: int = 1) -> Script[dict[File, range]]:
     counts = {"segments": len(writes), "writes": sum(map(len, writes.values()))}
     restored: dict[File, range] = {}
     # This script is one of the `at_once` workers. All of them take their segments from `writes`.
-    workers = [run(_restore_next(writes, restored), out) for _ in range(min(at_once, len(writes)) - 1)]
-    error = yield from _restore_next(writes, restored)
+    workers = [
+        run(_restore_next(writes, restored, postponed), out) for _ in range(min(at_once, len(writes)) - 1)
+    ]
+    error = yield from _restore_next(writes, restored, postponed)
     for worker in workers:
         while not worker.finished:
             # The sync only passes time: a script can wait for nothing but a disk operation of its own.
@@ -52,14 +57,17 @@ def replay_journal(out: Outbox, at_once: int = 1) -> Script[dict[File, range]]:
         error = error or worker.result
     if error is not None:
         raise error
-    yield from remove_files(map(path_of, files))
-    yield from remove_directory()
+    if postponed:
+        return restored
+    yield from remove_journal()
     if counts["segments"]:
         out.note("info", REPLAYED, **counts)
     return restored
 
 
-def _restore_next(writes: SegmentWrites, restored: dict[File, range]) -> Script[StorageError | None]:
+def _restore_next(
+    writes: SegmentWrites, restored: dict[File, range], postponed: SegmentWrites | None
+) -> Script[StorageError | None]:
     """Take segments out of `writes` and restore them, until none is left or one fails."""
     while writes:
         file, entries = writes.popitem()
@@ -69,7 +77,9 @@ def _restore_next(writes: SegmentWrites, restored: dict[File, range]) -> Script[
                 start, buffers = _runs(entries)[-1]
                 restored[file] = range(start, start + sum(map(len, buffers)))
         except StorageError as error:
-            return error
+            if postponed is None or error.errno not in DISK_FULL:
+                return error
+            postponed[file] = entries
     return None
 
 
@@ -133,6 +143,12 @@ def restore(writes: SegmentWrites, segments: Container[File]) -> Script[None]:
         ]
         for effect in (*effects, Sync(file, NO_ANSWER)):
             ensure((yield effect))
+
+
+def remove_journal() -> Script[None]:
+    """Remove all files of the journal, and its directory. Raises StorageError."""
+    yield from remove_files(map(path_of, (yield from journal_files())))
+    yield from remove_directory()
 
 
 def remove_files(files: Iterable[File]) -> Script[None]:

@@ -24,11 +24,11 @@ Source: Kafka's `LogLoader`.
 """
 
 from collections.abc import Container, Iterable, Sequence
-from errno import EBUSY, EIO
+from errno import EBUSY, EIO, ENOSPC
 from itertools import pairwise
 
 from rafka.core.effects import Read
-from rafka.core.errors import CorruptRecord, StorageError
+from rafka.core.errors import DISK_FULL, CorruptRecord, StorageError
 from rafka.core.events import Entry, Failed
 from rafka.core.log import cut_files, file_deletion
 from rafka.core.log.compaction.swap import finish
@@ -156,7 +156,10 @@ def recover(
         log.go_offline()
         log.is_damaged = True
         log.out.note("error", "log offline", log=log.directory, reason=str(error))
-        yield from loader.find_written_end()
+        if isinstance(error, StorageError) and error.errno in DISK_FULL:
+            log.wait_for_space()  # its end stays unknown, because the journal may have more of its records
+        else:
+            yield from loader.find_written_end()
 
 
 def _is_needless(log: LogState, name: str) -> bool:
@@ -206,6 +209,10 @@ class _LogLoader:
         if not (yield from self._is_ours(entries, is_spare=is_spare)):
             yield from self._free_name(entries, known)
             return
+        if log.journal is not None and log.directory in log.journal.unreplayed:
+            raise StorageError(
+                "recover", log.directory, ENOSPC, "no disk space for its records in the journal"
+            )
         if not log.leave_journal():
             raise StorageError(
                 "recover", log.directory, EBUSY, "a log that could not be deleted is in the journal"

@@ -43,7 +43,6 @@ from rafka.core.record.batch import TRANSACTIONAL, Header, batch_of_pairs
 from rafka.core.record.compression import Codecs
 from rafka.core.record.marker import TransactionMarker, build_marker
 from rafka.core.replication.partition import Partition
-from rafka.core.reserve import are_outcomes
 from rafka.core.script import Script, until
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Offset, Token
@@ -336,9 +335,6 @@ class CoordinatorRuntime(Generic[S]):
         partition = self._partition(index)
         if decision.records or decision.marker is not None:
             write = _Write(self, index, shard, decision)
-            # A log pauses appends on a full disk, but records that end transactions may use the reserved space.
-            if partition and partition.log.failed and are_outcomes(partition.topic, decision.records):
-                partition.log.end_pause()
             if partition is None:
                 self.end_write(write, ErrorCode.NOT_COORDINATOR, now)
             elif refusal := partition.append_refusal(acks=-1, now=now):

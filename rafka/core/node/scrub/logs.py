@@ -52,4 +52,6 @@ class LogTarget:
 
     def count_damaged(self) -> int:
         """Return the number of damaged logs, including those whose damage a reader has found."""
-        return sum(partition.log.is_damaged for partition in self.node.partitions)
+        return sum(
+            partition.log.is_damaged and not partition.log.lacks_space for partition in self.node.partitions
+        )

@@ -145,8 +145,6 @@ class MarkerHandler:
             TRANSACTION_STATE, self.coordinators.image
         ):
             return ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT  # an older follower would stop at the marker
-        # A log pauses appends on a full disk, but a marker may use the reserved space.
-        partition.log.end_pause()
         refusal = partition.append_refusal(acks=-1, now=now) or self.coordinators.marker_refusal(partition)
         return refusal or _fencing_error(partition.log, marker)
 

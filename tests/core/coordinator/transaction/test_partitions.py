@@ -142,16 +142,3 @@ def test_no_transactional_batch_is_stored_before_the_feature_is_on():
     assert producer.produce(0, b"a") == ErrorCode.INVALID_TXN_STATE
     assert mark(producer.ask, 0, 0) == ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT
     assert world.node.partitions.find("t", 0).log.log_end_offset == 0
-
-
-def test_a_transaction_ends_on_a_full_disk_while_other_writes_keep_failing():
-    world = TransactionWorld(log_roll_ms="1")  # every batch needs a block of its own
-    producer, other = world.producer(), world.producer("other")
-    assert producer.send(0, b"a") == other.send(0, b"b") == 0
-    world.disk.limit(0)
-    world.wait(10)
-    assert other.send(0, bytes(5_000)) == ErrorCode.KAFKA_STORAGE_ERROR
-    assert other.send(1, bytes(5_000)) != 0
-    assert producer.end(True) == 0
-    world.wait(10)
-    assert not world.node.partitions.find("t", 0).log.has_open_transaction(producer.id)

@@ -3,6 +3,7 @@
 from rafka.core.log.formats.log_ends import LOG_ENDS
 from tests.core.node.replicas.test_power_cuts import Site, lose_two_records
 from tests.core.node.requests.test_outdated_logs import Compacted
+from tests.core.node.test_free_space import leave
 
 
 def test_a_follower_without_room_for_a_copy_cuts_records_that_it_did_not_know_to_be_committed():
@@ -15,12 +16,13 @@ def test_a_follower_without_room_for_a_copy_cuts_records_that_it_did_not_know_to
     assert len(site.notes(2, "cut records not kept")) == 1
 
 
-def test_compaction_frees_a_full_disk():
+def test_compaction_frees_a_disk_that_refuses_producers():
     cluster = Compacted()
     leader = cluster[1]
     leader.partition().log.replays += 1  # keeps the cleaner away
     cluster.compact()
-    leader.disk.limit(0)
+    leave(leader, 0)
+    assert leader.node.partitions.space.is_low
     leader.partition().log.replays -= 1
     before = leader.partition().log.size_bytes
     cluster.wait(1_000)
