@@ -24,8 +24,8 @@ from heapq import heappop, heappush
 from typing import Concatenate, Generic, NamedTuple, ParamSpec, Protocol, TypeVar, cast
 
 from rafka.core.effects import Ask, Effect, ForeignLogin, Note, Reply
-from rafka.core.errors import ErrorCode
-from rafka.core.events import DiskEvent, Event, PeerEvent
+from rafka.core.errors import DISK_FULL, ErrorCode, StorageError
+from rafka.core.events import DiskEvent, Event, Failed, PeerEvent
 from rafka.core.expiry_clock import ExpiryClock
 from rafka.core.message import Message
 from rafka.core.note_limit import LimitedNote, NoteLimit
@@ -289,6 +289,14 @@ class Outbox:
             self.effects.append(admitted)
         else:
             self.alarms.set(self.report_suppressed, limit.period_end)
+
+    def note_failure(self, level: str, name: str, cause: object, /, **fields: object) -> None:
+        """Log a failed operation. If `cause` is a full disk, which fails every retry, do so only once in a period."""
+        is_full = isinstance(cause, StorageError | Failed) and cause.errno in DISK_FULL
+        if not is_full or self.note_limit.admit_first(name):
+            self.note(level, name, **fields)
+        if is_full:
+            self.alarms.set(self.report_suppressed, self.note_limit.period_end)
 
     def report_suppressed(self, now: Now) -> None:
         """Log how many lines `note_limited` has suppressed, and begin a new period."""

@@ -76,6 +76,15 @@ class NoteLimit:
         }
         return Note("info", note.name, fields)
 
+    def admit_first(self, name: str) -> bool:
+        """Count a line of a kind that is written only once in a period, and return whether it is the first."""
+        counts = self._counts.setdefault(name, _KindCounts())
+        if counts.written:
+            counts.suppressed += 1
+            return False
+        counts.written = 1
+        return True
+
     def begin_period(self, now: MonoNs) -> list[Note]:
         """Renew all allowances, and return the lines that say what the last period has suppressed."""
         summaries = [

@@ -38,7 +38,9 @@ def fail(log: LogState, event: Failed, now: Now, *, may_retry: bool) -> None:
     log.failed = ErrorCode.KAFKA_STORAGE_ERROR
     # This tells the node that the log's state has changed.
     log.out.moved.append(log)
-    log.out.note("error", "log failed", file=event.file, op=event.op, errno=event.errno, text=event.text)
+    log.out.note_failure(
+        "error", "log failed", event, file=event.file, op=event.op, errno=event.errno, text=event.text
+    )
     if may_retry and event.errno in DISK_FULL:
         _roll_back(log, now)
     else:

@@ -65,7 +65,7 @@ def skip_to(log: LogState, offset: int) -> Script[bool]:
         recovery_point.abandon(log, 0)
         yield from _save_start(log, offset)
     except StorageError as error:
-        log.out.note("error", "log start not raised", log=log.directory, reason=str(error))
+        log.out.note_failure("error", "log start not raised", error, log=log.directory, reason=str(error))
         return False
     finally:
         log.start_checkpoint.updates -= 1
@@ -91,7 +91,7 @@ def _update(log: LogState, offset: int) -> Script[ErrorCode | None]:
             yield from save_producers(log, offset)
             yield from _raise_start(log, offset)
     except StorageError as error:
-        log.out.note("error", "log start not raised", log=log.directory, reason=str(error))
+        log.out.note_failure("error", "log start not raised", error, log=log.directory, reason=str(error))
         return ErrorCode.KAFKA_STORAGE_ERROR
     finally:
         log.start_checkpoint.updates -= 1

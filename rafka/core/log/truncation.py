@@ -108,7 +108,7 @@ def _truncate_to(
                 if error.errno in DISK_FULL and not needs_copy:
                     log.out.note("error", "cut records not kept", log=log.directory, reason=str(error))
                 elif offsets.is_current(log, location):
-                    log.out.note("error", "log not cut", log=log.directory, reason=str(error))
+                    log.out.note_failure("error", "log not cut", error, log=log.directory, reason=str(error))
                     return ErrorCode.KAFKA_STORAGE_ERROR if error.op == "read" else NOT_COPIED
     # Appends are refused until `retry_at`.
     retry_at, log.retry_at = log.retry_at, NEVER

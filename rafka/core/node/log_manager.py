@@ -260,7 +260,7 @@ class LogManager:
     def _give_up(self, log: Log, result: "Uncleanable") -> None:
         """Report a failed compaction, and skip the log from now on unless the cause was a full disk."""
         error = result.error
-        self.out.note("error", "log cannot be cleaned", log=log.directory, reason=str(error))
+        self.out.note_failure("error", "log cannot be cleaned", error, log=log.directory, reason=str(error))
         is_full = isinstance(error, StorageError) and error.errno in DISK_FULL
         if isinstance(error, CorruptRecord):
             log.mark_damaged()

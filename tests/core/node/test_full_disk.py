@@ -1,6 +1,5 @@
 """A single broker whose disk another program has filled: it starts, deletes topics, and keeps its log short."""
 
-from collections import Counter
 from random import Random
 
 import pytest
@@ -68,7 +67,9 @@ def test_a_start_without_space_for_the_journal_serves_the_other_logs(loss, copie
     world.disk.limit(0, copies_on_write=copies_on_write)
     world.pairs["log.journal.bytes"] = journal_bytes
     world.boot()
-    assert fetch(world, "orders")[0] == produce(world, 1, "orders").error_code == ErrorCode.KAFKA_STORAGE_ERROR
+    assert (
+        fetch(world, "orders")[0] == produce(world, 1, "orders").error_code == ErrorCode.KAFKA_STORAGE_ERROR
+    )
     assert (fetch(world, "bulk"), fetch(world, "small")) == ((0, 1), (0, 2))
     world.wait(60_000)
     delete(world, "bulk")
@@ -131,6 +132,9 @@ def test_a_disk_that_stays_full_adds_few_lines_to_the_log():
     for _ in range(300):
         assert produce(world, 20_000).error_code == ErrorCode.KAFKA_STORAGE_ERROR
         world.wait(1_001)
-    counts = Counter(name for _, name in world.notes)
-    assert 1 <= counts["log failed"] <= 7
-    assert 1 <= counts["journal failed"] <= 7
+    assert 1 <= world.notes.count(("error", "log failed")) <= 7
+    stop(world)
+    world.disk.fill()
+    world.boot()
+    world.wait(300_000)
+    assert 1 <= world.notes.count(("warning", "journal failed")) <= 7

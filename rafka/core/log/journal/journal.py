@@ -213,7 +213,7 @@ class Journal:
             self._open.is_sealed = True
 
     def _warn(self, error: StorageError) -> None:
-        self.out.note("warning", "journal failed", reason=str(error))
+        self.out.note_failure("warning", "journal failed", error, reason=str(error))
 
     # ---- checkpoints ---------------------------------------------------------------------------------
 

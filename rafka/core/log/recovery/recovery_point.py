@@ -151,7 +151,7 @@ def save_all(log: LogState, *, durably: bool = True) -> Script[None]:
         # The file names of a log that is offline may belong to another one.
         yield from until(lambda: log.is_offline, _save_queue(log, durably=durably))
     except StorageError as error:
-        log.out.note("warning", "indexes not saved", log=log.directory, reason=str(error))
+        log.out.note_failure("warning", "indexes not saved", error, log=log.directory, reason=str(error))
     finally:
         log.points.is_saving = False
 

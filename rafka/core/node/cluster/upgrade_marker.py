@@ -55,7 +55,7 @@ class UpgradeMarker:
                 ensure((yield Write(FINALIZED, 0, [RELEASE_MARKER]) if is_wanted else Unlink(FINALIZED)))
             ensure((yield SyncDir(ROOT)))
         except StorageError as error:
-            self.out.note("warning", "upgrade not noted", reason=str(error))
+            self.out.note_failure("warning", "upgrade not noted", error, reason=str(error))
             return False
         if previous and not self._marked:
             advice = "run `rafka upgrade check`"

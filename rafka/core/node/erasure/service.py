@@ -210,7 +210,9 @@ class ErasureService:
         work.is_queued = False
         if isinstance(result, RafkaError) and not log.is_offline:
             if str(result) != work.problem:
-                self._node.out.note("error", "erasure failed", log=log.directory, reason=str(result))
+                self._node.out.note_failure(
+                    "error", "erasure failed", result, log=log.directory, reason=str(result)
+                )
             if isinstance(result, CorruptRecord) and not isinstance(result, TooLarge):
                 log.mark_damaged()
             work.retry_at = now.mono + BACKOFF_NS.pause(work.failures)

@@ -256,7 +256,9 @@ class TreeKeeper:
 
     def _ended(self, error: RafkaError | None, now: Now) -> None:
         if error is not None and str(error) != self.trouble and not self.log.is_offline:
-            self.out.note("error", "hash tree failed", log=self.log.directory, reason=str(error))
+            self.out.note_failure(
+                "error", "hash tree failed", error, log=self.log.directory, reason=str(error)
+            )
         if error is not None or not (self._read_at or self._write_at):
             self.trouble = "" if error is None else str(error)
         self.on_change(self.partition, now)

@@ -1,4 +1,4 @@
-"""Reopens the logs of a single broker that an I/O error has taken offline.
+"""Reopens the logs of a single broker that an I/O error has taken offline, or that a start had no space to recover.
 
 In a cluster, such a replica leaves the ISR, is reopened, and may then lead in a new epoch (`offline_replicas.py`). A
 single broker takes the same steps by itself:
@@ -49,7 +49,8 @@ class LogReopener:
 
     def failed(self, partition: Partition, now: Now) -> None:
         """Track a partition whose log has failed, if that failure lasts until the log is reopened."""
-        if not partition.log.is_offline or partition.log.is_damaged:
+        log = partition.log
+        if not log.is_offline or (log.is_damaged and not log.lacks_space):
             return
         self._failed[partition.topic_id, partition.index] = None
         if not self._is_busy:

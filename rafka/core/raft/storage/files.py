@@ -128,7 +128,7 @@ class RaftStorage:
                 self._write_election(now)
                 return
             self._refused(str(failed))
-            self.out.note("error", "election not written", reason=str(failed))
+            self.out.note_failure("error", "election not written", failed, reason=str(failed))
             self._election = self._election or effect
             self.out.alarms.set(self.retry, MonoNs(now.mono + RETRY_NS))
 
@@ -185,7 +185,7 @@ class RaftStorage:
 
         def ended(failed: StorageError | None, now: Now) -> None:
             if failed is not None:
-                self.out.note("warning", "snapshot not written", reason=str(failed))
+                self.out.note_failure("warning", "snapshot not written", failed, reason=str(failed))
             done(failed is None, now)
 
         run_inline(_guarded(self._write_snapshot(snapshot, data)), self.out, ended, now)
