@@ -34,6 +34,7 @@ class Family(Enum):
     STORAGE = auto()
     ERASURES = auto()
     BACKUP = auto()
+    CUTS = auto()
     SESSIONS = auto()
     CONTROLLER = auto()
     QUORUM_ADMIN = auto()
@@ -148,6 +149,9 @@ _TABLE: Final = {
     Family.BACKUP: {
         "BackUpLogs": CONCURRENT,
         "DescribeBackup": CONCURRENT,
+    },
+    Family.CUTS: {
+        "CutLogs": CONCURRENT,
     },
     Family.SESSIONS: {
         "DescribeUser": CONCURRENT,

@@ -84,7 +84,8 @@ def test_a_quiet_topic_that_the_mirror_has_kept_up_with_has_missed_no_tombstone(
     act(west, MirrorAction.RESUME)
     west.has("t", 5)
     assert 2 not in [one.header.base_offset for one in west.batches("t")]
-    assert not west.status().followed_by_place[FIRST].facts  # both sides have compacted the last batch alike
+    facts = west.status().followed_by_place[FIRST].facts
+    assert facts.keys() <= {"point"}  # both sides have compacted the last batch alike
 
 
 def test_a_mirror_that_keeps_copying_too_far_behind_may_have_missed_one():

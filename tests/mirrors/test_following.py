@@ -57,7 +57,7 @@ def test_batches_keep_their_bytes_across_elections_on_both_sides():
         east.write("t", b"packed" * 20, codec=LZ4, codecs=CODECS)
         site.serve()
     east.transact("c", "t", b"open", None)
-    west.has("t", 9)
+    west.has("t", max(east.range("t")[1], 9))  # a new coordinator may have repeated a marker
     assert west.stored("t") == east.stored("t")
     assert len({one.header.leader_epoch for one in west.batches("t")}) > 1
     assert west.values("t") == east.values("t") == [b"one", b"two", b"committed", *[b"packed" * 20] * 2]

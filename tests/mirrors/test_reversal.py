@@ -235,6 +235,6 @@ def test_the_cut_is_in_the_last_epoch_that_both_logs_have(monkeypatch, theirs, o
 
 def test_a_rewind_names_its_topics_in_an_order_that_does_not_depend_on_the_hash_seed(monkeypatch):
     names = [f"topic-{number:02}" for number in range(20)]
-    monkeypatch.setattr(rewind, "_need_coordinators", tuple)
+    monkeypatch.setattr(rewind, "need_coordinators", tuple)
     script = rewind._move_groups_back(None, {TopicPartition(name, 0): None for name in names})
     assert [topic.name for topic in next(script).request.topics] == names

@@ -14,9 +14,11 @@ from collections.abc import Iterable
 import click
 
 from rafka.cli.lazy import LazyGroup
+from rafka.cli.mirror.failover_report import consistent_report, drill_report, lag_report, plain_report
 from rafka.cli.mirror.output import (
     show_mirror,
     show_mirrors,
+    show_rejoined,
     show_rewound,
     show_stopped,
     warn,
@@ -26,9 +28,12 @@ from rafka.cli.mirror.programs import programs_at, programs_json, show_programs
 from rafka.cli.mirror.source import MirrorClusters, OtherCluster, clusters_of, source_settings, with_source
 from rafka.cli.options import F, Seconds, read_pairs, with_broker
 from rafka.cli.terminal.output import show_json, show_listing
+from rafka.cli.terminal.text import printable
 from rafka.client.mirrors import failover as moves
 from rafka.client.mirrors import omissions, rewind
+from rafka.client.mirrors.consistent import fail_over_consistently
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, status_of
+from rafka.client.mirrors.rejoin import rejoin as undo_failover
 from rafka.client.mirrors.status import MirrorStatus, alter_mirror, describe_mirrors, stores_failovers
 from rafka.client.mirrors.verify import PartitionComparison
 from rafka.client.mirrors.verify import verify as compare
@@ -393,40 +398,88 @@ def promote(  # noqa: PLR0913 – the options of a command
 
 
 @mirror.command(
-    short_help="Accept writes at once, after the source is lost.", examples=["rafka mirror failover east"]
+    short_help="Accept writes at once, after the source is lost.",
+    examples=[
+        "rafka mirror failover east",
+        "rafka mirror failover east --consistent",
+        "rafka mirror failover east --drill",
+    ],
 )
 @with_name
 @with_topics
+@click.option(
+    "--consistent",
+    is_flag=True,
+    help="Go back to the last point at which every transaction is whole, together with its offsets.",
+)
+@click.option("--drill", is_flag=True, help="Fail over only as a test, which `rafka mirror rejoin` undoes.")
 @with_timeout
 @with_broker
-def failover(*, name: str, topics: tuple[str, ...], timeout: float, bootstrap: str, as_json: bool) -> None:
+def failover(
+    *,
+    name: str,
+    topics: tuple[str, ...],
+    consistent: bool,
+    drill: bool,
+    timeout: float,
+    bootstrap: str,
+    as_json: bool,
+) -> None:
     """Stop the mirror NAME, abort the transactions that are open in its topics, and make them writable.
 
     Records that were not copied yet stay at the source, until you run `rafka mirror reverse` there, which saves them.
     """
+    if consistent and topics:
+        raise click.UsageError(
+            "--consistent fails all topics over, because a transaction can span them: omit --topic"
+        )
     with clusters_of(bootstrap) as clusters:
         before = clusters.run(status_of(name))
         is_stored = clusters.run(at(MirrorSide.TARGET, lambda _: stores_failovers()))
-        stopped = clusters.run(moves.fail_over(name, topics), timeout)
-        # The look-up comes second, because a failover must not wait for anything.
+        if consistent:
+            done = clusters.run(fail_over_consistently(name, Compression(), is_drill=drill), timeout)
+            stopped, report = done.topics, consistent_report(done, int(time.time() * 1000))
+        else:
+            stopped = clusters.run(moves.fail_over(name, topics, is_drill=drill), timeout)
+            # The look-ups come second, because a failover must not wait for anything.
+            report = plain_report(clusters, before, stopped)
         programs = programs_at(clusters, before, topics, with_source=False)
-    source_ends = {
-        (topic.name, partition.index): partition.source_end_offset for topic, partition in before.followed
-    }
-    lag = sum(
-        max(source_ends.get((topic.name, partition.index), 0) - partition.cut_offset, 0)
-        for topic in stopped
-        for partition in topic.partitions
+    report = report.joined(lag_report(before, stopped)).joined(drill_report(before, stopped))
+    show_stopped(
+        name, stopped, report.fields | programs_json(programs), as_json=as_json, is_consistent=consistent
     )
-    show_stopped(name, stopped, {"known_lag": lag} | programs_json(programs), as_json=as_json)
     warn_of_lost_settings(before, stopped)
     if not as_json:
+        for line in report.lines:
+            click.echo(printable(line))
         show_programs(programs)
-    if lag:
-        warn([f"the source had at least {lag} offsets more"])
+    warn(report.warnings)
     if not is_stored:
         why = "pipelines will not report this failover, because the upgrade to 0.3.0 is not finalized"
         warn([f"{why}: check their output for missing or repeated records"])
+
+
+@mirror.command(
+    short_help="Undo a drill or a failover, and follow the source again.",
+    examples=["rafka mirror rejoin east"],
+)
+@with_name
+@with_topics
+@with_source
+@with_timeout
+@with_broker
+def rejoin(
+    *, name: str, topics: tuple[str, ...], source: OtherCluster, timeout: float, bootstrap: str, as_json: bool
+) -> None:
+    """Truncate the topics of the mirror NAME to where they failed over, and copy the source's newer records.
+
+    Run this command against the cluster that failed over. The source is only read. The records of a drill are
+    discarded; those written after any other failover are saved in TOPIC.unmirrored.
+    """
+    with clusters_of(bootstrap, source) as clusters:
+        find_source(clusters, name)
+        done = clusters.run(undo_failover(name, topics, Compression(), int(time.time() * 1000)), timeout)
+    show_rejoined(name, done, as_json=as_json)
 
 
 @mirror.command(
@@ -464,6 +517,8 @@ def reverse(  # noqa: PLR0913 – the options of a command
         clusters.run(_checked([check], force=force), timeout)
         done = clusters.run(rewind.reverse(name, settings, topics, Compression()), timeout)
     show_rewound(name, done, as_json=as_json)
+    if done.cuts:
+        warn([f"these topics are now read-only here: `rafka mirror promote {name}` moves the writes back"])
 
 
 @mirror.command(short_help="Compare a mirror with its source.", examples=["rafka mirror verify east"])

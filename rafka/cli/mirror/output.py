@@ -4,18 +4,22 @@ A mirror is a set of read-only topics that follow another cluster, the source. A
 which it stopped following. The brokers report an unknown offset or lag as -1, which is printed as empty.
 """
 
+import time
 from collections.abc import Iterable, Sequence
 
 import click
 
 from rafka.cli.terminal.output import show_json, show_listing, show_plain, show_table
 from rafka.cli.terminal.text import printable
+from rafka.client.mirrors.consistent import why_no_point
+from rafka.client.mirrors.rejoin import Rejoining
 from rafka.client.mirrors.rewind import Rewinding
 from rafka.client.mirrors.status import MirrorPartitionStatus, MirrorStatus, MirrorTopicStatus
 from rafka.core.config.remote.mirror import SERVERS, TOPIC_PREFIX
 from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED
 from rafka.core.config.topic import MIRRORING, RECEIPTS
 from rafka.core.metadata.mirrors.setting_notices import settings_left_behind
+from rafka.formats.units import counted
 
 PARTITION_COLUMNS = ("topic", "partition", "state", "end", "source_end", "lag", "lag_seconds", "cut")
 _NO_FAILBACK = "`rafka mirror reverse` refuses such a topic at the source"
@@ -47,7 +51,7 @@ def show_mirrors(mirrors: Sequence[MirrorStatus], *, as_json: bool) -> None:
         followed = [partition for _, partition in mirror.followed]
         lags = [partition.lag for partition in followed]
         lag = sum(lags) if min(lags, default=0) >= 0 else None
-        age = _seconds(max((partition.lag_ms for partition in followed), default=-1))
+        age = _seconds(mirror.lag_ms)
         count = len(mirror.problems) + len(mirror.notices)
         rows.append(
             (mirror.name, mirror.state, mirror.settings.get(SERVERS), len(mirror.topics), lag, age, count)
@@ -59,6 +63,8 @@ def show_mirrors(mirrors: Sequence[MirrorStatus], *, as_json: bool) -> None:
 
 def _row(topic: MirrorTopicStatus, partition: MirrorPartitionStatus) -> tuple[object, ...]:
     state = "failing" if topic.state == MIRRORING and partition.problem else topic.state
+    if topic.is_drill:
+        state = "drill"
     ends = _known(partition.end_offset), _known(partition.source_end_offset)
     return (
         topic.name,
@@ -71,15 +77,31 @@ def _row(topic: MirrorTopicStatus, partition: MirrorPartitionStatus) -> tuple[ob
     )
 
 
+def _point(status: MirrorStatus) -> tuple[float | None, str]:
+    """Return the age of a mirror's consistent point in seconds, and why it has none, or no newer one."""
+    if status.point_ms < 0:
+        return None, why_no_point(status)
+    return _seconds(max(int(time.time() * 1000) - status.point_ms, 0)), status.point_problem
+
+
 def show_mirror(status: MirrorStatus, *, as_json: bool) -> None:
     """Print a mirror with its settings, partitions and problems."""
     rows = [_row(topic, partition) for topic in status.topics for partition in topic.partitions]
+    point_age, point_problem = _point(status)
     if as_json:
         partitions = [dict(zip(PARTITION_COLUMNS, row, strict=True)) for row in rows]
-        about = {"mirror": status.name, "state": status.state, "settings": dict(status.settings)}
+        about: dict[str, object] = {
+            "mirror": status.name,
+            "state": status.state,
+            "settings": dict(status.settings),
+        }
+        about |= {"point_age_seconds": point_age, "point_problem": point_problem or None}
         show_json(about | {"partitions": partitions, "problems": status.problems, "notices": status.notices})
         return
     pairs = {"mirror": status.name, "state": status.state, **status.settings}
+    if status.followed:
+        age = "none" if point_age is None else f"{point_age} s ago"
+        pairs["consistent point"] = f"{age} ({point_problem})" if point_problem else age
     show_plain([[name, printable(text)] for name, text in pairs.items()])
     if rows:
         click.echo()
@@ -89,7 +111,12 @@ def show_mirror(status: MirrorStatus, *, as_json: bool) -> None:
 
 
 def show_stopped(
-    name: str, topics: Sequence[MirrorTopicStatus], more: dict[str, object], *, as_json: bool
+    name: str,
+    topics: Sequence[MirrorTopicStatus],
+    more: dict[str, object],
+    *,
+    as_json: bool,
+    is_consistent: bool = False,
 ) -> None:
     """Print the outcome of a promotion or failover, and the reports of missing records, which end with it."""
     partitions = [(topic.name, partition) for topic in topics for partition in topic.partitions]
@@ -118,9 +145,8 @@ def show_stopped(
         return
     click.echo(f"taking writes: {', '.join(topic.name for topic in topics) or 'no topic'}")
     if aborted:
-        click.echo(
-            "These transactions were open, and are aborted. Their parts in other partitions may be committed:"
-        )
+        caveat = "" if is_consistent else ". Their parts in other partitions may be committed"
+        click.echo(f"These transactions were open, and are aborted{caveat}:")
         show_table(columns, aborted, keys=3)
 
 
@@ -156,3 +182,37 @@ def show_rewound(name: str, done: Rewinding, *, as_json: bool) -> None:
         click.echo(f"saved {count} records {'' if done.saved_whole else 'that the source lacks '}in {topic}")
     for group in done.groups:
         click.echo(f"moved the group {printable(group)} back to the cut")
+
+
+def show_rejoined(name: str, done: Rejoining, *, as_json: bool) -> None:
+    """Print the outcome of undoing a failover, and what the failover has left in this cluster."""
+    for kind, names in (("topics", done.own_topics), ("groups", done.own_groups)):
+        if names:
+            warn(
+                [
+                    f"these {kind} do not follow the source, and stay: {', '.join(names)}. Delete those of a drill"
+                ]
+            )
+    if as_json:
+        partitions = [
+            {
+                "topic": partition.topic,
+                "partition": partition.partition,
+                "cut": cut,
+                "recopied": partition in done.recopied,
+            }
+            for partition, cut in done.cuts.items()
+        ]
+        show_json(
+            {"mirror": name, "partitions": partitions, "saved": done.saved, "groups_moved": done.groups}
+            | {"own_topics": done.own_topics, "own_groups": done.own_groups}
+        )
+        return
+    topics = ", ".join(dict.fromkeys(partition.topic for partition in done.cuts))
+    click.echo(f"following the source again: {topics}" if topics else "no topic has failed over")
+    for partition in done.recopied:
+        click.echo(f"{partition} is copied again from its beginning, because it may have lost copied records")
+    for topic, count in done.saved.items():
+        click.echo(f"saved {counted(count, 'record')} that the source lacks in {topic}")
+    for group in done.groups:
+        click.echo(f"moved the group {printable(group)} back")

@@ -28,6 +28,7 @@ from rafka.client.mirrors.status import (
     MirrorTopicStatus,
     alter_mirror,
     has_mirrors,
+    stores_failovers,
 )
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
@@ -73,15 +74,25 @@ def chosen(status: MirrorStatus, names: Sequence[str], *states: str) -> list[Mir
 
 
 def fail_over(
-    name: str, topics: Sequence[str] = (), *, is_promotion: bool = False
+    name: str, topics: Sequence[str] = (), *, is_promotion: bool = False, is_drill: bool = False
 ) -> MirrorProcedure[list[MirrorTopicStatus]]:
     """Stop following the source, and return the topics once they take writes. Without `topics`, all fail over.
 
     `is_promotion` says that everything has been copied, so that pipelines need not report a possible loss.
+    With `is_drill`, the topics keep all copied records until `rejoin` undoes the failover.
     """
+    if is_drill:
+        yield from need_drills()
     wanted = [AlteredMirrorTopic(name=topic) for topic in topics]
     revision = yield from at(
-        TARGET, alter_mirror, name, MirrorAction.FAILOVER, None, wanted, is_promotion=is_promotion
+        TARGET,
+        alter_mirror,
+        name,
+        MirrorAction.FAILOVER,
+        None,
+        wanted,
+        is_promotion=is_promotion,
+        is_drill=is_drill,
     )
     while True:
         status = yield from status_of(name, revision=revision)
@@ -100,6 +111,22 @@ def fail_over(
             return chosen(status, topics)
         else:
             yield Patience("a broker does not know yet that the topics take writes")
+
+
+def need_drills() -> MirrorProcedure[None]:
+    """Raise ClientError if the cluster would take a drill for a real failover."""
+    if not (yield from at(TARGET, lambda _: stores_failovers())):
+        raise ClientError("a drill needs Rafka 0.3.0 on all nodes, and `rafka upgrade finalize`")
+
+
+def need_no_drill(status: MirrorStatus, topics: Sequence[str], where: str) -> None:
+    """Raise ClientError if one of the topics has failed over for a drill. `where` names the mirror's cluster."""
+    if drilled := [topic.name for topic in chosen(status, topics) if topic.is_drill]:
+        raise ClientError(
+            f"{drilled[0]} has failed over {where} only for a drill, and has the drill's records. End the drill with "
+            f"`rafka mirror rejoin {status.name}` {where}, or make it a real failover with "
+            f"`rafka mirror failover {status.name}` {where}"
+        )
 
 
 def need_source(status: MirrorStatus) -> MirrorProcedure[None]:
@@ -135,6 +162,7 @@ def promote(
     is refused unless the mirror is sure that it has copied the offsets of all groups.
     """
     status = yield from status_of(name)
+    need_no_drill(status, topics, "here")
     if not chosen(status, topics, MIRRORING):
         return Promotion((yield from fail_over(name, topics)), is_fenced=False, missed={})
     _need_health(status, topics)

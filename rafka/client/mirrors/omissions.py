@@ -3,12 +3,14 @@ unnoticed.
 
 There are two kinds: source records below the log start offset of the target cluster ("here"), and topics that have
 failed over to the source but that `reverse` has not been run for. Expired records do not count, because between a
-failover and its reversal each cluster applies retention to its own segments.
+failover and its reversal each cluster applies retention to its own segments. Nor do the records of repartition
+topics that a stream application has read.
 """
 
 from collections.abc import Mapping, Sequence
 
-from rafka.client.mirrors.failover import NeedsForce, chosen, need_source, orphans
+from rafka.client.mirrors.failover import NeedsForce, chosen, need_no_drill, need_source, orphans
+from rafka.client.mirrors.groups import committed_groups
 from rafka.client.mirrors.procedure import (
     MirrorProcedure,
     MirrorSide,
@@ -19,12 +21,13 @@ from rafka.client.mirrors.procedure import (
     settings_of,
     status_of,
 )
+from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus
 from rafka.client.mirrors.verify import unmirrored_topics
 from rafka.client.offsets import EARLIEST, TopicPartition
 from rafka.core.config.remote.mirror import TOPIC_PREFIX
 from rafka.core.config.topic import MIRROR_NAME, MIRROR_ORIGINS, MIRROR_STATE, MIRRORING, STOPPED
 from rafka.core.grouping import grouped
-from rafka.core.metadata.mirrors.model import has_failed_over
+from rafka.core.metadata.mirrors.model import has_failed_over, is_repartition_topic
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
 OffsetRanges = dict[TopicPartition, range]
@@ -36,8 +39,17 @@ def before_starts(name: str, topics: Sequence[str], now_ms: int) -> MirrorProced
     if not (followed := chosen(status, topics, MIRRORING)):
         return {}
     yield from need_source(status)
-    gone, prefix = (yield from orphans(status, followed)), status.settings.get(TOPIC_PREFIX, "")
-    names = [topic.name for topic in followed if topic.name not in gone]
+    gone = yield from orphans(status, followed)
+    return (
+        yield from missing_at_start(status, [topic for topic in followed if topic.name not in gone], now_ms)
+    )
+
+
+def missing_at_start(
+    status: MirrorStatus, topics: Sequence[MirrorTopicStatus], now_ms: int
+) -> MirrorProcedure[OffsetRanges]:
+    """Return the source's offsets that are deleted here, in topics that the source still has."""
+    names, prefix = [topic.name for topic in topics], status.settings.get(TOPIC_PREFIX, "")
     # This cluster first, so that the source's start is never the older one.
     target_starts = (yield from at(TARGET, offsets_of, names, EARLIEST)) if names else {}
     ends = {
@@ -57,11 +69,30 @@ def _unexpired(
     firsts: dict[TopicPartition, int] = {}
     for since, topics in grouped((_kept_since(settings[topic], now_ms), topic) for topic in names).items():
         firsts |= yield from at(side, offsets_of, topics, since)
-    return {
+    ranges = {
         partition: range(firsts[partition], end)
         for partition, end in ends.items()
         if 0 <= firsts.get(partition, -1) < end
     }
+    return (yield from _unconsumed(ranges))
+
+
+def _unconsumed(ranges: OffsetRanges) -> MirrorProcedure[OffsetRanges]:
+    """Leave out the offsets of repartition topics that have been read at the source, which has the writes.
+
+    A stream application deletes such records as soon as it has committed them, so nobody needs them.
+    """
+    if not (topics := {partition.topic for partition in ranges if is_repartition_topic(partition.topic)}):
+        return ranges
+    groups = (yield from at(SOURCE, committed_groups, topics)).values()
+    unconsumed = {}
+    for partition, offsets in ranges.items():
+        read_to = min(
+            (group.commits[partition].offset for group in groups if partition in group.commits), default=0
+        )
+        if rest := range(max(offsets.start, read_to), offsets.stop):
+            unconsumed[partition] = rest
+    return unconsumed
 
 
 def _kept_since(settings: Mapping[str, str], now_ms: int) -> int:
@@ -111,7 +142,9 @@ def unreversed(name: str) -> MirrorProcedure[list[str]]:
 
 def need_no_earlier_records(name: str, topics: Sequence[str], now_ms: int) -> MirrorProcedure[None]:
     """Raise NeedsForce if a reversal would delete records here, because the other cluster's logs start later."""
-    stopped = chosen((yield from status_of(name, SOURCE)), topics, STOPPED)
+    status = yield from status_of(name, SOURCE)
+    need_no_drill(status, topics, "in the other cluster")
+    stopped = chosen(status, topics, STOPPED)
     existing = (yield from at(TARGET, existing_topics, [topic.name for topic in stopped])) if stopped else {}
     states = (yield from at(TARGET, settings_of, existing, [MIRROR_STATE])) if existing else {}
     stopped = [

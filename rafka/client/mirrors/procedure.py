@@ -91,11 +91,11 @@ def at(
 
 
 def status_of(
-    name: str, side: MirrorSide = MirrorSide.TARGET, revision: int = -1
+    name: str, side: MirrorSide = MirrorSide.TARGET, revision: int = -1, *, with_point_offsets: bool = False
 ) -> MirrorProcedure[MirrorStatus]:
     """Describe a mirror, as of a revision or later. Raises ClientError if there is none."""
     while True:
-        mirrors = yield from at(side, describe_mirrors, name)
+        mirrors = yield from at(side, describe_mirrors, name, with_point_offsets=with_point_offsets)
         if mirrors and mirrors[0].revision >= revision:
             return mirrors[0]
         if revision < 0:

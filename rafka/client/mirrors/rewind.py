@@ -7,7 +7,7 @@ separate topic, and the groups that have read them are moved back to the cut. Se
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 from zlib import crc32
 
@@ -15,7 +15,8 @@ from rafka.client.batches.fetch import FetchedBatch
 from rafka.client.batches.produce import produce_request
 from rafka.client.errors import BrokerError, ClientError, check
 from rafka.client.group.requests import commit_request, offset_fetch_request, read_offsets
-from rafka.client.mirrors.failover import chosen
+from rafka.client.mirrors.failover import chosen, need_no_drill
+from rafka.client.mirrors.groups import need_coordinators
 from rafka.client.mirrors.procedure import (
     POLL_MS,
     READ_COMMITTED,
@@ -67,7 +68,7 @@ from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.core.config.topic import MIRRORING, RECEIPTS, STOPPED, STOPPING, kinds_in
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, MirrorAction, MirrorFact
-from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, LENGTH_MAX
+from rafka.core.metadata.topics.names import LENGTH_MAX
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import evolve, field, value
@@ -136,6 +137,7 @@ def reverse(
     target_id, source_id = (yield from at(TARGET, cluster_id)), (yield from at(SOURCE, cluster_id))
     if source_mirror.settings.get(TOPIC_PREFIX):
         raise ClientError("a mirror with a prefix cannot be reversed")
+    need_no_drill(source_mirror, topics, "in the other cluster")
     if busy := chosen(source_mirror, topics, STOPPING, *([MIRRORING] if topics else [])):
         raise ClientError(
             f"{busy[0].name} is still {busy[0].state} at the other cluster: promote it, or fail over"
@@ -155,7 +157,7 @@ def reverse(
                 f"{candidate.name} has taken over here since it failed over to the other cluster, "
                 "so this cluster has the later history: reverse it there, or name the other topics with --topic"
             )
-    yield from _need_able_to_follow([topic.name for topic in stopped])
+    yield from need_able_to_follow([topic.name for topic in stopped])
     cuts = yield from _cuts_of(stopped, target_id)
     wanted = {**settings, SOURCE_CLUSTER: source_id}
     is_whole = not topics and source_mirror.state == STOPPED
@@ -187,7 +189,7 @@ def reverse(
     return (yield from _rewind(name, rewound, cuts, codecs, can_compare=True))
 
 
-def _need_able_to_follow(names: list[str]) -> MirrorProcedure[None]:
+def need_able_to_follow(names: list[str]) -> MirrorProcedure[None]:
     """Raise ClientError for a topic that the controller would refuse only after all topics had been made read-only."""
     existing = (yield from at(TARGET, existing_topics, names)) if names else {}
     if not existing:
@@ -213,7 +215,7 @@ def _lower_cuts(
             partition for partition in cuts if partition.topic == topic.name and cuts[partition].offset
         ]:
             if 0 <= (shared := (yield from _shared_end(partition, failover_epoch))) < cuts[partition].offset:
-                cuts[partition] = PartitionCut(shared, (yield from _open_at(partition, shared)))
+                cuts[partition] = PartitionCut(shared, (yield from open_at(partition, shared)))
 
 
 def _shared_end(topic_partition: TopicPartition, failover_epoch: int) -> MirrorProcedure[int]:
@@ -318,7 +320,7 @@ def truncate(name: str, codecs: Codecs) -> MirrorProcedure[Rewinding]:
         status, cuts = (yield from _once_compared(name, revision)), {}
         for partition, offset in status.diverged.items():
             if offset < done.cuts.get(partition, INT64_MAX):
-                cuts[partition] = PartitionCut(offset, (yield from _open_at(partition, offset)))
+                cuts[partition] = PartitionCut(offset, (yield from open_at(partition, offset)))
         if not cuts:
             return evolve(done, uncompared=[*status.diverged, *status.uncompared])
         topics = [
@@ -339,9 +341,13 @@ def _once_compared(name: str, revision: int) -> MirrorProcedure[MirrorStatus]:
         yield Patience(f"{status.uncompared[0]} is being compared with the source")
 
 
-def _open_at(topic_partition: TopicPartition, cut: int) -> MirrorProcedure[dict[int, int]]:
-    """Return the first offsets of the transactions that a cut leaves open: the source's history may abort them."""
-    offset = (yield from at(TARGET, offsets_of, [topic_partition.topic], EARLIEST))[topic_partition]
+def open_at(topic_partition: TopicPartition, cut: int, stable: int = 0) -> MirrorProcedure[dict[int, int]]:
+    """Return the first offsets of the transactions that a cut leaves open: the source's history may abort them.
+
+    The search begins at `stable`, before which no such transaction is known to begin.
+    """
+    start = (yield from at(TARGET, offsets_of, [topic_partition.topic], EARLIEST))[topic_partition]
+    offset = max(start, stable)
     end = min(cut, (yield from at(TARGET, offsets_of, [topic_partition.topic]))[topic_partition])
     open_transactions: dict[int, int] = {}
     while offset < end:
@@ -371,13 +377,7 @@ def _rewind(
     if not topics:
         return Rewinding({}, {}, [])
     names = [topic.name for topic in topics]
-    while True:
-        # Asking as a replica gives the log end offsets, and asking as a consumer gives the high watermarks.
-        ends = yield from at(TARGET, offsets_of, names, replica_id=0)
-        committed = yield from at(TARGET, offsets_of, names)
-        if all(committed[partition] == ends[partition] for partition in cuts):
-            break
-        yield Patience("the last records are not replicated yet")
+    ends = yield from replicated_ends(names, cuts)
     policies = yield from at(TARGET, settings_of, names, ["cleanup.policy"])
     compacted = {
         partition: cut
@@ -393,11 +393,36 @@ def _rewind(
         for partition, cut in cuts.items()
     }
     whole = {partition: PartitionCut(0) for partition in unproven if not offsets[partition]}
-    saved = yield from _save({**cuts, **whole}, ends, codecs)
+    saved = yield from save_lost({**cuts, **whole}, ends, codecs)
+    yield from truncate_logs(name, topics, {partition: offsets.get(partition, -1) for partition in ends})
+    return Rewinding({partition: cut.offset for partition, cut in cuts.items()}, saved, groups, list(whole))
+
+
+def replicated_ends(
+    names: Sequence[str], partitions: Collection[TopicPartition]
+) -> MirrorProcedure[dict[TopicPartition, int]]:
+    """Return the log end offsets of topics, once all records of `partitions` are committed."""
+    while True:
+        # Asking as a replica gives the log end offsets, and asking as a consumer gives the high watermarks.
+        ends = yield from at(TARGET, offsets_of, names, replica_id=0)
+        committed = yield from at(TARGET, offsets_of, names)
+        if all(committed[partition] == ends[partition] for partition in partitions):
+            return ends
+        yield Patience("the last records are not replicated yet")
+
+
+def truncate_logs(
+    name: str, topics: list[AlteredMirrorTopic], offsets: Mapping[TopicPartition, int], **flags: bool
+) -> MirrorProcedure[None]:
+    """Have the brokers truncate topics, and wait for that. `offsets` has all their partitions; -1 leaves one alone."""
     for topic in topics:
-        partitions = sorted(partition for partition in ends if partition.topic == topic.name)
-        topic.offsets = [offsets.get(partition, -1) for partition in partitions]
-    revision = yield from at(TARGET, alter_mirror, name, MirrorAction.REWIND, None, topics)
+        topic.offsets = [offsets[partition] for partition in sorted(offsets) if partition.topic == topic.name]
+    revision = yield from at(TARGET, alter_mirror, name, MirrorAction.REWIND, None, topics, **flags)
+    yield from await_truncation(name, revision)
+
+
+def await_truncation(name: str, revision: int) -> MirrorProcedure[None]:
+    """Wait until no partition of a mirror is being truncated, as of a revision."""
     while True:
         followed = (yield from status_of(name, revision=revision)).followed
         waiting = [
@@ -406,9 +431,7 @@ def _rewind(
             if MirrorFact.REWIND in progress.facts
         ]
         if not waiting:
-            return Rewinding(
-                {partition: cut.offset for partition, cut in cuts.items()}, saved, groups, list(whole)
-            )
+            return
         yield Patience(
             f"{waiting[0]} lacks a leader, or enough replicas in sync; the truncation goes on by itself"
         )
@@ -423,22 +446,9 @@ def _unconfirmed_cuts(
     return {partition: PartitionCut(offset) for partition, offset in offsets.items()}
 
 
-def _need_coordinators() -> Steps[None]:
-    """Raise BrokerError unless all groups have a coordinator: no broker would list the others."""
-    answer = yield from fetch_metadata([CONSUMER_OFFSETS])
-    (topic,), brokers = answer.topics, {broker.node_id for broker in answer.brokers}
-    if topic.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-        check(topic.error_code, CONSUMER_OFFSETS)
-    for partition in topic.partitions:
-        if partition.leader_id not in brokers:
-            raise BrokerError(
-                ErrorCode.LEADER_NOT_AVAILABLE, f"{CONSUMER_OFFSETS}-{partition.partition_index}"
-            )
-
-
 def _move_groups_back(topology: Topology, cuts: Mapping[TopicPartition, PartitionCut]) -> Steps[list[str]]:
     """Commit the cuts for the groups that are beyond them: those offsets will hold other records."""
-    yield from _need_coordinators()
+    yield from need_coordinators()
     yield from fetch_metadata(sorted({partition.topic for partition in cuts}), topology)
     moved = []
     for node in sorted(topology.addresses):
@@ -472,7 +482,7 @@ def _move_groups_back(topology: Topology, cuts: Mapping[TopicPartition, Partitio
 # ---- saving ------------------------------------------------------------------------------------
 
 
-def _save(
+def save_lost(
     cuts: Mapping[TopicPartition, PartitionCut], ends: Mapping[TopicPartition, int], codecs: Codecs
 ) -> MirrorProcedure[dict[str, int]]:
     """Copy what the cuts lose. Aborted records are left out, unless they follow a transaction that is still open."""

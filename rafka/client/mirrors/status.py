@@ -19,6 +19,7 @@ from rafka.core.api.describe_mirrors_request import DescribeMirrorsRequest
 from rafka.core.api.describe_mirrors_response import (
     DescribedMirrorPartition,
     DescribedMirrorTopic,
+    DescribedPointOffset,
     DescribeMirrorsResponse,
 )
 from rafka.core.config.topic import MIRRORING
@@ -126,6 +127,8 @@ class MirrorTopicStatus:
     origins: tuple[str, ...]
     """The ids of the clusters through which its records have come. The last is the mirror's source."""
     partitions: tuple[MirrorPartitionStatus, ...]
+    is_drill: bool = False
+    """Whether the topic has failed over for a drill."""
 
     @property
     def failover_epoch(self) -> int:
@@ -154,6 +157,12 @@ class MirrorStatus:
     is_agreed: bool = True
     """Whether all brokers that have answered report the same states of its topics."""
     own_notices: tuple[str, ...] = ()
+    point_ms: int = UNKNOWN
+    """The time of the newest consistent point that the mirror has copied completely."""
+    point_problem: str = ""
+    """Why the mirror has no newer point; empty if nothing is known to prevent one."""
+    point_offsets: tuple[DescribedPointOffset, ...] = ()
+    """The group offsets of that point, if they were asked for."""
 
     @property
     def followed(self) -> list[tuple[MirrorTopicStatus, MirrorPartitionStatus]]:
@@ -169,6 +178,11 @@ class MirrorStatus:
     def followed_by_place(self) -> dict[TopicPartition, MirrorPartitionStatus]:
         """The same, by their names and indexes."""
         return {TopicPartition(topic.name, partition.index): partition for topic, partition in self.followed}
+
+    @property
+    def lag_ms(self) -> int:
+        """How long ago the slowest partition was last caught up."""
+        return max((partition.lag_ms for _, partition in self.followed), default=UNKNOWN)
 
     @property
     def diverged(self) -> dict[TopicPartition, int]:
@@ -230,7 +244,7 @@ def has_mirrors() -> Steps[bool]:
 
 
 def stores_failovers() -> Steps[bool]:
-    """Ask a broker whether its cluster stores failovers, without which pipelines cannot report them."""
+    """Ask a broker whether its cluster stores failovers, which drills and the reports of pipelines need."""
     versions = yield from call(versions_request(), ApiVersionsResponse)
     return (release_in(versions) or 0) >= HISTORIES.level and not is_unfinalized(versions, HISTORIES.level)
 
@@ -249,24 +263,27 @@ def alter_mirror(
     action: MirrorAction,
     settings: Mapping[str, str | None] | None = None,
     topics: Iterable[AlteredMirrorTopic] = (),
-    *,
-    is_promotion: bool = False,
+    **flags: bool,
 ) -> Steps[int]:
-    """Send an AlterMirror, and return the mirror's new revision. A setting of None is removed."""
+    """Send an AlterMirror, and return the mirror's new revision.
+
+    A setting of None is removed. `flags` are the request's boolean fields, such as `is_promotion`.
+    """
     yield from _need_mirrors()
     changes = [MirrorSettingChange(name=key, value=text) for key, text in (settings or {}).items()]
-    request = AlterMirrorRequest(name=name, action=action, settings=changes, topics=list(topics))
-    request.is_promotion = is_promotion
+    request = AlterMirrorRequest(name=name, action=action, settings=changes, topics=list(topics), **flags)
     answer = yield from call(request, AlterMirrorResponse)
     check(answer.error_code, f"mirror {name}", answer.error_message)
     return answer.revision
 
 
-def describe_mirrors(topology: Topology, name: str = "") -> Steps[list[MirrorStatus]]:
+def describe_mirrors(
+    topology: Topology, name: str = "", *, with_point_offsets: bool = False
+) -> Steps[list[MirrorStatus]]:
     """Ask every broker about one mirror, or all. What only a silent broker knows stays unknown."""
     yield from _need_mirrors()
     yield from fetch_metadata([], topology)
-    request = DescribeMirrorsRequest(name=name)
+    request = DescribeMirrorsRequest(name=name, with_point_offsets=with_point_offsets)
     replies = yield [RequestStep(request, node, timeout_ms=PROBE_MS) for node in sorted(topology.addresses)]
     answers = [reply for reply in replies if isinstance(reply, DescribeMirrorsResponse)]
     if not answers:
@@ -310,6 +327,9 @@ def merged(answers: list[DescribeMirrorsResponse]) -> list[MirrorStatus]:
                     topics,
                     is_agreed,
                     notices,
+                    described.point_ms,
+                    max(view.point_problem for view in views),
+                    tuple(described.point_offsets),
                 )
             )
         elif topics:
@@ -326,7 +346,13 @@ def _topic(newest: DescribedMirrorTopic, copies: list[DescribedMirrorTopic]) -> 
     )
     origins = tuple(newest.origins)
     return MirrorTopicStatus(
-        newest.name, newest.topic_id, newest.state, newest.source_topic_id, origins, partitions
+        newest.name,
+        newest.topic_id,
+        newest.state,
+        newest.source_topic_id,
+        origins,
+        partitions,
+        newest.is_drill,
     )
 
 

@@ -59,7 +59,16 @@ class AlteredMirrorTopic(Message):
 
 
 class AlterMirrorRequest(Message):
-    __slots__ = ("name", "action", "settings", "topics", "is_promotion")
+    __slots__ = (
+        "name",
+        "action",
+        "settings",
+        "topics",
+        "is_promotion",
+        "is_drill",
+        "is_to_point",
+        "is_rejoin",
+    )
     API_KEY: ClassVar[int] = 10003
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -69,6 +78,9 @@ class AlterMirrorRequest(Message):
         ("settings", "[]struct", MirrorSettingChange, "0+", "", "", (), False),
         ("topics", "[]struct", AlteredMirrorTopic, "0+", "", "", (), False),
         ("is_promotion", "bool", None, "0+", "", "0:0+", False, False),
+        ("is_drill", "bool", None, "0+", "", "1:0+", False, False),
+        ("is_to_point", "bool", None, "0+", "", "2:0+", False, False),
+        ("is_rejoin", "bool", None, "0+", "", "3:0+", False, False),
     )
 
     def __init__(
@@ -79,9 +91,15 @@ class AlterMirrorRequest(Message):
         settings: list[MirrorSettingChange] | None = None,
         topics: list[AlteredMirrorTopic] | None = None,
         is_promotion: bool = False,
+        is_drill: bool = False,
+        is_to_point: bool = False,
+        is_rejoin: bool = False,
     ) -> None:
         self.name: str = name
         self.action: int = action
         self.settings: list[MirrorSettingChange] = [] if settings is None else settings
         self.topics: list[AlteredMirrorTopic] = [] if topics is None else topics
         self.is_promotion: bool = is_promotion
+        self.is_drill: bool = is_drill
+        self.is_to_point: bool = is_to_point
+        self.is_rejoin: bool = is_rejoin

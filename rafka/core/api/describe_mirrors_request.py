@@ -8,17 +8,20 @@ from rafka.core.message.base import Message, Schema
 
 
 class DescribeMirrorsRequest(Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "with_point_offsets")
     API_KEY: ClassVar[int] = 10005
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("name", "string", None, "0+", "", "", "", False),
+        ("with_point_offsets", "bool", None, "0+", "", "0:0+", False, False),
     )
 
     def __init__(
         self,
         *,
         name: str = "",
+        with_point_offsets: bool = False,
     ) -> None:
         self.name: str = name
+        self.with_point_offsets: bool = with_point_offsets

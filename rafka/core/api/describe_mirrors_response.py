@@ -27,8 +27,50 @@ class DescribedMirrorSetting(Message):
         self.value: str = value
 
 
+class DescribedPointOffset(Message):
+    __slots__ = ("group_id", "topic", "partition_index", "offset", "leader_epoch", "metadata")
+    VERSIONS = range(0, 1)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("group_id", "string", None, "0+", "", "", "", False),
+        ("topic", "string", None, "0+", "", "", "", False),
+        ("partition_index", "int32", None, "0+", "", "", 0, False),
+        ("offset", "int64", None, "0+", "", "", 0, False),
+        ("leader_epoch", "int32", None, "0+", "", "", 0, False),
+        ("metadata", "string", None, "0+", "", "", "", False),
+    )
+
+    def __init__(
+        self,
+        *,
+        group_id: str = "",
+        topic: str = "",
+        partition_index: int = 0,
+        offset: int = 0,
+        leader_epoch: int = 0,
+        metadata: str = "",
+    ) -> None:
+        self.group_id: str = group_id
+        self.topic: str = topic
+        self.partition_index: int = partition_index
+        self.offset: int = offset
+        self.leader_epoch: int = leader_epoch
+        self.metadata: str = metadata
+
+
 class DescribedMirror(Message):
-    __slots__ = ("name", "state", "revision", "settings", "synced_revision", "problems", "notices")
+    __slots__ = (
+        "name",
+        "state",
+        "revision",
+        "settings",
+        "synced_revision",
+        "problems",
+        "notices",
+        "point_ms",
+        "point_problem",
+        "point_offsets",
+    )
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
@@ -39,6 +81,9 @@ class DescribedMirror(Message):
         ("synced_revision", "int64", None, "0+", "", "", 0, False),
         ("problems", "[]string", None, "0+", "", "", (), False),
         ("notices", "[]string", None, "0+", "", "", (), False),
+        ("point_ms", "int64", None, "0+", "", "0:0+", -1, False),
+        ("point_problem", "string", None, "0+", "", "1:0+", "", False),
+        ("point_offsets", "[]struct", DescribedPointOffset, "0+", "", "2:0+", (), False),
     )
 
     def __init__(
@@ -51,6 +96,9 @@ class DescribedMirror(Message):
         synced_revision: int = 0,
         problems: list[str] | None = None,
         notices: list[str] | None = None,
+        point_ms: int = -1,
+        point_problem: str = "",
+        point_offsets: list[DescribedPointOffset] | None = None,
     ) -> None:
         self.name: str = name
         self.state: str = state
@@ -59,6 +107,11 @@ class DescribedMirror(Message):
         self.synced_revision: int = synced_revision
         self.problems: list[str] = [] if problems is None else problems
         self.notices: list[str] = [] if notices is None else notices
+        self.point_ms: int = point_ms
+        self.point_problem: str = point_problem
+        self.point_offsets: list[DescribedPointOffset] = (
+            [] if point_offsets is None else point_offsets
+        )
 
 
 class DescribedMirrorFact(Message):
@@ -81,7 +134,16 @@ class DescribedMirrorFact(Message):
 
 
 class DescribedMirrorPartition(Message):
-    __slots__ = ("end_offset", "source_end_offset", "lag_ms", "problem", "facts")
+    __slots__ = (
+        "end_offset",
+        "source_end_offset",
+        "lag_ms",
+        "problem",
+        "facts",
+        "stable_offset",
+        "confirmed_epoch",
+        "least_point_end",
+    )
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
@@ -90,6 +152,9 @@ class DescribedMirrorPartition(Message):
         ("lag_ms", "int64", None, "0+", "", "", -1, False),
         ("problem", "string", None, "0+", "", "", "", False),
         ("facts", "[]struct", DescribedMirrorFact, "0+", "", "", (), False),
+        ("stable_offset", "int64", None, "0+", "", "0:0+", -1, False),
+        ("confirmed_epoch", "int32", None, "0+", "", "1:0+", -1, False),
+        ("least_point_end", "int64", None, "0+", "", "2:0+", 0, False),
     )
 
     def __init__(
@@ -100,16 +165,31 @@ class DescribedMirrorPartition(Message):
         lag_ms: int = -1,
         problem: str = "",
         facts: list[DescribedMirrorFact] | None = None,
+        stable_offset: int = -1,
+        confirmed_epoch: int = -1,
+        least_point_end: int = 0,
     ) -> None:
         self.end_offset: int = end_offset
         self.source_end_offset: int = source_end_offset
         self.lag_ms: int = lag_ms
         self.problem: str = problem
         self.facts: list[DescribedMirrorFact] = [] if facts is None else facts
+        self.stable_offset: int = stable_offset
+        self.confirmed_epoch: int = confirmed_epoch
+        self.least_point_end: int = least_point_end
 
 
 class DescribedMirrorTopic(Message):
-    __slots__ = ("name", "topic_id", "mirror", "state", "source_topic_id", "origins", "partitions")
+    __slots__ = (
+        "name",
+        "topic_id",
+        "mirror",
+        "state",
+        "source_topic_id",
+        "origins",
+        "partitions",
+        "is_drill",
+    )
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
@@ -120,6 +200,7 @@ class DescribedMirrorTopic(Message):
         ("source_topic_id", "uuid", None, "0+", "", "", ZERO_UUID, False),
         ("origins", "[]string", None, "0+", "", "", (), False),
         ("partitions", "[]struct", DescribedMirrorPartition, "0+", "", "", (), False),
+        ("is_drill", "bool", None, "0+", "", "0:0+", False, False),
     )
 
     def __init__(
@@ -132,6 +213,7 @@ class DescribedMirrorTopic(Message):
         source_topic_id: Uuid = ZERO_UUID,
         origins: list[str] | None = None,
         partitions: list[DescribedMirrorPartition] | None = None,
+        is_drill: bool = False,
     ) -> None:
         self.name: str = name
         self.topic_id: Uuid = topic_id
@@ -140,6 +222,7 @@ class DescribedMirrorTopic(Message):
         self.source_topic_id: Uuid = source_topic_id
         self.origins: list[str] = [] if origins is None else origins
         self.partitions: list[DescribedMirrorPartition] = [] if partitions is None else partitions
+        self.is_drill: bool = is_drill
 
 
 class DescribeMirrorsResponse(Message):

@@ -101,6 +101,7 @@ ROWS: tuple[tuple[int, str, int, int, int, tuple[str, ...], bool], ...] = (
     (10003, "AlterMirror", 0, 0, 0, ("broker", "controller"), False),
     (10004, "UpdateMirror", 0, 0, 0, ("broker", "controller"), False),
     (10005, "DescribeMirrors", 0, 0, 0, ("broker",), False),
+    (10006, "CutLogs", 0, 0, 0, ("broker",), False),
     (10010, "DescribeUpgrade", 0, 0, 0, ("broker",), False),
     (10020, "UpdateExtents", 0, 0, 0, ("broker",), False),
     (10021, "DescribeStorage", 0, 0, 0, ("broker",), False),

@@ -139,8 +139,72 @@ class ReportedMirrorFact(Message):
         self.numbers: list[int] = [] if numbers is None else numbers
 
 
+class PointPartition(Message):
+    __slots__ = ("topic_id", "partition_index", "numbers")
+    VERSIONS = range(0, 1)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("topic_id", "uuid", None, "0+", "", "", ZERO_UUID, False),
+        ("partition_index", "int32", None, "0+", "", "", 0, False),
+        ("numbers", "[]int64", None, "0+", "", "", (), False),
+    )
+
+    def __init__(
+        self,
+        *,
+        topic_id: Uuid = ZERO_UUID,
+        partition_index: int = 0,
+        numbers: list[int] | None = None,
+    ) -> None:
+        self.topic_id: Uuid = topic_id
+        self.partition_index: int = partition_index
+        self.numbers: list[int] = [] if numbers is None else numbers
+
+
+class PointOffset(Message):
+    __slots__ = ("group_id", "topic_id", "partition_index", "offset", "leader_epoch", "metadata")
+    VERSIONS = range(0, 1)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("group_id", "string", None, "0+", "", "", "", False),
+        ("topic_id", "uuid", None, "0+", "", "", ZERO_UUID, False),
+        ("partition_index", "int32", None, "0+", "", "", 0, False),
+        ("offset", "int64", None, "0+", "", "", 0, False),
+        ("leader_epoch", "int32", None, "0+", "", "", 0, False),
+        ("metadata", "string", None, "0+", "", "", "", False),
+    )
+
+    def __init__(
+        self,
+        *,
+        group_id: str = "",
+        topic_id: Uuid = ZERO_UUID,
+        partition_index: int = 0,
+        offset: int = 0,
+        leader_epoch: int = 0,
+        metadata: str = "",
+    ) -> None:
+        self.group_id: str = group_id
+        self.topic_id: Uuid = topic_id
+        self.partition_index: int = partition_index
+        self.offset: int = offset
+        self.leader_epoch: int = leader_epoch
+        self.metadata: str = metadata
+
+
 class UpdateMirrorRequest(Message):
-    __slots__ = ("name", "revision", "source_cluster_id", "topics", "acls", "facts")
+    __slots__ = (
+        "name",
+        "revision",
+        "source_cluster_id",
+        "topics",
+        "acls",
+        "facts",
+        "point_action",
+        "point_ms",
+        "point_partitions",
+        "point_offsets",
+    )
     API_KEY: ClassVar[int] = 10004
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -151,6 +215,10 @@ class UpdateMirrorRequest(Message):
         ("topics", "[]struct", SourceTopic, "0+", "", "", (), False),
         ("acls", "[]struct", SourceAcl, "0+", "0+", "", None, False),
         ("facts", "[]struct", ReportedMirrorFact, "0+", "", "", (), False),
+        ("point_action", "int8", None, "0+", "", "0:0+", 0, False),
+        ("point_ms", "int64", None, "0+", "", "1:0+", 0, False),
+        ("point_partitions", "[]struct", PointPartition, "0+", "", "2:0+", (), False),
+        ("point_offsets", "[]struct", PointOffset, "0+", "", "3:0+", (), False),
     )
 
     def __init__(
@@ -162,6 +230,10 @@ class UpdateMirrorRequest(Message):
         topics: list[SourceTopic] | None = None,
         acls: list[SourceAcl] | None = None,
         facts: list[ReportedMirrorFact] | None = None,
+        point_action: int = 0,
+        point_ms: int = 0,
+        point_partitions: list[PointPartition] | None = None,
+        point_offsets: list[PointOffset] | None = None,
     ) -> None:
         self.name: str = name
         self.revision: int = revision
@@ -169,3 +241,9 @@ class UpdateMirrorRequest(Message):
         self.topics: list[SourceTopic] = [] if topics is None else topics
         self.acls: list[SourceAcl] | None = acls
         self.facts: list[ReportedMirrorFact] = [] if facts is None else facts
+        self.point_action: int = point_action
+        self.point_ms: int = point_ms
+        self.point_partitions: list[PointPartition] = (
+            [] if point_partitions is None else point_partitions
+        )
+        self.point_offsets: list[PointOffset] = [] if point_offsets is None else point_offsets

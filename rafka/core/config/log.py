@@ -51,7 +51,7 @@ _OBEYED = """
 """
 """The settings that the shortcuts themselves check a batch against."""
 _APPLIED_ELSEWHERE = """
-    erasures is_diskless is_mirrored
+    erasures is_diskless is_in_drill is_mirrored
     cleanup_delete compression_gzip_level compression_lz4_level compression_zstd_level delete_retention_ms
     file_delete_delay_ms flush_fsync follower_quota leader_quota min_cleanable_dirty_ratio min_compaction_lag_ms
     min_insync_racks preferred_leader_rack
@@ -84,6 +84,10 @@ class Hold:
 
 RECEIPTS_HOLD = Hold("receipts", needs_originals=True)
 TIER_HOLD = Hold("tier")
+POINT_HOLD = Hold("consistent point", keep_from=INT64_MAX)
+"""A mirrored log may be truncated to its consistent point, so no later record may replace an earlier one."""
+DRILL_HOLD = Hold("drill", keep_from=INT64_MAX)
+"""A drill's records will be truncated, so they must not replace copied ones. This hold never moves."""
 
 
 @value
@@ -169,6 +173,8 @@ class LogConfig:
     """
     erasures: "Erasures | None" = None
     """The topic's erasures, a list that grows in place; None until the first erasure."""
+    is_in_drill: bool = False
+    """Whether the topic has failed over for a drill, and must be able to return to the copied records."""
 
     reads_all: bool = field(init=False, repr=False)
     """The records of every produced batch are read, whatever its header says."""
@@ -186,8 +192,14 @@ class LogConfig:
         """The holds that these settings require, at the offsets that apply after each start until their owners move
         them.
         """
-        receipts = (RECEIPTS_HOLD,) if self.receipts else ()
-        return receipts if self.tiering is None else (*receipts, TIER_HOLD)
+        holds: tuple[Hold, ...] = (RECEIPTS_HOLD,) if self.receipts else ()
+        if self.tiering is not None:
+            holds += (TIER_HOLD,)
+        if self.is_in_drill:
+            holds += (DRILL_HOLD,)
+        elif self.is_mirrored:
+            holds += (POINT_HOLD,)
+        return holds
 
     def __attrs_post_init__(self) -> None:
         modes = ("full", "auto") if self.is_reading_cheap else ("full",)

@@ -33,6 +33,7 @@ from rafka.core.config.throttled import (
     quota_of,
 )
 from rafka.core.config.topic import (
+    MIRROR_DRILL,
     MIRROR_STATE,
     MIRRORING,
     NEVER,
@@ -182,6 +183,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
     values = effective(own, layers)
     deletes, compacts = policies(values["cleanup.policy"])
     is_mirrored = values[MIRROR_STATE] in (MIRRORING, STOPPING)
+    is_in_drill = values[MIRROR_DRILL] == "true"
     checks_keys, checks_values = (values[name] == "true" for name in SCHEMA_VALIDATION)
     tiering = tiering_of(values)
     # A segment's indexes are loaded whole.
@@ -204,7 +206,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         retention_bytes=max(number("retention.bytes"), -1)
         if tiering is None
         else local_retention(values, "bytes"),
-        cleanup_delete=(deletes or tiering is not None) and not is_mirrored,
+        cleanup_delete=(deletes or tiering is not None) and not (is_mirrored or is_in_drill),
         cleanup_compact=compacts and tiering is None,
         tiering=tiering,
         is_diskless=is_diskless(values),
@@ -222,6 +224,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         receipts=values[RECEIPTS] == "on",
         is_read_only=is_mirrored or values[READ_ONLY] == "true",
         is_mirrored=is_mirrored,
+        is_in_drill=is_in_drill,
         unpack_bytes_max=_unpack_bytes_max(layers.static),
         is_reading_cheap=layers.static.get(VALIDATION_BUILD) == "compiled",
         compression_type=values["compression.type"],

@@ -36,8 +36,10 @@ READ_ONLY = "read.only"
 LEGAL_HOLD = "legal.hold"
 MIRROR_NAME, MIRROR_STATE = "mirror.name", "mirror.state"
 MIRROR_SOURCE, MIRROR_ORIGINS = "mirror.source.topic.id", "mirror.origins"
+MIRROR_DRILL = "mirror.drill"
 MIRRORING, STOPPING, STOPPED = "mirroring", "stopping", "stopped"
 MIRROR_MARKS = {
+    MIRROR_DRILL: "True while the topic has failed over for a drill, which suspends its retention and compaction.",
     MIRROR_NAME: "The mirror that has copied the topic.",
     MIRROR_ORIGINS: "The ids of the clusters through which the copied records have come.",
     MIRROR_SOURCE: "The id of the topic that was copied, in hexadecimal.",

@@ -115,6 +115,7 @@ TRANSFERS: Final[dict[str, SettingTransfer]] = {
     "min.compaction.lag.ms": _OF_RECORDS,
     "min.insync.racks": _OF_BROKERS,
     "min.insync.replicas": _OF_BROKERS,
+    "mirror.drill": _OF_A_MIRROR,
     "mirror.name": _OF_A_MIRROR,
     "mirror.origins": _OF_A_MIRROR,
     "mirror.source.topic.id": _OF_A_MIRROR,

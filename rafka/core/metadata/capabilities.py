@@ -23,7 +23,7 @@ from rafka.core.config.remote.store import STORE_URL, chooses_topics, is_backed_
 from rafka.core.config.remote.tiering import is_diskless, is_tiered
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
-from rafka.core.config.topic import LEGAL_HOLD, MIRROR_STATE, READ_ONLY, SCHEMA_VALIDATION
+from rafka.core.config.topic import LEGAL_HOLD, MIRROR_DRILL, MIRROR_STATE, READ_ONLY, SCHEMA_VALIDATION
 from rafka.core.config.topic import RECEIPTS as RECEIPTS_SETTING
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
@@ -183,6 +183,16 @@ def _has_mirror_protections(image: Image) -> bool:
     return needs_key or any(has_copied_hold(image, topic) for topic in image.topic_configs)
 
 
+def _has_consistent_points(image: Image) -> bool:
+    from rafka.core.metadata.mirrors.model import POINTS_SINCE
+
+    return any(POINTS_SINCE in entry for entry in image.mirror_configs.values())
+
+
+def _is_in_drill(own: Mapping[str, str]) -> bool:
+    return MIRROR_DRILL in own
+
+
 def _has_extents(image: Image) -> bool:
     return REMOTE_EXTENTS in image.topics
 
@@ -295,6 +305,13 @@ HISTORIES: Final = Capability("stored histories of mirrored topics", 300, is_req
 MIRROR_PROTECTIONS: Final = Capability(
     "copied legal holds and required encryption keys in mirrors", 300, is_required=_has_mirror_protections
 )
+MIRROR_RECOVERY: Final = Capability(
+    "drills and consistent points of mirrors",
+    300,
+    is_required=_has_consistent_points,
+    is_on_topic=_is_in_drill,
+    apis=("CutLogs",),
+)
 TIERING_ENDS: Final = Capability("safe restarts of tiering", 300, is_required=_has_tiering_ends)
 STORE_IDENTITIES: Final = Capability("checks of the object store's identity", 300, is_required=_has_backup_id)
 BACKUP_CHOICES: Final = Capability("backups of chosen topics", 300, is_required=_chooses_topics)
@@ -309,7 +326,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(TIERING, DISKLESS_TOPICS, STORAGE_REPORTS, OBJECT_STORE),
     BACKUPS,
     ERASURES,
-    *(HISTORIES, MIRROR_PROTECTIONS, TIERING_ENDS),
+    *(HISTORIES, MIRROR_PROTECTIONS, MIRROR_RECOVERY, TIERING_ENDS),
     *(STORE_IDENTITIES, BACKUP_CHOICES),
 )
 BY_API: Final = {name: capability for capability in CAPABILITIES for name in capability.apis}

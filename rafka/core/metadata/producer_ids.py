@@ -9,6 +9,7 @@ Sources: `ProducerIdControlManager`, `RPCProducerIdManager` and `TransactionCoor
 Kafka 4.4.
 """
 
+from hashlib import blake2b
 from typing import Final
 
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
@@ -16,11 +17,14 @@ from rafka.core.api.init_producer_id_response import InitProducerIdResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
+from rafka.core.metadata.image import NO_BROKER, Image
 from rafka.core.shape import mutable
 from rafka.core.stored.producer_ids_record import ProducerIdsRecord
 
 BLOCK: Final = 1000
 INT64_MAX: Final = (1 << 63) - 1
+LEAP_MIN: Final = 1 << 32
+"""The fewest ids that `leap_records` skips. A block that lies this far behind the next id is void."""
 
 
 @mutable
@@ -38,7 +42,7 @@ class ProducerIds:
         if code is not ErrorCode.NONE:
             return ControllerResult(InitProducerIdResponse(error_code=code, producer_epoch=-1), [])
         self._claim(context.image.producer_id_blocks.get(context.node_id, 0))
-        if context.image.first_producer_id <= self.next < self.end:  # a restore voids the block
+        if _first_valid_id(context.image) <= self.next < self.end:
             producer_id = self.next
             self.next += 1
             return ControllerResult(InitProducerIdResponse(producer_id=producer_id), [])
@@ -90,6 +94,25 @@ class ProducerIds:
             InitProducerIdResponse(producer_id=start),
             [block_record(context.node_id, _epoch_of(context), start)],
         )
+
+
+def _first_valid_id(image: Image) -> int:
+    """Return the lowest id that a node may still hand out. A restore and a leap void all earlier blocks."""
+    return max(image.first_producer_id, image.next_producer_id - LEAP_MIN + 1)
+
+
+def leap_records(context: ControllerContext) -> list[Message]:
+    """Return the record that moves the next id far away from the ids of any other cluster.
+
+    A producer of a mirror's source may survive a failover, if this cluster takes over the source's address. The
+    source may have leapt too, so the distance depends on the cluster's id.
+    """
+    start = context.image.next_producer_id
+    digest = blake2b(f"{context.cluster_id} {start}".encode(), digest_size=5).digest()
+    next_id = start + LEAP_MIN + int.from_bytes(digest)
+    return (
+        [ProducerIdsRecord(broker_id=NO_BROKER, next_producer_id=next_id)] if next_id < INT64_MAX // 2 else []
+    )
 
 
 def _later(context: ControllerContext) -> ControllerResult:

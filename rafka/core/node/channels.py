@@ -123,10 +123,11 @@ LAG: Final = Channel("lag", INTER_BROKER, ("DescribeLag", "DescribeConfigs"), ti
 MIRRORED_OFFSETS: Final = Channel(
     "mirrored-offsets",
     INTER_BROKER,
-    ("ListOffsets", "ListGroups", "OffsetFetch", "OffsetCommit"),
+    ("ListOffsets", "ListGroups", "OffsetFetch", "OffsetCommit", "DescribeMirrors"),
     timeout_ms=10_000,
 )
 EXTENTS: Final = Channel("extents", INTER_BROKER, ("UpdateExtents",), timeout_ms=10_000, backoff_ms=10)
+CUT_OFFSETS: Final = Channel("cut-offsets", INTER_BROKER, ("ListGroups", "OffsetFetch"), timeout_ms=10_000)
 BACKUP_CUTS: Final = Channel("backup-cuts", INTER_BROKER, ("BackUpLogs",), timeout_ms=10_000)
 BACKUP_COPIES: Final = Channel("backup-copies", INTER_BROKER, ("BackUpLogs",), timeout_ms=120_000)
 BACKUP_SEGMENTS: Final = Channel("backup-segments", INTER_BROKER, ("BackUpLogs",), timeout_ms=10_000)

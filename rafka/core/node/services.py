@@ -239,6 +239,9 @@ SERVICES: Final = {
         checks=("EndTxn",),
         modules=("backup",),
     ),
+    "cuts": ServiceRow(
+        "backup.cut_service:CutService", families=(Family.CUTS,), modules=("backup.cut_service",)
+    ),
     "telemetry": ServiceRow(
         "config.telemetry:TelemetryHandler", families=(Family.TELEMETRY,), modules=("config.telemetry",)
     ),

@@ -5,6 +5,7 @@ from typing import Final
 from rafka.sim.knobs import Knob
 
 STEPS: Final = ("promote", "failover", "trim", "outage", "restore", "recreate")
+RECOVERY_STEPS: Final = ("drill", "consistent_failover", "promote", "outage")
 MIRRORS: Final = Knob(
     "mirrors",
     "Whether the hosts are three clusters with mirrors. --nodes counts them all: 3, 5, 7 or 9, by default the seed's.",
@@ -14,4 +15,10 @@ STEP: Final = Knob(
     "mirror_step",
     f"The only step of the mirrors' operator, from 1: {', '.join(STEPS)}. With 0 the seed chooses each.",
     highest=len(STEPS),
+)
+DRILLS: Final = Knob(
+    "mirror_drills",
+    "Whether the mirrors make consistent points for an exactly-once application. The steps of the operator are then: "
+    f"{', '.join(RECOVERY_STEPS)}.",
+    default=False,
 )

@@ -281,6 +281,10 @@ class MirrorOracle:
             if record.value not in values:
                 raise Violation("MR8", f"{history} has given up {record}, which is saved nowhere")
 
+    def drill_ended(self, cluster: str) -> None:
+        """Note that a cluster has discarded the records of a drill, which need not be saved."""
+        self._given_up = [entry for entry in self._given_up if entry[0].cluster != cluster]
+
     def ended(self, partition: Partition, disk: SimDisk, writer: PartitionHistory) -> None:
         """Check a replica at rest against the partition that takes the writes."""
         history, log = self.histories[partition.topic_id, partition.index], partition.log

@@ -25,7 +25,7 @@ from rafka.core.types import Now
 from rafka.net.compression import Compression
 from rafka.sim.chaos.nemesis import NEMESIS_MS, Nemesis
 from rafka.sim.chaos.sites import SITE_FAULTS, SiteFaults
-from rafka.sim.clients.broker_route import RoutedClients
+from rafka.sim.clients.broker_route import RoutedClients, RoutedScript
 from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.mirrors.clients import (
     BUSY,
@@ -36,8 +36,10 @@ from rafka.sim.mirrors.clients import (
     READERS,
     ClusterApplications,
 )
-from rafka.sim.mirrors.knobs import STEP, STEPS
+from rafka.sim.mirrors.exactly_once import ExactlyOnceCounter
+from rafka.sim.mirrors.knobs import DRILLS, RECOVERY_STEPS, STEP, STEPS
 from rafka.sim.mirrors.oracle import MirrorOracle, SeenReplicas, end_alike
+from rafka.sim.mirrors.recovery_steps import RecoverySteps
 from rafka.sim.mirrors.site import MIRROR, OperatedCluster
 from rafka.sim.mirrors.steps import MirrorOperator
 from rafka.sim.oracles.ledger import Ledger, Violation
@@ -122,9 +124,10 @@ class MirrorRun:
             for site in self._clusters
         }
         self._writing: dict[str, ClusterApplications] = {}
-        self._operator = MirrorOperator(
-            self._clusters, self._oracle, chance.fork("operator"), *self._connect()
-        )
+        self._has_drills = bool(self._knobs[DRILLS])
+        choices = chance.fork("operator")
+        self._operator = MirrorOperator(self._clusters, self._oracle, choices, *self._connect())
+        self._recovery = RecoverySteps(self._operator, self._oracle, choices)
         self._operator.begin_writes, self._operator.end_writes = self._begin_writes, self._end_writes
         self._operator.has_writes = lambda: bool(self._writing)
         self._phase = "boot"
@@ -173,6 +176,7 @@ class MirrorRun:
             "refresh.interval.ms": interval_ms,
             "fetch.max.bytes": fetch_bytes,
             "bytes.per.second": limit,
+            "consistent.interval.ms": interval_ms if self._has_drills else 0,
         }
         is_thin = min(filter(None, rates)) <= THIN_BYTES_PER_S
         return {key: str(number) for key, number in settings.items()}, is_thin
@@ -183,11 +187,11 @@ class MirrorRun:
         try:
             self._begin()
             steps = self._chance.fork("steps")
+            names = RECOVERY_STEPS if self._has_drills else STEPS
+            chosen = self._knobs[STEP]
             for _ in range(max(self._time_ms // STEP_MS, 1)):
-                drawn = steps.one_of(*STEPS, *STEPS[:2])
-                self._step(
-                    STEPS[self._knobs[STEP] - 1] if self._knobs[STEP] else drawn, steps.below(STEP_MS // 2)
-                )
+                drawn = steps.one_of(*names, *names[:2])
+                self._step(names[(chosen - 1) % len(names)] if chosen else drawn, steps.below(STEP_MS // 2))
             self._verify()
         except Violation as broken:
             violation = str(broken)
@@ -239,7 +243,7 @@ class MirrorRun:
         until_ns = world.time_ns + min(self._time_ms, STEP_MS) * MS
         world.at(until_ns, self._heal, None)
         world.pass_time(delay_ms)
-        getattr(self._operator, name)()
+        getattr(self._recovery if self._has_drills else self._operator, name)()
         self._ledger.count(f"steps: {name}")
         world.pass_time(max(until_ns - world.time_ns, 0) // MS + 2 * NEMESIS_MS)
         self._await_nodes()
@@ -261,6 +265,8 @@ class MirrorRun:
         self._end_writes(operator.writer)
         operator.wait(self._unsettled)
         operator.rewinds_ended()
+        if self._has_drills:
+            self._recovery.check_application(operator.writer)
         for site in self._clusters:
             for host, node in zip(site.hosts, site.nodes(), strict=True):
                 for topic_partition in PLACES:
@@ -353,11 +359,14 @@ class MirrorRun:
 
     def _begin_writes(self, site: OperatedCluster) -> None:
         applications = self._writing[site.name] = self._applications(site.name)
-        for role, script in (
-            ("writer", applications.write),
-            ("transactor", applications.transact),
-            ("reader", applications.read),
-        ):
+        scripts: dict[str, RoutedScript] = {
+            "writer": applications.write,
+            "transactor": applications.transact,
+            "reader": applications.read,
+        }
+        if self._has_drills:
+            scripts["counter"] = ExactlyOnceCounter(applications).script
+        for role, script in scripts.items():
             name = f"{site.name}-{role}"
             self._nemeses[site.name].clients[name] = self._clients[site.name].start(
                 name, script, CLIENT_TIMEOUT_MS
@@ -372,7 +381,7 @@ class MirrorRun:
     def _saw_offset(self, name: str, group: str, partition: TopicPartition, position: Position) -> None:
         if group == READERS:
             self._oracle.group_offset(name, partition, position)
-        elif name == "west" and position.offset < 2:
+        elif name == "west" and position.offset < 2 and not self._has_drills:  # those set it to the source's
             raise Violation("MR6", f"the group that has moved to the west is back at {position.offset}")
 
 

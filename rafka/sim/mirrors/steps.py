@@ -133,7 +133,7 @@ class MirrorOperator:
 
         self.insist("waiting", attempt)
 
-    def _linger(self) -> None:
+    def linger(self) -> None:
         self._world.pass_time(self._chance.one_of(0, 100, 400, 900))
 
     # ---- setting up ----------------------------------------------------------------------------------
@@ -150,10 +150,10 @@ class MirrorOperator:
     def create_mirrors(self) -> None:
         """Create both mirrors, and wait for their topics."""
         for cluster, source in self.sources.items():
-            self._alter(cluster, MirrorAction.CREATE, self._following(source))
+            self._alter(cluster, MirrorAction.CREATE, self.following(source))
         self.wait(self._lacks_topic)
 
-    def _following(self, source: OperatedCluster) -> dict[str, str]:
+    def following(self, source: OperatedCluster) -> dict[str, str]:
         return self._settings | {SERVERS: ",".join(source.servers)}
 
     def _alter(
@@ -190,7 +190,7 @@ class MirrorOperator:
         self.insist("promote", attempt)
         for partition in PLACES:
             self._oracle.promoted(self.history(self.writer, partition), self.history(self.standby, partition))
-        self._turn_round()
+        self.turn_round()
 
     def _copied(self) -> int:
         return sum(self.history(self.standby, partition).end for partition in PLACES)
@@ -202,24 +202,24 @@ class MirrorOperator:
             sites.around(names[0]), sites.paths(*names), sites.paths(*names[::-1]), []
         )
         cut = self._world.links.cut(paths)
-        self._linger()
+        self.linger()
         self._oracle.has_forked = True
         self.insist("failover", lambda: self.standby.drive(fail_over(MIRROR), None, PATIENCE_MS))
         self._world.links.heal(cut)
-        self._turn_round()
+        self.turn_round()
 
-    def _turn_round(self) -> None:
+    def turn_round(self) -> None:
         """Swap the roles of writer and standby, and reverse the mirror."""
         self.writer, self.standby = self.standby, self.writer
         self.begin_writes(self.writer)
-        self._linger()
+        self.linger()
         self.end_writes(self.standby)
-        procedure = partial(reverse, MIRROR, self._following(self.writer), (), Compression())
+        procedure = partial(reverse, MIRROR, self.following(self.writer), (), Compression())
         self.insist("reverse", lambda: self.standby.drive(procedure(), self.writer, PATIENCE_MS))
-        self.wait(self._awaits_rewind)
+        self.wait(self.awaits_rewind)
         self.rewinds_ended()
 
-    def _awaits_rewind(self) -> str:
+    def awaits_rewind(self) -> str:
         """Return a reason to wait while the standby is still being truncated, else "".
 
         A repeated `reverse` command does not wait for the truncation that its first attempt began.
@@ -241,7 +241,7 @@ class MirrorOperator:
         paused = self._chance.one_of([], [self.standby], [self.north])
         for cluster in paused:
             self._alter(cluster, MirrorAction.PAUSE)
-        self._linger()
+        self.linger()
         for partition in (BUSY, IDLE):
             self.delete_records(partition)
         for cluster in paused:
@@ -259,11 +259,11 @@ class MirrorOperator:
         """
         cluster = self._chance.one_of(*self.sources)
         self._restart(self.sources[cluster])
-        self._linger()
+        self.linger()
         self._alter(cluster, MirrorAction.PAUSE)
         for victim in (self.sources[cluster], self.sources[cluster], cluster):
             self._restart(victim)
-            self._linger()
+            self.linger()
         self._alter(cluster, MirrorAction.RESUME)
 
     def _restart(self, cluster: OperatedCluster) -> None:
@@ -280,7 +280,7 @@ class MirrorOperator:
             history for history in self._oracle.histories.values() if history.cluster == self.writer.name
         ]
         ends = [history.end for history in histories]
-        self._linger()
+        self.linger()
         self.end_writes(self.writer)
         self._oracle.has_forked = True
         for host, files in zip(hosts, backups, strict=True):

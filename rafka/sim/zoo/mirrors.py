@@ -11,7 +11,10 @@ the bug's source, a description, the checkers that may report it (such as "LO1")
 
 from typing import Any
 
-from rafka.client.mirrors import failover, rewind
+from rafka.client.mirrors import consistent, failover, rewind
+from rafka.core.config.log import DRILL_HOLD, Hold
+from rafka.core.log.state import NEVER, LogState
+from rafka.core.metadata.mirrors import admin
 from rafka.core.node.mirrors import group_rounds, handover
 from rafka.core.node.mirrors.copier import PartitionCopier
 from rafka.core.node.mirrors.group_rounds import GroupRounds
@@ -23,7 +26,14 @@ from rafka.sim.zoo.registry import Plant, family
 
 # The values of the knob `mirror_step`, which fixes what the simulated operator does (`sim/mirrors/knobs.py`).
 PROMOTE, FAILOVER, TRIM, OUTAGE, RESTORE, RECREATE = range(1, 7)
+DRILL, CONSISTENT_FAILOVER = 1, 2
+"""Its values in a run with the knob `mirror_drills`."""
 BUGS, bug = family("mirrors", "calm", mirrors=True, nodes=3, segment_bytes=500)
+
+
+def _reuse_producer_ids(plant: Plant) -> None:
+    """Let a cluster that has failed over hand out its source's producer ids, as version 0.2.0 does."""
+    plant.patch(admin, "leap_records", lambda _original, _context: [])
 
 
 @bug(
@@ -41,6 +51,7 @@ def _keeps_producers(plant: Plant) -> None:
             marker = TransactionMarker(ProducerIdAndEpoch(1 << 40, 0), True, 0)
         return original(marker, wall)
 
+    _reuse_producer_ids(plant)
     plant.patch(handover, "build_marker", build_marker)
 
 
@@ -195,6 +206,7 @@ def _deduplicates(plant: Plant) -> None:
                 break
         original(copier, batches, now)
 
+    _reuse_producer_ids(plant)
     plant.patch(PartitionCopier, "_append", append)
 
 
@@ -236,3 +248,31 @@ def _saves_too_little(plant: Plant) -> None:
     plant.replace_result(
         rewind.PartitionCut, "loses", lambda is_lost, _, batch: is_lost and batch.header.base_offset % 2 == 0
     )
+
+
+@bug(
+    "MR15",
+    "here",
+    "a consistent failover leaves the groups at the offsets that were copied last",
+    "MR9",
+    mirror_drills=True,
+    mirror_step=CONSISTENT_FAILOVER,
+)
+def _keeps_copied_offsets(plant: Plant) -> None:
+    def wanted_for(original: Any, groups: Any, group_id: str, group: Any) -> Any:
+        if original(groups, group_id, group) != group.commits:
+            plant.hit()
+        return group.commits
+
+    plant.patch(consistent._PointGroups, "_wanted_for", wanted_for)
+
+
+@bug("MR16", "here", "compaction goes on during a drill", "MR10", mirror_drills=True, mirror_step=DRILL)
+def _compacts_in_a_drill(plant: Plant) -> None:
+    def hold(original: Any, log: Any, initial: Hold) -> Any:
+        if initial is DRILL_HOLD:
+            plant.hit()
+            return Hold(initial.name, NEVER, NEVER)
+        return original(log, initial)
+
+    plant.patch(LogState, "hold", hold)

@@ -95,6 +95,7 @@ def test_only_reads_and_group_membership_let_later_requests_pass() -> None:
         "WriteTxnMarkers",
         "UpdateExtents",  # ordered by the version of their list
         "BackUpLogs",  # their sender waits where the order matters
+        "CutLogs",
         "UpdateMirror",
         *(f"{verb}ShareGroupState" for verb in ("Initialize", "Read", "Write", "Delete")),
         "ReadShareGroupStateSummary",

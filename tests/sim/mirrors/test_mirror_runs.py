@@ -10,6 +10,7 @@ from rafka.client.offsets import Position
 from rafka.core.node.mirrors.copier import PartitionCopier
 from rafka.core.record.batch import Header, patch
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.shape import evolve
 from rafka.sim.mirrors.history import PartitionHistory, StoredBatch, StoredRecord, stored_batches
 from rafka.sim.mirrors.oracle import MirrorOracle, end_alike
 from rafka.sim.oracles.allowances import COMPACTED_AWAY, PARTED_UNSEEN
@@ -24,6 +25,12 @@ from tests.sim.seed_search import run_until_checked, search
 
 def test_every_promise_is_checked_and_kept():
     assert run_until_checked(PROFILES["mirrors"], ("MR1", "MR3", "MR5", "MR6", "MR7", "MR8"), 2000)
+
+
+def test_an_application_counts_once_across_a_drill_and_a_consistent_failover():
+    profile = PROFILES["mirrors"]
+    profile = evolve(profile, knobs={**profile.knobs, "mirror_drills": True, "nodes": 3})
+    assert run_until_checked(profile, ("MR9", "MR10", "steps: consistent_failover"), 2000)
 
 
 def test_a_segment_is_read_while_the_cleaner_renames_it():

@@ -17,6 +17,7 @@ SOURCE_CLUSTER: Final = "source.cluster.id"
 TOPIC_PREFIX: Final = "topic.prefix"
 RATE: Final = "bytes.per.second"
 COPIES_ACLS: Final = "acls.enable"
+POINT_INTERVAL: Final = "consistent.interval.ms"
 COPIES_MIRRORED: Final = "mirrored.topics.enable"
 
 
@@ -107,6 +108,13 @@ MIRROR_SETTINGS: Final = LOGIN_SETTINGS | table(
         "1000",
         "How often topics, partitions and group offsets are compared. Settings and ACLs: a tenth as often.",
         low=50,
+    ),
+    Setting(
+        POINT_INTERVAL,
+        ConfigType.INT,
+        "5000",
+        "How often a Rafka source is asked for a consistent point, for `failover --consistent`; 0: never.",
+        low=0,
     ),
 )
 

@@ -18,13 +18,16 @@ from rafka.core.config.remote.mirror import (
     COPIES_ACLS,
     LOGIN_SETTINGS,
     MIRROR_SETTINGS,
+    POINT_INTERVAL,
     SERVERS,
     SOURCE_CLUSTER,
     TOPIC_PREFIX,
     wrong_with_mirror,
     wrong_with_source,
 )
+from rafka.core.config.setting import entries
 from rafka.core.config.topic import (
+    MIRROR_DRILL,
     MIRROR_NAME,
     MIRROR_STATE,
     MIRRORING,
@@ -36,7 +39,13 @@ from rafka.core.errors import ErrorCode
 from rafka.core.grouping import repeated
 from rafka.core.message import Message
 from rafka.core.message.wire import STRING_LENGTH_MAX
-from rafka.core.metadata.capabilities import MIRROR_PROTECTIONS, MIRRORS, capability_refusal, is_available
+from rafka.core.metadata.capabilities import (
+    MIRROR_PROTECTIONS,
+    MIRROR_RECOVERY,
+    MIRRORS,
+    capability_refusal,
+    is_available,
+)
 from rafka.core.metadata.configs.records import config_changes
 from rafka.core.metadata.configs.topic_configs import parsed
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
@@ -46,6 +55,9 @@ from rafka.core.metadata.mirrors.model import (
     NEEDS_KEY,
     NOTICES,
     PAUSED,
+    POINT_SIZE,
+    POINT_TIME,
+    POINTS_SINCE,
     REVISION,
     STATE,
     MirrorAction,
@@ -55,8 +67,15 @@ from rafka.core.metadata.mirrors.model import (
     topic_marks,
     topics_of,
 )
+from rafka.core.metadata.mirrors.points import without_point
 from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch, without_facts
-from rafka.core.metadata.topics.histories import earlier_ids, failover_records, history_records
+from rafka.core.metadata.producer_ids import leap_records
+from rafka.core.metadata.topics.histories import (
+    earlier_ids,
+    failover_records,
+    history_records,
+    without_failover,
+)
 from rafka.core.metadata.topics.kinds import refusal_of_operation
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
@@ -66,6 +85,10 @@ from rafka.core.types import ZERO_UUID
 MIRRORS_MAX: Final = 100
 FAILOVER_EPOCHS: Final = 1_000
 """The leader epochs that a failover skips. The old source keeps counting, and must not reach the same epochs."""
+_ASSIGNED: Final = (SOURCE_CLUSTER, REVISION, NEEDS_KEY, POINTS_SINCE, POINT_TIME, POINT_SIZE)
+"""The entries among a mirror's settings that the controller adds."""
+_SHAPING_POINTS: Final = ("topics.include", "topics.exclude", "groups.include", POINT_INTERVAL)
+"""The settings whose change makes the consistent point unusable, because it may lack a topic or a group."""
 
 
 class _Refused(Exception):
@@ -106,9 +129,12 @@ def _decide(request: AlterMirrorRequest, entry: dict[str, str], context: Control
         case MirrorAction.CREATE:
             _create(request, entry, context)
         case MirrorAction.ALTER:
-            _alter(request, entry, context)
+            return _alter(request, entry, context)
         case MirrorAction.PAUSE | MirrorAction.RESUME if entry[STATE] == STOPPED:
-            raise _Refused(f"The mirror {name} has failed over: its topics take writes of their own.")
+            raise _Refused(
+                f"The mirror {name} has failed over: its topics take writes of their own. "
+                "`rafka mirror rejoin` makes them follow the source again."
+            )
         case MirrorAction.PAUSE:
             entry[STATE] = PAUSED
         case MirrorAction.RESUME:
@@ -119,14 +145,15 @@ def _decide(request: AlterMirrorRequest, entry: dict[str, str], context: Control
             return _delete(request, context)
         case MirrorAction.FAILOVER:
             entry[STATE] = entry[STATE] if request.topics else STOPPED
-            return [
-                record
-                for topic in _failed_over(request, image)
-                for record in _fail_over(topic, image, is_promotion=request.is_promotion)
-            ]
+            return _failover(request, context) + without_point(name, entry, image)
+        case MirrorAction.REWIND if request.is_to_point:
+            if entry[STATE] != PAUSED or POINT_TIME not in entry:
+                raise _Refused(f"The mirror {name} must be paused at a consistent point.")
+            return [record for wanted in request.topics for record in _rewind(request, wanted, image)]
         case MirrorAction.REWIND:
             entry[STATE] = MIRRORING
-            return [record for wanted in request.topics for record in _rewind(name, wanted, image)]
+            records = [record for wanted in request.topics for record in _rewind(request, wanted, image)]
+            return records + without_point(name, entry, image)
         case _:
             raise _Refused(f"Unknown action {request.action}.")
     return []
@@ -142,7 +169,7 @@ def _create(request: AlterMirrorRequest, entry: dict[str, str], context: Control
         raise _Refused(refusal.message or "", refusal.code)
     wanted = _checked(_parsed(request), context) | {STATE: MIRRORING}
     if entry:
-        assigned = {name: entry.get(name) for name in (SOURCE_CLUSTER, REVISION, NEEDS_KEY)}
+        assigned = {name: entry.get(name) for name in _ASSIGNED}
         if assigned | entry != assigned | wanted:
             raise _Refused(f"The mirror {request.name} exists already.", ErrorCode.DUPLICATE_RESOURCE)
     elif len(context.image.mirror_configs) >= MIRRORS_MAX:
@@ -152,7 +179,7 @@ def _create(request: AlterMirrorRequest, entry: dict[str, str], context: Control
     entry |= wanted
 
 
-def _alter(request: AlterMirrorRequest, entry: dict[str, str], context: ControllerContext) -> None:
+def _alter(request: AlterMirrorRequest, entry: dict[str, str], context: ControllerContext) -> list[Message]:
     before, requested = dict(entry), _parsed(request)
     for setting in request.settings:
         entry.pop(setting.name, None)
@@ -165,6 +192,12 @@ def _alter(request: AlterMirrorRequest, entry: dict[str, str], context: Controll
     if is_rerouted and kept:  # or whoever may alter a mirror could have its secret sent to any server
         raise _Refused(f"Give {kept[0]} again with a new address or login.", ErrorCode.INVALID_CONFIG)
     _checked(entry, context)
+    excluded_before, excluded = (
+        set(entries(settings.get("groups.exclude", ""))) for settings in (before, entry)
+    )
+    if excluded_before - excluded or any(entry.get(name) != before.get(name) for name in _SHAPING_POINTS):
+        return without_point(request.name, entry, context.image)
+    return []
 
 
 def _parsed(request: AlterMirrorRequest) -> dict[str, str]:
@@ -221,37 +254,63 @@ def _delete(request: AlterMirrorRequest, context: ControllerContext) -> list[Mes
     if topics and not context.settings.delete_topic_enable:
         raise _Refused("Topic deletion is disabled.", ErrorCode.TOPIC_DELETION_DISABLED)
     records: list[Message] = [RemoveTopicRecord(topic_id=topic.topic_id) for topic in topics]
-    is_in_use = bool(topics_of(image, request.name, STOPPED))
+    stopped = topics_of(image, request.name, STOPPED)
+    records += _without_drill(stopped, image)
+    is_in_use = bool(stopped)
     return records if is_in_use else records + acl_changes(request.name, (), image)
 
 
-def _failed_over(request: AlterMirrorRequest, image: Image) -> list[TopicImage]:
+def _without_drill(topics: list[TopicImage], image: Image) -> list[Message]:
+    """Return the records that turn the drill of some topics into a real failover."""
+    return [
+        record
+        for topic in topics
+        if MIRROR_DRILL in image.own_config(topic.name)
+        for record in config_changes(TOPIC, topic.name, {MIRROR_DRILL: "true"}, {})
+    ]
+
+
+def _failover(request: AlterMirrorRequest, context: ControllerContext) -> list[Message]:
+    """Return the records that fail over the requested topics. A failover that is no drill also ends their drill."""
+    image = context.image
+    if request.is_drill and (refusal := capability_refusal(MIRROR_RECOVERY, context)):
+        raise _Refused(refusal.message or "", refusal.code)
+    followed = _requested_topics(request, image, MIRRORING)
+    records = [record for topic in followed for record in _fail_over(topic, image, request)]
+    if not request.is_drill:
+        records += _without_drill(_requested_topics(request, image, STOPPING, STOPPED), image)
+    return records + leap_records(context) if followed else records
+
+
+def _requested_topics(request: AlterMirrorRequest, image: Image, *states: str) -> list[TopicImage]:
     named = {topic.name for topic in request.topics}
     for name in sorted(named):
         if image.own_config(name).get(MIRROR_NAME) != request.name:
             raise _Refused(f"{name} is no topic of the mirror {request.name}.")
-    return [topic for topic in topics_of(image, request.name, MIRRORING) if not named or topic.name in named]
+    return [topic for topic in topics_of(image, request.name, *states) if not named or topic.name in named]
 
 
-def _fail_over(topic: TopicImage, image: Image, *, is_promotion: bool) -> list[Message]:
+def _fail_over(topic: TopicImage, image: Image, request: AlterMirrorRequest) -> list[Message]:
     """Return the records that begin a topic's failover. Its leaders do the rest (`node/mirrors/handover.py`)."""
     if any(fact(image, topic.name, partition.index, MirrorFact.REWIND) for partition in topic.partitions):
         raise _Refused(f"The replicas of {topic.name} are still being truncated.")
     epoch = max(partition.leader_epoch for partition in topic.partitions) + FAILOVER_EPOCHS
+    marks = {MIRROR_STATE: STOPPING} | ({MIRROR_DRILL: "true"} if request.is_drill else {})
     return [
-        *config_changes(TOPIC, topic.name, {}, {MIRROR_STATE: STOPPING}),
+        *config_changes(TOPIC, topic.name, {}, marks),
         fact_record(topic.name, 0, MirrorFact.EPOCH, [epoch]),
-        *([] if is_promotion else failover_records(image, topic.name, epoch)),
+        *([] if request.is_promotion else failover_records(image, topic.name, epoch)),
         *(with_epoch(topic, partition, epoch) for partition in topic.partitions),
     ]
 
 
-def _rewind(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Message]:
+def _rewind(request: AlterMirrorRequest, wanted: AlteredMirrorTopic, image: Image) -> list[Message]:
     """Return the records that truncate a topic's partitions, and make the topic follow the source from there.
 
     The leader epochs are raised above the source's at once, because a failover back must get the later epoch even
     if the source was never reached.
     """
+    mirror = request.name
     topic, overrides = image.topic(wanted.name), image.own_config(wanted.name)
     if topic is None:
         raise _Refused(f"There is no topic {wanted.name}.", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
@@ -262,12 +321,13 @@ def _rewind(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Messa
     records: list[Message] = []
     if overrides.get(MIRROR_STATE, STOPPED) == STOPPED:
         records += _adopt(mirror, wanted, image)
+        records += without_failover(image, topic.name) if request.is_rejoin else ()
     elif (overrides[MIRROR_NAME], overrides[MIRROR_STATE]) != (mirror, MIRRORING):
         raise _Refused(f"{topic.name} is {overrides[MIRROR_STATE]} in the mirror {overrides[MIRROR_NAME]}.")
     for partition, offset in zip(topic.partitions, wanted.offsets, strict=True):
         if offset < 0:
             continue
-        records += without_facts(image, topic.name, partition.index, *MirrorFact)
+        records += without_facts(image, topic.name, partition.index, *_outdated_facts(request))
         records.append(fact_record(topic.name, partition.index, MirrorFact.REWIND, [offset]))
         # As after an unclean election, a follower that hears of it late may lose committed records.
         records.append(
@@ -277,6 +337,15 @@ def _rewind(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Messa
         )
         records.append(with_epoch(topic, partition, max(partition.leader_epoch, wanted.source_epoch) + 1))
     return records
+
+
+def _outdated_facts(request: AlterMirrorRequest) -> list[MirrorFact]:
+    """Return the kinds of fact that a rewind removes. POINT is removed with the rest of the point."""
+    if request.is_to_point:
+        return []
+    # A rejoined topic follows the source from which its legal hold came.
+    kept = (MirrorFact.POINT, MirrorFact.HELD) if request.is_rejoin else (MirrorFact.POINT,)
+    return [kind for kind in MirrorFact if kind not in kept]
 
 
 def _adopt(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Message]:
@@ -293,7 +362,7 @@ def _adopt(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Messag
     )
     if wanted.source_topic_id == ZERO_UUID or min(wanted.offsets) < 0 or not is_named:
         raise _Refused(f"{name} needs a source, and an offset for every partition.")
-    after = {key: text for key, text in overrides.items() if key != READ_ONLY}
+    after = {key: text for key, text in overrides.items() if key not in (READ_ONLY, MIRROR_DRILL)}
     after |= topic_marks(mirror, wanted.source_topic_id, wanted.origins)
     own_ids = earlier_ids(image, name) or [image.topics[name].topic_id]
     history = history_records(image, name, [*wanted.earlier_ids, *own_ids, wanted.source_topic_id])

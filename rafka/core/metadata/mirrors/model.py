@@ -18,6 +18,7 @@ from rafka.core.config.remote.mirror import (
     COPIES_ACLS,
     COPIES_MIRRORED,
     MIRROR_SETTINGS,
+    POINT_INTERVAL,
     RATE,
     SERVERS,
     SOURCE_CLUSTER,
@@ -50,6 +51,11 @@ NEEDS_KEY: Final = "needs.key"
 
 A mirror lacks the mark if it was created before the upgrade from 0.2.0 was finalized.
 """
+POINTS_SINCE: Final = "points.since.ms"
+"""The time since which compaction waits for the mirror's consistent points (`points.py`)."""
+POINT_TIME: Final = "point.ms"
+POINT_SIZE: Final = "point.partitions"
+"""The number of partitions in the consistent point. It shows whether a topic of the point was deleted since."""
 SAVED_SUFFIX: Final = ".unmirrored"
 """The suffix of a topic that holds the records that a rewind has cut off. Such topics are never mirrored."""
 UNREVERSED: Final = "the source has taken this topic over: it follows only after `rafka mirror reverse` here"
@@ -98,6 +104,8 @@ class MirrorFact(StrEnum):
     """1: the source has turned compaction off, which followed late. The first partition has it for the whole topic."""
     HELD = "held"
     """1: the topic's legal hold was copied from the source. The first partition has it for the whole topic."""
+    POINT = "point"
+    """The partition's offsets in the mirror's consistent point, as a `PointRange`."""
 
 
 NOTICES: Final = (
@@ -144,6 +152,7 @@ class Mirror:
         self.bytes_per_second = int(values[RATE])
         self.fetch_bytes_max = int(values["fetch.max.bytes"])
         self.interval_ms = int(values["refresh.interval.ms"])
+        self.point_interval_ms = int(values[POINT_INTERVAL])
         self._excluded_settings = _compiled(values["topic.properties.exclude"])
         self.followed_settings = tuple(
             setting_name
@@ -206,6 +215,14 @@ def topic_marks(mirror: str, source: Uuid, origins: Iterable[str]) -> dict[str, 
         MIRROR_SOURCE: source.hex(),
         MIRROR_ORIGINS: ",".join(origins),
     }
+
+
+def is_repartition_topic(name: str) -> bool:
+    """Return whether Kafka Streams or `rafka.streams` deletes a topic's records once it has committed them as read."""
+    # Kafka Streams gives the repartition topics of its foreign-key joins the other two endings.
+    return name.endswith(
+        ("-repartition", "-subscription-registration-topic", "-subscription-response-topic")
+    ) or ("-KTABLE-FK-JOIN-SUBSCRIPTION-" in name and name.endswith("-topic"))
 
 
 def is_epoch_due(own_epoch: int, source_epoch: int) -> bool:

@@ -19,7 +19,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.metadata.acls import refusal_of_acl
-from rafka.core.metadata.capabilities import MIRROR_PROTECTIONS, is_available
+from rafka.core.metadata.capabilities import MIRROR_PROTECTIONS, MIRROR_RECOVERY, is_available
 from rafka.core.metadata.configs.encryption import with_encryption
 from rafka.core.metadata.configs.protections import default_key
 from rafka.core.metadata.configs.racks import refusal_of_racks
@@ -42,6 +42,7 @@ from rafka.core.metadata.mirrors.model import (
     source_id,
     topic_marks,
 )
+from rafka.core.metadata.mirrors.points import point_records
 from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch
 from rafka.core.metadata.topics.creation import (
     PARTITIONS_MAX,
@@ -72,6 +73,8 @@ def update_mirror(request: UpdateMirrorRequest, context: ControllerContext) -> C
     is_current = (mirror.revision, mirror.state) == (request.revision, MIRRORING)
     if not is_current or mirror.source_cluster_id not in ("", request.source_cluster_id):
         return ControllerResult(response, [])
+    if request.point_action:
+        return _update_point(mirror, request, context.image)
     recorded = {SOURCE_CLUSTER: mirror.source_cluster_id}
     records = config_changes(MIRROR, mirror.name, recorded, {SOURCE_CLUSTER: request.source_cluster_id})
     planned: dict[str, str] = {}
@@ -91,6 +94,13 @@ def update_mirror(request: UpdateMirrorRequest, context: ControllerContext) -> C
                 return ControllerResult(response, records)
         records += acl_changes(mirror.name, acls, context.image)
     return ControllerResult(response, records)
+
+
+def _update_point(mirror: Mirror, request: UpdateMirrorRequest, image: Image) -> ControllerResult:
+    records = point_records(mirror, request, image) if is_available(MIRROR_RECOVERY, image) else []
+    if isinstance(records, str):
+        return ControllerResult(UpdateMirrorResponse(error_message=records), [])
+    return ControllerResult(UpdateMirrorResponse(), records)
 
 
 # ---- topics ------------------------------------------------------------------------------------

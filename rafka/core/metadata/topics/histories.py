@@ -68,6 +68,13 @@ def failover_records(image: Image, topic: str, leader_epoch: int) -> list[Config
     ]
 
 
+def without_failover(image: Image, topic: str) -> list[ConfigRecord]:
+    """Return the record that forgets a topic's last failover, because that has been undone."""
+    if not failover_epoch(image, topic):
+        return []
+    return [ConfigRecord(resource_type=TOPIC, resource_name=topic, name=LAST_FAILOVER, value=None)]
+
+
 def _may_store(image: Image) -> bool:
     # Every broker imports this module to answer Metadata, and starts faster without the table of capabilities.
     from rafka.core.metadata.capabilities import HISTORIES, is_available

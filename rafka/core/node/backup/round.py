@@ -57,6 +57,10 @@ class Round:
     session: int
     on_done: Callable[[ClusterCut | str, Now], None]
     """Called with the result, or with the reason why there is none."""
+    before_records: Callable[[Now], None] | None = None
+    """If set, the round calls this instead of asking for the step RECORDS, and waits for `go_on`."""
+    is_for_backup: bool = True
+    """If not, the result has no metadata, and includes the topics that the backup leaves out."""
     _step: BackupStep = BackupStep.PROBE
     _leaders: dict[BackupStep, dict[int, None]] = field(factory=dict)
     """The brokers to ask in each step."""
@@ -90,11 +94,16 @@ class Round:
     def cancel(self) -> None:
         """Give no result, and end the hold."""
         self.brokers.out.alarms.clear(self._conclude)
-        if BackupStep.HOLD <= self._step < BackupStep.CONFIRM:
+        if BackupStep.HOLD <= self._step < BackupStep.CONFIRM or self.before_records is not None:
             for node_id in self._leaders.get(BackupStep.HOLD, ()):
                 self._send(node_id, BackupStep.RELEASE)
         self._requests.cancel_all()
         self._step = BackupStep.RELEASE
+
+    def go_on(self, now: Now) -> None:
+        """Continue after `before_records`."""
+        self.before_records = None
+        self._ask(now)
 
     def _answered(self, node_id: int, event: PeerEvent, now: Now) -> None:
         """Take a broker's response, and go on once all have answered."""
@@ -110,7 +119,9 @@ class Round:
     def _ask(self, now: Now) -> None:
         while self._step <= BackupStep.CONFIRM and not self._leaders.get(self._step):
             self._step = BackupStep(self._step + 1)
-        if self._step <= BackupStep.CONFIRM:
+        if self.before_records is not None and self._step >= BackupStep.RECORDS:
+            self.before_records(now)
+        elif self._step <= BackupStep.CONFIRM:
             for node_id in self._leaders[self._step]:
                 self._send(node_id, self._step)
         else:
@@ -144,7 +155,8 @@ class Round:
         image = self.brokers.image
         if image.offset >= self._metadata_offset:
             cuts = self._all_cuts(image)
-            self.on_done(CHANGED if cuts is None else ClusterCut(now.wall, cuts, kept_metadata(image)), now)
+            metadata = kept_metadata(image) if self.is_for_backup and cuts is not None else []
+            self.on_done(CHANGED if cuts is None else ClusterCut(now.wall, cuts, metadata), now)
         elif now.mono < self._wait_until:
             self.brokers.out.alarms.set(self._conclude, MonoNs(now.mono + _POLL_NS))
         else:
@@ -152,7 +164,8 @@ class Round:
 
     def _all_cuts(self, image: Image) -> list[tuple[Cut, int]] | None:
         """Return the cuts, if each partition has one from the leader that it had all the time."""
-        cuts, left_out = [], topics_left_out(image)
+        cuts = []
+        left_out = topics_left_out(image) if self.is_for_backup else ()
         for topic in image.topics.values():
             if topic.name == REMOTE_EXTENTS:
                 continue

@@ -69,6 +69,10 @@ class BackupService:
             return "it is starting or stopping"
         return "" if has_backup(self._node.image) else "it does not know that the backup is on"
 
+    def _refusal_of(self, request: BackUpLogsRequest) -> str:
+        """Return why this node refuses a step. Mirrors have the logs cut too, which needs no backup."""
+        return "" if self._is_serving and request.step < BackupStep.COPY else self._refusal
+
     # ---- hooks ---------------------------------------------------------------------------------------
 
     def on_begin(self, now: Now) -> None:
@@ -109,7 +113,7 @@ class BackupService:
         reply_to = event.conn, event.correlation
         if not isinstance(request, BackUpLogsRequest):
             self._reply(reply_to, self.describe(now), now)
-        elif reason := self._refusal or _fault_of(request):
+        elif reason := self._refusal_of(request) or _fault_of(request):
             self._reply(
                 reply_to, BackUpLogsResponse(error_code=ErrorCode.INVALID_REQUEST, reason=reason), now
             )

@@ -23,6 +23,7 @@ keeps one `MirrorLink` for each mirror. The link owns everything in the middle c
                            only on one chosen broker:
     topics and ACLs ─────▶ TopicRounds ──────────────────────────────────────────▶ controller
     erasures ────────────▶ ErasureRounds ────────────────────────────────────────▶ controller
+    consistent points ───▶ PointRounds ──────────────────────────────────────────▶ controller
     group offsets ───────▶ GroupRounds ──────────────────────────────────────────▶ group coordinators
 
 A fact is a finding about a partition that the controller records in the metadata, such as a divergence from the

@@ -10,12 +10,13 @@ appending a marker that resets the producers (`marker.py`) at the last missing o
 followers like any batch, and is then deleted with everything before it. An empty log has no epoch to ask about, so
 if the source has records before it, the copier reports them: they may belong to another history.
 
-The copier fetches, appends and trims. It leaves the rest to four parts:
+The copier fetches, appends and trims. It leaves the rest to five parts:
 
     SourcePartition   the source's leader and offsets
     HistoryGuard      compares batches with the source's, where equal epochs are no proof of equal records
     CopyFacts         reports losses and divergence to the controller, which records them in the metadata
     CopyLag           measures how far the copy is behind
+    PointFloor        tells to which consistent points the copy could be truncated
 """
 
 from collections.abc import Callable
@@ -24,18 +25,21 @@ from typing import Final
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX
+from rafka.core.metadata.mirrors.model import is_repartition_topic
+from rafka.core.metadata.mirrors.points import awaits_points, point_range
 from rafka.core.node.context import NodeContext
 from rafka.core.node.free_space import NEARLY_FULL
 from rafka.core.node.mirrors.copy_facts import CopyFacts
 from rafka.core.node.mirrors.copy_lag import CopyLag
 from rafka.core.node.mirrors.history_guard import HistoryGuard
+from rafka.core.node.mirrors.point_floor import PointFloor
 from rafka.core.node.mirrors.source_partition import SourcePartition
 from rafka.core.record.batch import HEADER_BYTES, Batch, Header, check, patch, size_at
 from rafka.core.record.marker import PRODUCER_RESET, build_marker
 from rafka.core.replication.follower import NO_EPOCH
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
-from rafka.core.shape import mutable
+from rafka.core.shape import field, mutable
 from rafka.core.types import Buffer, Now
 
 BACKOFF_NS: Final = 200_000_000
@@ -84,6 +88,7 @@ class PartitionCopier:
     """Asks the link to call `step`."""
     is_new: bool = True
     """Whether copying has yet to begin, so that starting at the source's log start offset is no loss."""
+    floor: PointFloor = field(factory=PointFloor)
     problem: str = ""
     """Why copying is held up, as DescribeMirrors shows it. Empty if it is not."""
     retry_at: int = 0
@@ -105,6 +110,8 @@ class PartitionCopier:
     """The offset that must be committed before the next fetch."""
     _skip_to: int = 0
     """If this is beyond the log end, the offsets in between are skipped with markers before anything is appended."""
+    _skipped_start: int = 0
+    """The source's log start offset at the last skip. Earlier records go even if the consistent point has them."""
     _divergence: Divergence | None = None
     """It is kept because a later response may no longer show it."""
 
@@ -112,6 +119,8 @@ class PartitionCopier:
         log = self.partition.log
         log.epochs.truncate(log.log_end_offset)  # an epoch without records is this cluster's own
         self.is_new = self.is_new and log.log_end_offset == 0
+        if log.log_end_offset == 0:
+            self.floor.least_end = 0
 
     # ---- fetching ------------------------------------------------------------------------------------
 
@@ -208,6 +217,8 @@ class PartitionCopier:
         """Update the lag after a response. A session leaves out an unchanged partition, which confirms its end too."""
         if not self.problem and self.source.end_offset >= 0:
             self.lag.source_answered(self.source.end_offset, self.partition.high_watermark, now)
+            if self.history.checked_epoch is not None and self._divergence is None:
+                self.floor.confirmed(self.history.checked_epoch, self.source.end_offset)
 
     def pause(self, now: Now) -> None:
         """Leave the partition out of the fetches for a while."""
@@ -246,7 +257,7 @@ class PartitionCopier:
         return (
             bool(self._unread)
             or self._skip_to > log.log_end_offset
-            or self.source.start_offset > log.log_start_offset
+            or self._wanted_start > log.log_start_offset
         )
 
     def step(self, batches_left: int, now: Now) -> int:
@@ -299,6 +310,8 @@ class PartitionCopier:
         if self._unread:
             self._unread = data[position:] if position < len(data) else _NOTHING
         if batches:
+            if sum(header.count for _, header in batches) < end - self._end:
+                self.floor.found_gap(self.source.end_offset)
             self._notice_thinning(batches, now)
             self._append(batches, now)
             space.spend(self.partition.log, sum(len(view) for view, _ in batches), now)
@@ -343,10 +356,24 @@ class PartitionCopier:
 
     # ---- records that the source no longer has -------------------------------------------------------
 
+    @property
+    def _wanted_start(self) -> int:
+        """The source's log start offset, except that a repartition topic keeps the records of the consistent point.
+
+        A stream application deletes the records that it has read. After a failover to the point, it reads some again.
+        """
+        partition, start = self.partition, self.source.start_offset
+        image = self.node.image
+        if not is_repartition_topic(partition.topic) or not awaits_points(image, partition.topic):
+            return start
+        return min(
+            start, max(point_range(image, partition.topic, partition.index).start, self._skipped_start)
+        )
+
     def _trim(self, now: Now) -> None:
         """Move the log start offset towards the source's, but not past the high watermark."""
         log = self.partition.log
-        start = min(self.source.start_offset, self.partition.high_watermark)
+        start = min(self._wanted_start, self.partition.high_watermark)
         if start > log.log_start_offset and not self._is_trimming and now.mono >= self._trim_at:
             self._is_trimming = True
             run(log.delete_before(start, now), self.node.out, self._trimmed)
@@ -359,6 +386,8 @@ class PartitionCopier:
     def _skip(self, now: Now) -> None:
         """Append a marker that moves the log end towards `_skip_to`. A loss of records must be recorded first."""
         log, end = self.partition.log, self._end
+        self._skipped_start = self.source.start_offset
+        self.floor.found_gap(self.source.end_offset)
         if not self.is_new and not self.facts.is_loss_recorded(end, self.source.start_offset):
             return
         if log.log_start_offset < end and log.transactions is not None and log.transactions.open:

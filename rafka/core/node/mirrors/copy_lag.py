@@ -21,6 +21,17 @@ class CopyLag:
     _tombstones_since_ns: int | None = None
     """The source wrote every tombstone that this log still needs after this time. None if no such time is known."""
 
+    @classmethod
+    def of_new_leader(cls, log: Log, point_ms: int, now: Now) -> "CopyLag":
+        """Return the lag of a leader that has not heard from the source yet.
+
+        The copy is as recent as its newest record or as the mirror's consistent point, whichever is later. If it has
+        neither, the lag is measured from now.
+        """
+        known_ms = max([point_ms, *(segment.max_timestamp for segment in log.segments)])
+        age_ms = max(now.wall - known_ms, 0) if known_ms >= 0 else 0
+        return cls(now.mono - age_ms * MS)
+
     def source_answered(self, source_end: int, high_watermark: int, now: Now) -> None:
         """Compare the source's current end offset with this partition's high watermark."""
         if high_watermark >= source_end:

@@ -57,6 +57,11 @@ class HistoryGuard:
         return self._checked_epoch is not None and self.check is None
 
     @property
+    def checked_epoch(self) -> int | None:
+        """The source's leader epoch in which the histories were found to agree; None unless `is_checked`."""
+        return self._checked_epoch if self.check is None else None
+
+    @property
     def is_reading(self) -> bool:
         """Whether a check waits for this broker's disk."""
         return self.check is not None and self.check.is_reading

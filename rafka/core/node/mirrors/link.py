@@ -9,10 +9,21 @@ metadata. The package's docstring shows how the parts fit together.
 from typing import Final
 from zlib import crc32
 
+from rafka.core.config.log import POINT_HOLD
+from rafka.core.config.setting import INT64_MAX
 from rafka.core.config.topic import MIRROR_STATE, MIRRORING, STOPPING
 from rafka.core.machine import Address
 from rafka.core.metadata.image import TopicImage
-from rafka.core.metadata.mirrors.model import NOTICES, Mirror, MirrorFact, fact, source_id, topics_of
+from rafka.core.metadata.mirrors.model import (
+    NOTICES,
+    POINT_TIME,
+    Mirror,
+    MirrorFact,
+    fact,
+    source_id,
+    topics_of,
+)
+from rafka.core.metadata.mirrors.points import awaits_points, point_range
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.copier import BACKOFF_NS, PartitionCopier
 from rafka.core.node.mirrors.copy_facts import CopyFacts
@@ -22,6 +33,7 @@ from rafka.core.node.mirrors.fetcher import SourceFetcher
 from rafka.core.node.mirrors.group_rounds import GroupRounds, PlacedOffsets
 from rafka.core.node.mirrors.handover import Handover
 from rafka.core.node.mirrors.history_guard import HistoryGuard
+from rafka.core.node.mirrors.point_rounds import PointRounds
 from rafka.core.node.mirrors.reports import FactReporter
 from rafka.core.node.mirrors.rounds import Rounds
 from rafka.core.node.mirrors.source import IF_RESTORED, SourceCluster
@@ -46,6 +58,8 @@ class MirrorLink:
         self.copiers: dict[Partition, PartitionCopier] = {}
         self.rounds: tuple[Rounds, ...] = ()
         """The periodic copying of metadata. Empty unless this is the chosen broker."""
+        self.point_rounds: PointRounds | None = None
+        """It is kept apart from `rounds`, because a promotion need not wait for a consistent point."""
         self.fetched_bytes = 0
         """The record bytes that this link has fetched so far."""
         self._reporter = FactReporter(node, mirror.name)
@@ -90,6 +104,9 @@ class MirrorLink:
         for rounds in self.rounds:
             rounds.end()
         self.rounds = ()
+        if self.point_rounds is not None:
+            self.point_rounds.end()
+            self.point_rounds = None
 
     def count_problems(self) -> int:
         """Count what keeps this broker from copying, and the reports of missed records in the partitions it leads."""
@@ -118,6 +135,8 @@ class MirrorLink:
         if is_syncing and not self.rounds:
             metadata, groups = TopicRounds(node, self.source), GroupRounds(node, self.source, self._placed)
             self.rounds = metadata, groups, ErasureRounds(node, self.source)
+            if mirror.point_interval_ms and not mirror.prefix:
+                self.point_rounds = PointRounds(node, self.source, metadata)
         topics = topics_of(image, mirror.name, MIRRORING, STOPPING)
         self._begun = {
             (topic.topic_id, partition_image.index)
@@ -131,6 +150,7 @@ class MirrorLink:
         handovers, self._handovers = self._handovers, {}
         for topic in topics:
             for partition in (node.partitions.by_id(topic.topic_id) or {}).values():
+                self._hold_compaction(partition)
                 if partition.following is None and not node.is_opening(partition):
                     arguments = topic, partition, copiers.get(partition), handovers.get(partition), now
                     node.supervisor.call("mirrors", partition, self._lead, *arguments)
@@ -139,6 +159,17 @@ class MirrorLink:
         # The limit is divided evenly among the leaders, rounding up.
         self._bytes_per_second = -(-mirror.bytes_per_second // max(len(leaders), 1))
         self._assign(now)
+
+    def _hold_compaction(self, partition: Partition) -> None:
+        """Keep a replica's compaction below the consistent point, if the mirror makes such points.
+
+        A failover aborts the transactions that are open at the point, so their records must not replace others either.
+        """
+        point = point_range(self.node.image, partition.topic, partition.index)
+        is_held = awaits_points(self.node.image, partition.topic) and point.end >= 0
+        partition.log.move_hold(
+            POINT_HOLD, keep_from=INT64_MAX, compact_to=point.stable if is_held else INT64_MAX
+        )
 
     def _is_chosen(self, mirror: Mirror) -> bool:
         """Whether this broker follows the source's metadata: the active broker with the highest hash does.
@@ -183,10 +214,12 @@ class MirrorLink:
                 SourcePartition(source_id(image, name)),
                 HistoryGuard(rewound_to),
                 CopyFacts(self.node, partition, self._reporter),
-                CopyLag(now.mono),
+                CopyLag.of_new_leader(partition.log, int(self.source.mirror.given.get(POINT_TIME, -1)), now),
                 self._wake,
                 is_new=(topic.topic_id, index) not in self._begun,
             )
+            if copier is not None and copier.has_work:  # a new point may let it trim the log
+                self._wake(copier)
 
     # ---- the source's metadata -----------------------------------------------------------------------
 

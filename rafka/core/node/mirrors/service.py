@@ -10,16 +10,18 @@ from rafka.core.api.describe_mirrors_response import (
     DescribedMirrorPartition,
     DescribedMirrorSetting,
     DescribedMirrorTopic,
+    DescribedPointOffset,
     DescribeMirrorsResponse,
 )
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.remote.mirror import MIRROR_SETTINGS
 from rafka.core.config.setting import entries
-from rafka.core.config.topic import MIRROR_NAME, MIRROR_ORIGINS, MIRROR_STATE
+from rafka.core.config.topic import MIRROR_DRILL, MIRROR_NAME, MIRROR_ORIGINS, MIRROR_STATE
 from rafka.core.effects import Reply
 from rafka.core.events import Requested
 from rafka.core.metadata.image import TopicImage
 from rafka.core.metadata.mirrors.model import Mirror, MirrorFact, fact, source_id
+from rafka.core.metadata.mirrors.points import point_offsets, point_time
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.link import MirrorLink
 from rafka.core.replication.partition import Partition
@@ -94,17 +96,17 @@ class MirrorService:
     def handle(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
         """Answer with the metadata, and with this broker's part of the work."""
         assert isinstance(event.body, DescribeMirrorsRequest)
-        self.node.out.effects.append(
-            Reply(event.conn, event.correlation, self._describe(event.body.name, now))
-        )
+        self.node.out.effects.append(Reply(event.conn, event.correlation, self._describe(event.body, now)))
 
-    def _describe(self, mirror_name: str, now: Now) -> DescribeMirrorsResponse:
-        """Describe the mirror with this name, or all mirrors if the name is empty."""
-        image = self.node.image
+    def _describe(self, request: DescribeMirrorsRequest, now: Now) -> DescribeMirrorsResponse:
+        """Describe the mirror that a request names, or all mirrors if the name is empty."""
+        image, mirror_name = self.node.image, request.name
         return DescribeMirrorsResponse(
             metadata_offset=image.offset,
             mirrors=[
-                _described(link) for name, link in sorted(self.links.items()) if mirror_name in ("", name)
+                _described(link, request)
+                for name, link in sorted(self.links.items())
+                if mirror_name in ("", name)
             ],
             topics=[
                 self._topic(image.topics[name], now)
@@ -123,6 +125,7 @@ class MirrorService:
             state=topic_config[MIRROR_STATE],
             source_topic_id=source_id(self.node.image, topic.name),
             origins=list(entries(topic_config.get(MIRROR_ORIGINS, ""))),
+            is_drill=MIRROR_DRILL in topic_config,
             partitions=[
                 self._partition(link, topic.name, partition.index, now) for partition in topic.partitions
             ],
@@ -142,8 +145,11 @@ class MirrorService:
         partition = self.node.partitions.find(topic, index)
         if partition is not None and partition.following is None:
             described.end_offset = partition.high_watermark
+            described.stable_offset = partition.last_stable_offset
             if link is not None and (copier := link.copiers.get(partition)) is not None:
                 described.problem = copier.problem
+                described.confirmed_epoch = copier.floor.confirmed_epoch
+                described.least_point_end = max(copier.floor.least_end, 0)
                 described.source_end_offset = (
                     copier.source.end_offset if copier.history.is_checked or copier.problem else -1
                 )
@@ -151,8 +157,9 @@ class MirrorService:
         return described
 
 
-def _described(link: MirrorLink) -> DescribedMirror:
-    mirror = link.source.mirror
+def _described(link: MirrorLink, request: DescribeMirrorsRequest) -> DescribedMirror:
+    mirror, image = link.source.mirror, link.node.image
+    offsets = point_offsets(image, mirror.name) if request.with_point_offsets else ()
     is_synced = bool(link.rounds) and all(rounds.is_complete for rounds in link.rounds)
     return DescribedMirror(
         name=mirror.name,
@@ -166,4 +173,17 @@ def _described(link: MirrorLink) -> DescribedMirror:
         synced_revision=mirror.revision if is_synced else -1,
         problems=[problem for rounds in link.rounds for problem in rounds.problems[:PROBLEMS_MAX]],
         notices=[notice for rounds in link.rounds for notice in rounds.notices[:PROBLEMS_MAX]],
+        point_ms=point_time(mirror, image),
+        point_problem="" if link.point_rounds is None else link.point_rounds.obstacle,
+        point_offsets=[
+            DescribedPointOffset(
+                group_id=offset.group_id,
+                topic=offset.topic,
+                partition_index=offset.partition,
+                offset=offset.offset,
+                leader_epoch=offset.leader_epoch,
+                metadata=offset.metadata,
+            )
+            for offset in offsets
+        ],
     )

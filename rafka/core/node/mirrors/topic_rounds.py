@@ -88,6 +88,8 @@ class TopicRounds(Rounds):
         """By a topic's name at the source: its encryption and legal hold (its protections), and the settings not
         copied.
         """
+        self._passed_over: set[Uuid] = set()
+        """The source's ids of the selected topics that are not mirrored, because the source has them from elsewhere."""
         self._protected: set[str] = set()
         """The topics of this round that differ only in their protections or their history id."""
 
@@ -138,6 +140,12 @@ class TopicRounds(Rounds):
         if source.mirror.copies_acls and not self._has_acls:
             requests.append((source.address, DescribeAclsRequest(**filter_fields(AclFilter()))))
         self.ask(requests, self._update, now)
+
+    def leaves_out(self, name: str, topic: MetadataResponseTopic) -> bool:
+        """Whether a topic of the source is known not to get a copy here."""
+        return (
+            not self._is_wanted(name, topic) or name in self._refusals or topic.topic_id in self._passed_over
+        )
 
     def _is_wanted(self, name: str, topic: MetadataResponseTopic) -> bool:
         """Whether a topic of the source is mirrored, or ought to be."""
@@ -206,6 +214,7 @@ class TopicRounds(Rounds):
         self._compared.add(topic.topic_id)
         self._refusals.pop(name, None)
         self._unreversed.discard(name)
+        self._passed_over.discard(topic.topic_id)
         if result.error_code:
             self._refusals[name] = f"the source does not show its settings: {code_of(result.error_code).name}"
             return None
@@ -235,8 +244,10 @@ class TopicRounds(Rounds):
             self._prefixes.update(name[:start] for start in starts)
             if has_failed_over(source_config, source.mirror.name, source.own_id) and not source.mirror.prefix:
                 self._unreversed.add(name)
+            self._passed_over.add(topic.topic_id)
             return None
         elif source_config.get(MIRROR_STATE) == MIRRORING and not source.mirror.copies_mirrored:
+            self._passed_over.add(topic.topic_id)
             return None
         elif local_name in image.topics:
             self._refusals[name] = f"this cluster has a topic {local_name} of its own"

@@ -105,6 +105,12 @@ def visible_groups(access: RequestAccess, response: Any) -> Any:
     return replaced(response, groups=access.visible(rights.DESCRIBE_GROUP, response.groups))
 
 
+def visible_cut_offsets(access: RequestAccess, response: Any) -> Any:
+    """Leave out of a CutLogs response the offsets of the groups that the client may not describe."""
+    offsets = [offset for offset in response.offsets if access.holds(rights.DESCRIBE_GROUP, offset.group_id)]
+    return replaced(response, offsets=offsets)
+
+
 def descriptions(access: RequestAccess, response: Any) -> Any:
     """Refuse the description of a group that uses a hidden topic, and report the authorized operations."""
 

@@ -99,6 +99,7 @@ _TABLE: Final = {
     "ListTransactions": _rule(after=[transactions.visible_transactions]),
     # The cluster
     "DescribeCluster": _rule(cluster.describe, after=[cluster.operations]),
+    "CutLogs": _rule(_whole(rights.DESCRIBE_CLUSTER), after=[groups.visible_cut_offsets]),
     "CreateDelegationToken": _rule(cluster.create_token),
     "DescribeDelegationToken": _rule(after=[cluster.visible_tokens]),
     """DescribeAcls DescribeLogDirs DescribeQuorum DescribeUserScramCredentials

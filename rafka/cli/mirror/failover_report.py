@@ -1,0 +1,112 @@
+"""What `rafka mirror failover` says about the state in which it has left the topics and the groups."""
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from rafka.cli.mirror.source import MirrorClusters
+from rafka.client.mirrors.consistent import ConsistentFailover
+from rafka.client.mirrors.groups import committed_groups
+from rafka.client.mirrors.procedure import MirrorSide, at
+from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus
+from rafka.core.config.topic import MIRRORING
+from rafka.core.errors import RafkaError
+from rafka.formats.units import counted
+
+GROUPS_TIMEOUT_S: Final = 5
+
+
+class FailoverReport(NamedTuple):
+    """Findings in the forms of the command's output."""
+
+    fields: dict[str, object]
+    """The fields of the JSON result."""
+    lines: Sequence[str] = ()
+    """The same as text."""
+    warnings: Sequence[str] = ()
+    """These are printed with either form."""
+
+    def joined(self, other: "FailoverReport") -> "FailoverReport":
+        """Return the findings of both reports."""
+        return FailoverReport(
+            self.fields | other.fields, [*self.lines, *other.lines], [*self.warnings, *other.warnings]
+        )
+
+
+def lag_report(before: MirrorStatus, stopped: Sequence[MirrorTopicStatus]) -> FailoverReport:
+    """Say how old the copy is. `before` is the mirror's status just before the failover."""
+    progress = {(topic.name, partition.index): partition for topic, partition in before.followed}
+    pairs = [
+        (progress[topic.name, partition.index], partition.cut_offset)
+        for topic in stopped
+        for partition in topic.partitions
+        if (topic.name, partition.index) in progress
+    ]
+    lag = sum(max(partition.source_end_offset - cut, 0) for partition, cut in pairs)
+    warnings = [f"the source had at least {lag} offsets more"] if lag else []
+    lag_ms = max((partition.lag_ms for partition, _ in pairs), default=-1)
+    if lag_ms < 0:
+        return FailoverReport({"known_lag": lag, "lag_seconds": None}, warnings=warnings)
+    seconds = round(lag_ms / 1000, 1)
+    line = f"the copy was last known to be complete {seconds} s ago: newer records and topics may be missing"
+    return FailoverReport({"known_lag": lag, "lag_seconds": seconds}, [line], warnings)
+
+
+def drill_report(before: MirrorStatus, stopped: Sequence[MirrorTopicStatus]) -> FailoverReport:
+    """Say how to end a drill, or that a drill has become a real failover."""
+    if any(topic.is_drill for topic in stopped):
+        return FailoverReport(
+            {"drill": True}, [f"this is a drill: `rafka mirror rejoin {before.name}` undoes it"]
+        )
+    names = {topic.name for topic in stopped}
+    if any(topic.is_drill and topic.name in names for topic in before.topics):
+        return FailoverReport({}, warnings=["the drill is now a real failover, and the drill's records stay"])
+    return FailoverReport({})
+
+
+def plain_report(
+    clusters: MirrorClusters, before: MirrorStatus, stopped: Sequence[MirrorTopicStatus]
+) -> FailoverReport:
+    """Name the groups whose offsets may not match the copied output. A failed look-up raises nothing."""
+    followed = {topic.name for topic in before.topics if topic.state == MIRRORING}
+    cuts = {
+        (topic.name, partition.index): partition.cut_offset
+        for topic in stopped
+        if topic.name in followed
+        for partition in topic.partitions
+    }
+    if not cuts:
+        return FailoverReport({})
+    try:
+        topics = {topic for topic, _ in cuts}
+        groups = clusters.run(at(MirrorSide.TARGET, committed_groups, topics), GROUPS_TIMEOUT_S)
+    except RafkaError as error:
+        return FailoverReport(
+            {}, warnings=[f"any group may repeat work, and the groups could not be listed: {error}"]
+        )
+    behind = sorted(
+        group_id
+        for group_id, group in groups.items()
+        if any(commit.offset < cuts.get(partition, 0) for partition, commit in group.commits.items())
+    )
+    names = ", ".join(behind)
+    warning = f"these groups may repeat work that they committed at the source, even in transactions: {names}"
+    return FailoverReport({"groups_that_may_repeat": behind}, warnings=[warning] if behind else [])
+
+
+def consistent_report(done: ConsistentFailover, now_ms: int) -> FailoverReport:
+    """Say to which point a consistent failover has gone back, and what that has changed."""
+    if done.point_ms < 0:
+        return FailoverReport(
+            {}, warnings=["the topics had failed over before, so --consistent has changed nothing"]
+        )
+    age_s = round(max(now_ms - done.point_ms, 0) / 1000, 1)
+    lines = [f"every transaction is whole, as of the consistent point of {age_s} s ago"]
+    lines += (f"saved {counted(count, 'later record')} in {topic}" for topic, count in done.saved.items())
+    lines += (f"moved the group {group} to the point" for group in done.groups)
+    warnings = [
+        f"{partition}: the source has deleted the offsets {offsets[0]} to {offsets[-1]}, "
+        "which a group had not read at the point"
+        for partition, offsets in done.deleted.items()
+    ]
+    fields = {"point_age_seconds": age_s, "saved": done.saved, "groups_moved": done.groups}
+    return FailoverReport(fields, lines, warnings)

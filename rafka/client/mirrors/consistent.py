@@ -1,0 +1,173 @@
+"""A failover after which exactly-once applications count each surviving input record once.
+
+The mirror has stored a *consistent point*: a state of the source in which every transaction is whole, together with
+the offsets that groups had committed (`core/metadata/mirrors/points.py`). The procedure returns the target cluster,
+which is called "here", to that state, and then fails over:
+
+    1  Pause the mirror, which fixes the point.
+    2  Give the groups the point's offsets.
+    3  Save the records that were committed after the point.
+    4  Truncate the partitions to the point.
+    5  Fail over, which aborts the transactions that were open at the point.
+
+The point is kept until the last step, so an interrupted procedure can be run again. The mirror can also be resumed.
+"""
+
+from rafka.client.errors import ClientError
+from rafka.client.mirrors.failover import chosen, fail_over, need_drills
+from rafka.client.mirrors.groups import CommittedGroup, GroupCommit, GroupCommits, set_offsets, within_cuts
+from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, at, offsets_of, status_of
+from rafka.client.mirrors.rewind import (
+    PartitionCut,
+    await_truncation,
+    open_at,
+    replicated_ends,
+    save_lost,
+    truncate_logs,
+)
+from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror
+from rafka.client.offsets import EARLIEST, TopicPartition
+from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
+from rafka.core.config.topic import MIRRORING
+from rafka.core.metadata.mirrors.model import Mirror, MirrorAction, MirrorFact
+from rafka.core.metadata.mirrors.points import PointRange
+from rafka.core.record.compression import Codecs
+from rafka.core.shape import field, value
+from rafka.core.tenant.names import prefix_of
+
+TARGET = MirrorSide.TARGET
+
+
+@value
+class ConsistentFailover:
+    """The result of `fail_over_consistently`."""
+
+    topics: list[MirrorTopicStatus]
+    point_ms: int = -1
+    """The time of the consistent point; -1 if the topics had failed over before."""
+    saved: dict[str, int] = field(factory=dict)
+    """The number of saved records, by the topic that holds them."""
+    groups: list[str] = field(factory=list)
+    """The groups whose offsets were changed."""
+    deleted: dict[TopicPartition, range] = field(factory=dict)
+    """The offsets that a group has yet to read, and that the source has deleted since the point."""
+
+
+def why_no_point(status: MirrorStatus) -> str:
+    """Return why a mirror has no consistent point."""
+    mirror = Mirror(status.name, status.settings)
+    if mirror.prefix:
+        return "a mirror with a prefix makes none"
+    if not mirror.point_interval_ms:
+        return "consistent.interval.ms is 0"
+    return status.point_problem or "none has been copied yet"
+
+
+def fail_over_consistently(
+    name: str, codecs: Codecs, *, is_drill: bool = False
+) -> MirrorProcedure[ConsistentFailover]:
+    """Fail all topics of a mirror over to its consistent point. Raises ClientError if it has none."""
+    status = yield from status_of(name)
+    if not status.followed:
+        return ConsistentFailover((yield from fail_over(name, is_drill=is_drill)))
+    _need_point(status)
+    if is_drill:
+        yield from need_drills()
+    revision = yield from at(TARGET, alter_mirror, name, MirrorAction.PAUSE)
+    yield from await_truncation(name, revision)
+    status = yield from status_of(name, revision=revision, with_point_offsets=True)
+    _need_point(status)
+    names = [topic.name for topic in chosen(status, (), MIRRORING)]
+    ranges = _ranges(status)
+    groups = _PointGroups(status, ranges)
+    try:
+        changed = yield from groups.restore()
+    except ClientError as error:
+        raise ClientError(
+            f"{error}. The mirror is paused: repeat the command, or resume the mirror"
+        ) from error
+    deleted = groups.unread_before((yield from at(TARGET, offsets_of, names, EARLIEST)))
+    saved = yield from _return_to(name, names, ranges, codecs)
+    # An offset that the mirror had sent before it was paused may have arrived since.
+    changed += yield from groups.restore()
+    # Nothing is separated from its offsets, so pipelines have no more to report than after a promotion.
+    topics = yield from fail_over(name, is_promotion=True, is_drill=is_drill)
+    return ConsistentFailover(topics, status.point_ms, saved, sorted(set(changed)), deleted)
+
+
+def _need_point(status: MirrorStatus) -> None:
+    if status.point_ms < 0:
+        raise ClientError(
+            f"the mirror {status.name} has no consistent point ({why_no_point(status)}): "
+            "fail over without --consistent"
+        )
+
+
+def _ranges(status: MirrorStatus) -> dict[TopicPartition, PointRange]:
+    """Return each partition's offsets in the point, without the topics that the source had deleted by then."""
+    ranges = {
+        partition: PointRange(*progress.facts.get(MirrorFact.POINT, (0, 0, 0)))
+        for partition, progress in status.followed_by_place.items()
+    }
+    return {partition: offsets for partition, offsets in ranges.items() if offsets.end >= 0}
+
+
+def _return_to(
+    name: str, names: list[str], ranges: dict[TopicPartition, PointRange], codecs: Codecs
+) -> MirrorProcedure[dict[str, int]]:
+    """Save the records that were committed after the point, and truncate the partitions. Return what was saved."""
+    ends = yield from replicated_ends(names, ranges)
+    cuts = {}
+    for partition, offsets in ranges.items():
+        if ends[partition] > offsets.end:
+            cuts[partition] = PartitionCut(
+                offsets.end, (yield from open_at(partition, offsets.end, offsets.stable))
+            )
+    saved = (yield from save_lost(cuts, ends, codecs)) if cuts else {}
+    # Even a partition that ends at the point is truncated, because its leader may not have heard of the pause yet.
+    offsets_by_partition = {
+        partition: ranges[partition].end if partition in ranges else -1 for partition in ends
+    }
+    topics = [AlteredMirrorTopic(name=topic) for topic in names]
+    yield from truncate_logs(name, topics, offsets_by_partition, is_to_point=True)
+    return saved
+
+
+class _PointGroups:
+    """Decides which offsets each group here has at the consistent point."""
+
+    def __init__(self, status: MirrorStatus, ranges: dict[TopicPartition, PointRange]) -> None:
+        self._ranges = ranges
+        self._cuts = {partition: offsets.end for partition, offsets in ranges.items()}
+        self._selection = Mirror(status.name, status.settings).groups
+        self._at_point: dict[str, GroupCommits] = {}
+        for offset in status.point_offsets:
+            if self._selection.selects(offset.group_id):
+                commit = GroupCommit(offset.offset, offset.leader_epoch, offset.metadata)
+                partition = TopicPartition(offset.topic, offset.partition_index)
+                self._at_point.setdefault(offset.group_id, {})[partition] = commit
+
+    def restore(self) -> MirrorProcedure[list[str]]:
+        """Commit these offsets, and return the groups that have changed."""
+        topics = {partition.topic for partition in self._cuts}
+        return (yield from at(TARGET, set_offsets, topics, self._at_point, self._wanted_for))
+
+    def _wanted_for(self, group_id: str, group: CommittedGroup) -> GroupCommits:
+        if group_id in self._at_point:
+            return within_cuts(self._at_point[group_id], self._cuts)
+        is_copied = (
+            self._selection.selects(group_id) and not prefix_of(group_id) and not group.has_had_members
+        )
+        # A copied group that the point lacks made its first commit after the point.
+        return {} if is_copied else within_cuts(group.commits, self._cuts)
+
+    def unread_before(self, starts: dict[TopicPartition, int]) -> dict[TopicPartition, range]:
+        """Return the offsets of the point that a group has not read, and that lie before the log start offsets."""
+        unread: dict[TopicPartition, range] = {}
+        for commits in self._at_point.values():
+            for partition, commit in commits.items():
+                first_unread = max(commit.offset, self._ranges[partition].start)
+                offsets = range(first_unread, min(starts[partition], self._cuts[partition]))
+                if len(offsets) > len(unread.get(partition, ())):
+                    unread[partition] = offsets
+        return unread

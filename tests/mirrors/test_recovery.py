@@ -1,0 +1,266 @@
+"""Drills, consistent failovers, and what a failover tells about the copy."""
+
+from contextlib import nullcontext
+
+import pytest
+
+from rafka.client.errors import ClientError
+from rafka.client.mirrors.consistent import fail_over_consistently
+from rafka.client.mirrors.failover import NeedsForce, fail_over, promote
+from rafka.client.mirrors.groups import GroupCommit, committed_groups, set_offsets
+from rafka.client.mirrors.omissions import need_no_earlier_records
+from rafka.client.mirrors.rejoin import rejoin
+from rafka.client.mirrors.rewind import reverse
+from rafka.client.mirrors.status import alter_mirror
+from rafka.client.offsets import TopicPartition
+from rafka.client.positions import look_up_histories
+from rafka.client.script import call
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.api.init_producer_id_response import InitProducerIdResponse
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
+from rafka.sim.clients.library_driver import WALL_MS
+from tests.mirrors.pair import CODECS, cut, sites
+
+FIRST = TopicPartition("t", 0)
+EAGERLY_COMPACTED = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "segment.ms": "100"}
+ONE_POINT = "600000"
+
+
+def mirrored(topic="t", configs=None, interval="300"):
+    """Return two clusters once the mirror has a point that includes the two first records, and a group at offset 1."""
+    east, west = sites(1, 1)
+    east.admin("create_topic", topic, configs=configs or {})
+    east.write(topic, (b"k", b"a"))
+    east.write(topic, (b"other", b"b"))
+    commit(east, "readers", TopicPartition(topic, 0), GroupCommit(1, 0, "at a"))
+    west.follow(east, consistent_interval_ms=interval)
+    west.has(topic, 2)
+    west.until(lambda: interval == "0" or point_ends(west) == [2])
+    return east, west
+
+
+def point_ends(site):
+    return [progress.facts.get(MirrorFact.POINT, (-1,))[-1] for _, progress in site.status().followed]
+
+
+def commit(site, group, partition, wanted):
+    def wanted_for(group_id, committed):
+        return {partition: wanted} if group_id == group else committed.commits
+
+    site.script(set_offsets, [partition.topic], [group], wanted_for)
+
+
+def commits(site, topic="t"):
+    groups = site.script(committed_groups, [topic])
+    return {name: group.commits[topic, 0] for name, group in groups.items() if group.commits}
+
+
+def overwrite_until_compacted(site):
+    """Give the key `k` new values in new segments, and leave the cleaners time."""
+    for number in range(1, 4):
+        site.write("t", (b"k", b"new"), timestamp_ms=site.world.time_ns // 10**6 + number * 1000)
+        site.world.pass_time(400)
+
+
+def undo(west, east):
+    return west.drive(rejoin("m", (), CODECS, WALL_MS), east)
+
+
+def following(site):
+    return {"bootstrap.servers": ",".join(site.servers)}
+
+
+# ---- drills ------------------------------------------------------------------------------------
+
+
+def test_a_drill_is_undone_without_copying_again_and_without_changing_the_source():
+    east, west = mirrored(configs=EAGERLY_COMPACTED)
+    west.drive(fail_over("m", is_drill=True))
+    overwrite_until_compacted(west)
+    west.admin("create_topic", "trial")
+    for group in ("readers", "testers"):
+        commit(west, group, FIRST, GroupCommit(5))
+    east.write("t", (b"third", b"c"))
+    metadata_before = east.nodes()[0].image.topic_configs.copy()
+
+    with pytest.raises(ClientError, match="only for a drill"):
+        east.drive(reverse("m", following(west), (), CODECS), west)
+    with pytest.raises(ClientError, match="only for a drill"):
+        west.drive(promote("m"), east)
+    done = undo(west, east)
+
+    assert (done.cuts, done.recopied, done.saved) == ({FIRST: 2}, [], {})
+    assert (done.own_topics, done.own_groups) == (["trial"], ["testers"])
+    west.has("t", 3)
+    assert west.values("t") == [b"a", b"b", b"c"]
+    assert commits(west) == {"readers": GroupCommit(1, 0, "at a"), "testers": GroupCommit(2)}
+    assert west.script(look_up_histories, ["t"])["t"].failover_epoch == 0
+    assert (east.nodes()[0].image.topic_configs, east.nodes()[0].image.mirror_configs) == (
+        metadata_before,
+        {},
+    )
+    assert west.write("t", (b"k", b"refused")) is ErrorCode.POLICY_VIOLATION
+
+
+def test_a_transaction_that_a_drill_has_aborted_is_open_again_as_at_the_source():
+    east, west = mirrored()
+    east.transact("shop", "t", b"open", None)
+    west.has("t", 3)
+    west.drive(fail_over("m", is_drill=True))
+    assert west.range("t", isolation=1)[1] > 3
+    undo(west, east)
+    assert west.range("t", isolation=1) == east.range("t", isolation=1) == (0, 2)
+
+
+def test_undoing_a_real_failover_saves_its_records_and_copies_a_compacted_topic_again():
+    east, west = mirrored(configs=EAGERLY_COMPACTED)
+    west.drive(fail_over("m"))
+    overwrite_until_compacted(west)
+    assert b"a" not in west.values("t")
+    done = undo(west, east)
+    west.has("t", 2)
+    assert (done.recopied, west.values("t")) == ([FIRST], [b"a", b"b"])
+    assert set(west.values("t.unmirrored")) == {b"new"}
+
+
+def test_records_that_a_drill_has_deleted_are_copied_again():
+    east, west = mirrored()
+    west.drive(fail_over("m", is_drill=True))
+    west.admin("delete_records", {FIRST: 1})
+    assert undo(west, east).recopied == [FIRST]
+    west.has("t", 2)
+    assert west.values("t") == [b"a", b"b"]
+
+
+def test_a_drill_can_become_a_failover_which_cannot_be_undone_once_it_is_reversed():
+    east, west = mirrored()
+    west.drive(fail_over("m", is_drill=True))
+    west.write("t", b"kept")
+    west.drive(fail_over("m"))
+    east.drive(reverse("m", following(west), (), CODECS), west)
+    with pytest.raises(ClientError, match="cannot be undone"):
+        undo(west, east)
+    assert not isinstance(west.write("t", b"still writable"), ErrorCode)
+
+
+# ---- consistent failovers ----------------------------------------------------------------------
+
+
+def test_a_consistent_failover_returns_records_and_groups_to_the_point():
+    east, west = mirrored(configs=EAGERLY_COMPACTED, interval=ONE_POINT)
+    overwrite_until_compacted(east)
+    east.admin("create_topic", "later")
+    east.transact("shop", "later", b"output", "commit")
+    for group in ("readers", "newcomers"):
+        commit(east, group, FIRST, GroupCommit(2))
+    west.until(lambda: len(commits(west)) == 2 and west.logs("later") and west.values("later"))
+    cut(east, west)
+
+    done = west.drive(fail_over_consistently("m", CODECS))
+
+    assert (west.values("t"), west.values("later")) == ([b"a", b"b"], [])
+    assert commits(west) == {"readers": GroupCommit(1, 0, "at a")}
+    assert (done.groups, done.saved) == (["newcomers", "readers"], {"later.unmirrored": 1, "t.unmirrored": 3})
+    assert west.values("later.unmirrored") == [b"output"]
+    assert not isinstance(west.write("t", (b"k", b"writable")), ErrorCode)
+
+
+def test_a_repartition_topic_keeps_the_records_that_were_unread_at_the_point():
+    partition = TopicPartition("app-x-repartition", 0)
+    east, west = mirrored(partition.topic, interval=ONE_POINT)
+    east.admin("delete_records", {partition: 2})
+    west.world.pass_time(2000)
+    assert west.drive(fail_over_consistently("m", CODECS)).deleted == {}
+    assert west.values(partition.topic) == [b"a", b"b"]
+
+
+def test_a_repartition_topic_is_trimmed_with_the_next_point():
+    partition = TopicPartition("app-x-repartition", 0)
+    east, west = mirrored(partition.topic)
+    east.admin("delete_records", {partition: 2})
+    west.until(lambda: west.range(partition.topic) == (2, 2))
+
+
+def test_unread_records_that_the_source_has_deleted_since_the_point_are_reported():
+    east, west = mirrored(interval=ONE_POINT)
+    east.admin("delete_records", {FIRST: 2})
+    west.until(lambda: west.range("t") == (2, 2))
+    assert west.drive(fail_over_consistently("m", CODECS)).deleted == {FIRST: range(1, 2)}
+
+
+def test_a_consistent_failover_without_a_point_changes_nothing():
+    _, west = mirrored(interval="0")
+    with pytest.raises(ClientError, match=r"consistent\.interval\.ms is 0"):
+        west.drive(fail_over_consistently("m", CODECS))
+    assert west.status().state == "mirroring"
+
+
+def test_a_point_is_void_once_one_of_its_topics_was_deleted_here():
+    _, west = mirrored(interval=ONE_POINT)
+    west.admin("delete_topic", "t")
+    west.until(lambda: west.status().followed)
+    assert west.status().point_ms == -1
+    west.script(alter_mirror, "m", MirrorAction.ALTER)
+    west.until(lambda: west.status().point_ms > 0)
+
+
+def test_the_end_of_a_chain_gets_no_point():
+    east, west, north = sites(1, 1, 1)
+    east.admin("create_topic", "t")
+    west.follow(east)
+    north.follow(west)
+    north.until(lambda: "itself mirrors" in north.status().point_problem)
+    assert north.status().point_ms == -1
+
+
+def test_an_idle_mirror_writes_no_metadata_for_its_points():
+    _, west = mirrored()
+    west.world.pass_time(1000)
+    point_ms = west.status().point_ms
+    west.world.pass_time(2000)
+    assert west.status().point_ms == point_ms
+
+
+# ---- any failover ------------------------------------------------------------------------------
+
+
+def new_producer_id(site):
+    def script(_topology):
+        response = yield from call(InitProducerIdRequest(transactional_id=None), InitProducerIdResponse)
+        return response.producer_id
+
+    return site.script(script)
+
+
+def test_a_failover_and_a_failback_each_move_the_producer_ids_away_from_the_other_cluster():
+    east, west = mirrored()
+    assert new_producer_id(east) == new_producer_id(west) == 0
+    west.drive(fail_over("m"))
+    east.drive(reverse("m", following(west), (), CODECS), west)
+    east.drive(promote("m"), west)
+    ids = sorted([0, new_producer_id(west), new_producer_id(east)])
+    assert min(ids[1] - ids[0], ids[2] - ids[1]) > 10**9
+
+
+def test_the_lag_survives_a_restart_of_the_target():
+    east, west = mirrored()
+    cut(east, west)
+    west.world.pass_time(5000)
+    west.hosts[0].crash(power=False)
+    west.serve()
+    west.until(lambda: west.status().lag_ms >= 0)
+    assert west.status().lag_ms >= 5000
+
+
+@pytest.mark.parametrize(
+    ("topic", "read_to", "is_refused"),
+    [("app-x-repartition", 2, False), ("app-x-repartition", 1, True), ("t", 2, True)],
+)
+def test_a_reversal_passes_over_repartition_records_that_were_read(topic, read_to, is_refused):
+    east, west = mirrored(topic)
+    west.drive(fail_over("m"))
+    commit(west, "readers", TopicPartition(topic, 0), GroupCommit(read_to))
+    west.admin("delete_records", {TopicPartition(topic, 0): 2})
+    with pytest.raises(NeedsForce) if is_refused else nullcontext():
+        east.drive(need_no_earlier_records("m", (), WALL_MS), west)
