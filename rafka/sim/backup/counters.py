@@ -23,15 +23,22 @@ from rafka.core.api.offset_commit_request import (
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.config.remote.tiering import IS_TIERED
 from rafka.core.errors import ErrorCode
+from rafka.core.node.requests.partition_queries import LATEST
 from rafka.core.record.batch import split
 from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute
-from rafka.sim.clients.scripted_client import Wait, WorkloadScript
+from rafka.sim.clients.scripted_client import Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.tiering.requests import listed, trimmed
 
 READ, KEYED, TIERED, TRIMMED, UNCLEAN = "read", "keyed", "tiered", "trimmed", "unclean"
+RESULTS: Final = "results"
+"""The output of `application.py`."""
+EMPTIED, UNUSED = "emptied", "unused"
+"""Two idle tiered topics. EMPTIED gets EMPTIED_END records, which are deleted before the backup begins."""
+EMPTIED_END: Final = 2
 GROUP: Final = "reader"
 """A consumer group that commits each record of READ.
 
@@ -50,6 +57,9 @@ TOPICS: Final[dict[str, dict[str, str]]] = {
     TIERED: {IS_TIERED: "true", "local.retention.bytes": "1", "segment.ms": "200"},
     TRIMMED: {},
     UNCLEAN: {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"},
+    RESULTS: {},
+    EMPTIED: {IS_TIERED: "true"},
+    UNUSED: {IS_TIERED: "true"},
 }
 """The configuration of each topic. UNCLEAN may lose records, so its offsets need not match its numbers."""
 
@@ -77,6 +87,8 @@ class Counters:
     """The highest offset that a DeleteRecords request for TRIMMED has named."""
     whole_reads: int = 0
     """How many readers have read the restored TIERED to its end."""
+    has_idle_ends: bool = False
+    """Whether the restored idle topics were found to end at the right offsets."""
     rest_ms: int = 0
     """An extra pause between rounds of writes."""
     is_over: bool = False
@@ -85,11 +97,7 @@ class Counters:
         self, topics: list[str], _name: str, route: BrokerRoute, chance: RandomStream
     ) -> WorkloadScript:
         """Write the next record to each of some topics in turn, until the counting is over."""
-        producer_id = -1
-        while producer_id < 0 and not self.is_over:
-            granted = yield from route.ask(InitProducerIdRequest(transactional_id=None))
-            producer_id = granted.producer_id if granted and not granted.error_code else -1
-            yield Wait(RETRY_MS)
+        producer_id = yield from self._producer_id(route)
         while not self.is_over:
             for topic in topics:
                 yield from self._append(route, topic, -1 if topic == UNCLEAN else producer_id)
@@ -98,6 +106,33 @@ class Counters:
             if TRIMMED in topics and chance.happens(0.2):
                 yield from self._trim(route, self.acknowledged[TRIMMED] - chance.below(8))
             yield Wait(chance.one_of(0, 5, RETRY_MS) + self.rest_ms)
+
+    def empty(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        """Write the records of EMPTIED, and delete them."""
+        producer_id = yield from self._producer_id(route)
+        for _ in range(EMPTIED_END):
+            yield from self._append(route, EMPTIED, producer_id)
+        while not (
+            (yield from route.to_leader(EMPTIED, 0)) and (yield from trimmed(route, EMPTIED, EMPTIED_END))
+        ):
+            yield Wait(RETRY_MS)
+
+    def find_idle_ends(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        """Check the end offsets of the restored idle topics. Raises Violation."""
+        for topic in (EMPTIED, UNUSED):
+            end = None
+            while end is None:
+                yield Wait(RETRY_MS)
+                end = (
+                    (yield from listed(route, topic, LATEST))
+                    if (yield from route.to_leader(topic, 0))
+                    else None
+                )
+            if end != self.acknowledged[topic]:
+                raise Violation(
+                    "BK2", f"the restored {topic} ends at {end}, not at {self.acknowledged[topic]}"
+                )
+        self.has_idle_ends = True
 
     def read_restored(
         self, end: int, _name: str, route: BrokerRoute, _chance: RandomStream
@@ -125,6 +160,14 @@ class Counters:
                     raise Violation("BK8", f"the restored {TIERED} has {record} in place of offset {offset}")
                 offset += 1
         self.whole_reads += 1
+
+    def _producer_id(self, route: BrokerRoute) -> WorkloadSubscript:
+        producer_id = -1
+        while producer_id < 0 and not self.is_over:
+            granted = yield from route.ask(InitProducerIdRequest(transactional_id=None))
+            producer_id = granted.producer_id if granted and not granted.error_code else -1
+            yield Wait(RETRY_MS)
+        return producer_id
 
     def _append(self, route: BrokerRoute, topic: str, producer_id: int) -> WorkloadScript:
         """Write a topic's next record, and retry until it is acknowledged. Producer id -1 means no idempotence."""

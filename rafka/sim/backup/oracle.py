@@ -18,9 +18,10 @@ from rafka.core.backup.points import read_pieces
 from rafka.core.backup.reads import BackupError
 from rafka.core.backup.segments import read_chunk, read_extents, read_index
 from rafka.core.coordinator.group.records import key_of, offset_value
+from rafka.core.coordinator.share.records import share_key_of, state_after
 from rafka.core.effects import StoreEffect
 from rafka.core.log.formats.txn_index import AbortIndex
-from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
+from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, SHARE_GROUP_STATE
 from rafka.core.node.backup.restore import Restoration, plan_restoration
 from rafka.core.record.batch import split
 from rafka.core.record.builder import Record, records_of
@@ -28,7 +29,20 @@ from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.script import Script
 from rafka.core.store.extents import Extent
 from rafka.core.stored.offset_commit_key import OffsetCommitKey
-from rafka.sim.backup.counters import GROUP, KEYED, READ, TIERED, TRIMMED, Counters, counted
+from rafka.sim.backup.application import APPLICATION, ExactlyOnceApplication
+from rafka.sim.backup.counters import (
+    EMPTIED,
+    GROUP,
+    KEYED,
+    READ,
+    RESULTS,
+    TIERED,
+    TRIMMED,
+    UNUSED,
+    Counters,
+    counted,
+)
+from rafka.sim.backup.groups import GROUPS, SHARE, GroupMembers
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.transactions.oracle import JOURNAL, SimulatedTransaction, TransactionOracle
 from rafka.sim.world.disk import DiskCopy, SimDisk
@@ -43,7 +57,8 @@ class _Acknowledged:
 
     moment: int
     counts: dict[str, int]
-    has_offset: bool
+    groups_with_offsets: list[str]
+    application_offset: int
     transactions: list[SimulatedTransaction]
 
 
@@ -90,6 +105,8 @@ class BackupOracle:
     store: SimStore
     transactions: TransactionOracle
     counters: Counters
+    members: GroupMembers
+    application: ExactlyOnceApplication
     source: str = ""
     """The source id of the origin's backup, taken from the first object that is stored."""
     origin: dict[str, bytes] = attrs.field(factory=dict)
@@ -139,7 +156,7 @@ class BackupOracle:
         try:
             restoration = self.perform(
                 plan_restoration(
-                    Catalogue(self.source, [], [point]),
+                    Catalogue(point.chain.source, [], [point]),
                     point,
                     brokers,
                     borrower=borrower,
@@ -177,6 +194,17 @@ class BackupOracle:
         for name in self.names_in(SEGMENTS):
             self.store.lose(name)
 
+    def judge_results(self, name: str, files: DiskCopy) -> int:
+        """Check that restored logs have one result for each record that the application has passed; return how many."""
+        offset = _group_offsets(files).get(APPLICATION, 0)
+        results = [int(record.value or b"") for record in committed_records(files, f"{RESULTS}-0")]
+        if results != list(range(offset)):
+            raise Violation(
+                "BK9", f"{name} has the application at offset {offset}, with the results {results}"
+            )
+        self.transactions.ledger.count("BK9", offset)
+        return offset
+
     def _put(self, name: str, data: bytes) -> None:
         chain, point = chain_of(name), point_of(name)
         if not name.startswith(ROOT) or chain is None:
@@ -187,8 +215,13 @@ class BackupOracle:
         committed = [
             transaction for transaction in self.transactions.transactions if transaction.is_committed
         ]
+        groups = [group for group in GROUPS if self.members.progress[group]]
         self._told[name] = _Acknowledged(
-            self.moment, dict(self.counters.acknowledged), self.counters.has_offset, committed
+            self.moment,
+            dict(self.counters.acknowledged),
+            [GROUP, *groups] if self.counters.has_offset else groups,
+            self.application.committed_offset,
+            committed,
         )
         if point is not None and chain.folder(CHAINS) in self.store.objects:
             self.store.plant(name, data)
@@ -235,13 +268,21 @@ class BackupOracle:
                     f"{point.name} has {start} to {end} of {topic}: {acknowledged.counts[topic]} were told",
                 )
             self._judge_counted(topic, committed_records(files, f"{topic}-0"), range(start, end))
-        offsets = _group_offsets(files)
-        group_offset, ends = offsets.get(GROUP, -1), (cuts[READ].end_offset, cuts[SCHEMAS_TOPIC].end_offset)
-        if not group_offset <= ends[0] <= ends[1] or (acknowledged.has_offset and group_offset < 0):
+        for topic in (EMPTIED, UNUSED):
+            if cuts[topic].end_offset != acknowledged.counts[topic]:
+                raise Violation("BK2", f"{point.name} ends the idle {topic} at {cuts[topic].end_offset}")
+        offsets = _group_offsets(files) | _share_offsets(files)
+        records, schemas = cuts[READ].end_offset, cuts[SCHEMAS_TOPIC].end_offset
+        for group in (GROUP, *GROUPS, APPLICATION):
+            offset = offsets.pop(group, -1)
+            if not offset <= records <= schemas or (group in acknowledged.groups_with_offsets and offset < 0):
+                found = f"offset {offset} of {group}, {records} records and {schemas} schemas"
+                raise Violation("BK4", f"{point.name} has {found}")
+            self.transactions.ledger.count("BK4")
+        if (processed := self.judge_results(point.name, files)) < acknowledged.application_offset:
             raise Violation(
-                "BK4", f"{point.name} has offset {group_offset}, {ends[0]} records and {ends[1]} schemas"
+                "BK2", f"{point.name} has {processed} results, not {acknowledged.application_offset}"
             )
-        self.transactions.ledger.count("BK4")
         self._judge_transactions(point, files, offsets, acknowledged)
         journal = [cut for cut in restoration.state.cuts if topics[cut.topic_id].name == JOURNAL]
         for (_, partition), extents in self.perform(read_extents(point, journal)).items():
@@ -286,7 +327,7 @@ class BackupOracle:
         records = (stored for index in (0, 1) for stored in committed_records(files, f"{JOURNAL}-{index}"))
         visible = {(stored.value or b"").decode() for stored in records}
         included = {oracle.records[content].transaction for content in visible}
-        included |= {oracle.transactions[number] for group, number in offsets.items() if group != GROUP}
+        included |= {oracle.transactions[number] for number in offsets.values()}
         if lost := [sent.number for sent in acknowledged.transactions if sent not in included]:
             raise Violation("BK2", f"{point.name} lacks transaction {lost[0]}")
         for content, record in oracle.records.items():
@@ -310,3 +351,14 @@ def _group_offsets(files: DiskCopy) -> dict[str, int]:
             if isinstance(key, OffsetCommitKey) and stored is not None:
                 offsets[key.group] = stored.offset
     return offsets
+
+
+def _share_offsets(files: DiskCopy) -> dict[str, int]:
+    """Return the start offset of the share group's one partition, if the group has a state."""
+    state = None
+    for directory in sorted(name for name in files if name.startswith(SHARE_GROUP_STATE) and "/" not in name):
+        for record in committed_records(files, directory):
+            shard_record = record.key or b"", record.value
+            if share_key_of(shard_record) is not None:
+                state = state_after(shard_record, state)
+    return {} if state is None else {SHARE: state.start_offset}

@@ -9,6 +9,9 @@ running.
        be unchanged
     5  the restored cluster must still have its tiered records when the origin's segments are gone
 
+The clients are counting producers (`counters.py`), transactional producers, a member of each kind of group
+(`groups.py`), an exactly-once application (`application.py`), and an operator who changes ACLs (`acl_changes.py`).
+
 Each chain has a marker object in the store. A moment is the number of markers and points stored so far; it serves
 as the backup's clock. A restored cluster may borrow tiered segments, which means that it serves them from the
 origin's backup, and protects them by a pin object until it has copied them.
@@ -27,7 +30,7 @@ from rafka.core.api.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequest,
 )
 from rafka.core.backup.catalogue import read_sources
-from rafka.core.backup.metadata import image_of
+from rafka.core.backup.metadata import image_of, restored_image
 from rafka.core.backup.names import PINS, PointId, chain_of
 from rafka.core.backup.points import read_state
 from rafka.core.backup.segments import read_extents
@@ -43,7 +46,10 @@ from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.time_units import MS
 from rafka.sim.authentication.client import node_on
 from rafka.sim.backup import counters
+from rafka.sim.backup.acl_changes import AclChanges, has_rounds
+from rafka.sim.backup.application import APPLICATION, ExactlyOnceApplication
 from rafka.sim.backup.counters import Counters
+from rafka.sim.backup.groups import GROUPS, GroupMembers
 from rafka.sim.backup.oracle import BackupOracle, committed_records
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute
 from rafka.sim.clients.scripted_client import Wait, WorkloadScript
@@ -94,19 +100,28 @@ class BackupRun(RestoreRun):
         self._tiers_late = bool(segment_bytes) and chance.happens(0.6)
         """Whether TIERED becomes tiered only with the restore."""
         self._counters = Counters()
+        self._members = GroupMembers(self.shared, self._counters)
+        self._application = ExactlyOnceApplication(self.shared, self._counters)
+        self._acl_changes = AclChanges(self._counters)
         # A starting broker takes the age of a producer with old timestamps from its segment's modification time.
         for host in self.world.hosts:
             host.disk.wall_ms = lambda: WALL_MS + self.world.time_ns // MS
         super()._begin()
-        self._backups = BackupOracle(self.world.store, self._oracle, self._counters)
+        self._backups = BackupOracle(
+            self.world.store, self._oracle, self._counters, self._members, self._application
+        )
         self.world.store.on_request = self._read_clocks
         self._clients.start("backup-set-up", self._create_topics)
+        self._clients.start("emptier", self._counters.empty)
         self.world.run(limit_ms=SETTLE_MS)
         self._clients.start("backup-operator", self._enable)
         self.world.run(limit_ms=SETTLE_MS)
         for topics in _WRITTEN_TOGETHER:
             self._clients.start(f"counter-{topics[0]}", partial(self._counters.count, topics), timeout_ms=700)
         self._clients.start("second-transactor", partial(self._transact, "txn-2"), timeout_ms=700)
+        scripts = {APPLICATION: self._application.script, "acl-operator": self._acl_changes.script}
+        for name, script in (self._members.scripts() | scripts).items():
+            self._clients.start(name, script, timeout_ms=700)
 
     def _read_clocks(self) -> None:
         """Tell the oracle up to which time points may have expired, by the most advanced clock of any host."""
@@ -122,6 +137,8 @@ class BackupRun(RestoreRun):
         self._oracle.era = Era.LOST
         self.shared.rest_ms = self._counters.rest_ms = 300
         first_moment = self._await_point()
+        rounds = self._acl_changes.rounds
+        self._await("a restore point with the ACLs", lambda: self._has_acls(rounds), "BK10")
         self._await_expiry(first_moment)
         self.shared.rest_ms = self._counters.rest_ms = 0
         self._live(Era.LOST)
@@ -132,11 +149,21 @@ class BackupRun(RestoreRun):
         self._await("the store to be idle", lambda: not self.world.store.in_flight)
         origin = self._backups.origin = dict(self.world.store.objects)
         read_tiered = partial(self._counters.read_restored, self._restore(first_moment))
+        served, starts = self._members.served.copy(), self._application.starts
+        self._clients.start("idle-reader", self._counters.find_idle_ends, timeout_ms=700)
         self._clients.start("first-reader", read_tiered, timeout_ms=700)
         self._clients.start("backup-operator", self._enable)
         self._live(Era.AFTER_RESTORE)
         self.shared.rest_ms = 300
-        self._await("a backup of the restored cluster", self._has_second_backup)
+        self._await("the idle topics", lambda: self._counters.has_idle_ends, "BK2")
+        for group in GROUPS:
+            self._await(
+                f"the member of {group}", partial(self._is_served_again, group, served[group]), "BK11"
+            )
+        self._await("a new start of the application", lambda: self._application.starts > starts, "BK11")
+        self._await("a backup of the restored cluster", self._second_points)
+        point = self._second_points()[-1]
+        self._backups.judge_results(point.name, self._backups.restore(point, 1, [1])[1])
         self._await("the records of a tiered topic", lambda: self._counters.whole_reads, "BK8")
         self._await("the end of borrowing", self._borrows_nothing, "BK8")
         if changed := [name for name, data in origin.items() if self.world.store.objects.get(name) != data]:
@@ -186,10 +213,19 @@ class BackupRun(RestoreRun):
         moment = self._await_point()
         self._await(f"a restore point that equals {directory}", is_equal)
 
-    def _has_second_backup(self) -> bool:
+    def _has_acls(self, rounds: int) -> bool:
+        """Return whether a restore of the last point would have so many rounds of ACL changes."""
+        state = self._backups.perform(read_state(self._backups.catalogue().points[-1]))
+        return has_rounds(restored_image(image_of(state.metadata), state.cuts, [1]), rounds)
+
+    def _is_served_again(self, group: str, served_before: int) -> bool:
+        return self._members.served[group] > served_before
+
+    def _second_points(self) -> list[PointId]:
+        """Return the restore points of the restored cluster's own backup."""
         backups = self._backups
         others = [source for source in backups.perform(read_sources()) if source != backups.source]
-        return any(backups.catalogue(source).points for source in others)
+        return [point for source in others for point in backups.catalogue(source).points]
 
     def _borrows_nothing(self) -> bool:
         """Return whether the restored cluster no longer depends on any segment of the origin's backup."""

@@ -5,10 +5,15 @@ from functools import partial
 import attrs
 import pytest
 
+from rafka.core.backup import metadata
 from rafka.core.backup.names import CHAINS, chain_of
 from rafka.core.config.remote import store
 from rafka.core.effects import PutObject
-from rafka.sim.backup.counters import UNCLEAN
+from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
+from rafka.core.node.backup import round as rounds
+from rafka.core.stored.access_control_entry_record import AccessControlEntryRecord
+from rafka.sim.backup.counters import RESULTS, UNCLEAN
+from rafka.sim.backup.groups import SHARE
 from rafka.sim.backup.run import BackupRun
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
@@ -130,3 +135,31 @@ def test_a_restore_point_must_equal_a_replica_that_has_no_torn_tail(monkeypatch)
         outcome.violation
         == f"BK6: a healthy cluster waits in vain for a restore point that equals {UNCLEAN}-0"
     )
+
+
+class BriefRun(DirectedRun):
+    """Lets the clients work for a while, and then requires a restore point with their ACLs."""
+
+    def _chaos(self):
+        self._await("work", lambda: self._members.progress[SHARE] and self._application.committed_offset)
+        self._await_point()
+        self._await("the ACLs", lambda: self._has_acls(self._acl_changes.rounds), "BK10")
+
+
+@pytest.mark.pure
+@pytest.mark.parametrize(("topic", "promise"), [(RESULTS, "BK9"), (SHARE_GROUP_STATE, "BK4")])
+def test_a_point_without_the_results_or_the_share_groups_is_noticed(monkeypatch, topic, promise):
+    monkeypatch.setattr(rounds, "topics_left_out", lambda _: {topic})
+    assert outcome_of(BriefRun, 1).violation.startswith(promise)
+
+
+@pytest.mark.pure
+def test_a_restore_without_the_acls_is_noticed(monkeypatch):
+    is_restored = metadata._is_restored
+    monkeypatch.setattr(single_node, "SETTLE_MS", 3000)
+    monkeypatch.setattr(
+        metadata,
+        "_is_restored",
+        lambda record, old: not isinstance(record, AccessControlEntryRecord) and is_restored(record, old),
+    )
+    assert outcome_of(BriefRun, 1).violation.startswith("BK10")
