@@ -79,6 +79,8 @@ class ExactlyOnceApplication:
                 producer = yield from _transact(route, producer, range(offset, end))
                 offset = self.committed_offset = end
             yield Wait(PAUSE_MS + self.shared.rest_ms)
+            if self.counters.is_over and offset == self.counters.acknowledged[READ]:
+                raise _StartAgain  # without new input, no failing request would tell it of the restore
 
 
 def _transact(route: BrokerRoute, producer: Any, offsets: range) -> WorkloadSubscript:
