@@ -78,7 +78,7 @@ class ExactlyOnceApplication:
             if offset < end:
                 producer = yield from _transact(route, producer, range(offset, end))
                 offset = self.committed_offset = end
-            yield Wait(PAUSE_MS + self.shared.rest_ms)
+            yield from self.counters.group_pause(PAUSE_MS)
             if self.counters.is_over and offset == self.counters.acknowledged[READ]:
                 raise _StartAgain  # without new input, no failing request would tell it of the restore
 

@@ -91,6 +91,10 @@ class Counters:
     """Whether the restored idle topics were found to end at the right offsets."""
     rest_ms: int = 0
     """An extra pause between rounds of writes."""
+    are_groups_paused: bool = False
+    """Whether the groups and the application rest. With the smallest bundles and a slow store, their records are
+    compacted faster than they can be copied, so the run pauses them while it waits for restore points.
+    """
     is_over: bool = False
 
     def count(
@@ -133,6 +137,12 @@ class Counters:
                     "BK2", f"the restored {topic} ends at {end}, not at {self.acknowledged[topic]}"
                 )
         self.has_idle_ends = True
+
+    def group_pause(self, pause_ms: int) -> WorkloadScript:
+        """Wait for some time, and then for as long as the groups are paused."""
+        yield Wait(pause_ms)
+        while self.are_groups_paused:
+            yield Wait(pause_ms)
 
     def read_restored(
         self, end: int, _name: str, route: BrokerRoute, _chance: RandomStream

@@ -93,7 +93,7 @@ class GroupMembers:
                 self.served[group] += 1
             else:
                 membership = None
-            yield Wait(PAUSE_MS + self.shared.rest_ms)
+            yield from self.counters.group_pause(PAUSE_MS)
 
     def _share(self, name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
         """Join the share group and run a short session, again and again."""
@@ -103,7 +103,7 @@ class GroupMembers:
                 yield from route.ask(join)
             if topic := (yield from route.to_leader(READ, 0)):
                 yield from self._share_session(route, name, topic.topic_id)
-            yield Wait(PAUSE_MS)
+            yield from self.counters.group_pause(PAUSE_MS)
 
     def _share_session(self, route: BrokerRoute, member_id: str, topic_id: Uuid) -> WorkloadScript:
         accepted: list[AcknowledgementBatch] = []
@@ -138,7 +138,7 @@ class GroupMembers:
                 for acquired in result.acquired_records
             ]
             self.served[SHARE] += 1
-            yield Wait(PAUSE_MS + self.shared.rest_ms)
+            yield from self.counters.group_pause(PAUSE_MS)
 
 
 # Each of these functions returns the member's id and its generation or epoch, or None after a failure.

@@ -134,6 +134,7 @@ class BackupRun(RestoreRun):
     def _chaos(self) -> None:
         self._phase = "chaos"
         self._live(Era.BEFORE_BACKUP)
+        self._counters.are_groups_paused = True
         self._oracle.era = Era.LOST
         self.shared.rest_ms = self._counters.rest_ms = 300
         first_moment = self._await_point()
@@ -141,7 +142,9 @@ class BackupRun(RestoreRun):
         self._await("a restore point with the ACLs", lambda: self._has_acls(rounds), "BK10")
         self._await_expiry(first_moment)
         self.shared.rest_ms = self._counters.rest_ms = 0
+        self._counters.are_groups_paused = False
         self._live(Era.LOST)
+        self._counters.are_groups_paused = True
         self._counters.is_over = True
         if self.chance.fork("last point").happens(0.5):
             self._compare_unclean()
@@ -153,6 +156,7 @@ class BackupRun(RestoreRun):
         self._clients.start("idle-reader", self._counters.find_idle_ends, timeout_ms=700)
         self._clients.start("first-reader", read_tiered, timeout_ms=700)
         self._clients.start("backup-operator", self._enable)
+        self._counters.are_groups_paused = False
         self._live(Era.AFTER_RESTORE)
         self.shared.rest_ms = 300
         self._await("the idle topics", lambda: self._counters.has_idle_ends, "BK2")
@@ -161,6 +165,7 @@ class BackupRun(RestoreRun):
                 f"the member of {group}", partial(self._is_served_again, group, served[group]), "BK11"
             )
         self._await("a new start of the application", lambda: self._application.starts > starts, "BK11")
+        self._counters.are_groups_paused = True
         self._await("a backup of the restored cluster", self._second_points)
         point = self._second_points()[-1]
         self._backups.judge_results(point.name, self._backups.restore(point, 1, [1])[1])
@@ -172,6 +177,7 @@ class BackupRun(RestoreRun):
         self._backups.lose_segments()
         self._clients.start("last-reader", read_tiered, timeout_ms=700)
         self._await("its own copy of a tiered topic", lambda: self._counters.whole_reads > 1, "BK8")
+        self._counters.are_groups_paused = False  # so that their scripts can end
 
     def _await(self, what: str, is_done: Callable[[], object], promise: str = "BK6") -> None:
         """Advance time until a condition holds. Raise a Violation of `promise` if that takes too long."""

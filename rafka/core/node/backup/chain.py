@@ -36,8 +36,8 @@ from rafka.core.effects import GetObject, PutObject
 from rafka.core.events import PeerEvent, Unanswered
 from rafka.core.node import channels
 from rafka.core.node.backup.chain_segments import ChainSegments
-from rafka.core.node.backup.copier import OTHER_STORE
 from rafka.core.node.backup.round import ClusterCut, Round, response_or_reason
+from rafka.core.node.backup.same_store import OTHER_STORE
 from rafka.core.node.backup.steps import BackupStep
 from rafka.core.node.context import NodeContext
 from rafka.core.node.request_group import RequestGroup

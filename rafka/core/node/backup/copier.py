@@ -10,14 +10,15 @@ from collections.abc import Iterable
 from typing import Final
 
 from rafka.core.api.back_up_logs_response import BackUpLogsResponse
-from rafka.core.backup.names import CHAINS, ChainId
-from rafka.core.backup.reads import BackupError, DamagedBackup, ensure_stored
+from rafka.core.backup.names import ChainId
+from rafka.core.backup.reads import BackupError, ensure_stored
 from rafka.core.backup.rows import OUTDATED, CopiedPiece, CopyProgress, Cut, piece_rows
 from rafka.core.backup.segments import read_chunk, read_index
-from rafka.core.effects import GetObject, PutObject
+from rafka.core.effects import PutObject
 from rafka.core.errors import ErrorCode
 from rafka.core.log.compaction.removals import FollowerFetch
 from rafka.core.log.log import ON_LOOP_BYTES, Log
+from rafka.core.node.backup.same_store import MarkerCheck
 from rafka.core.node.partitions import Partitions
 from rafka.core.record.batch import Batch, patch, split
 from rafka.core.record.builder import empty_batch
@@ -28,7 +29,6 @@ from rafka.core.shape import field, mutable
 
 TOMBSTONES_NS: Final = 60_000_000_000
 """How long the cleaner keeps tombstones and markers for a backup that has not asked for more."""
-OTHER_STORE: Final = "its store is not that of the coordinating broker"
 _GAP_MAX: Final = 1 << 30
 """The most offsets that one empty batch spans, when it stands in for lost records."""
 
@@ -47,6 +47,7 @@ class Copier:
     """The bundle ends with the read that takes it to this size."""
     mono_ns: int
     """The time at which the request came."""
+    markers: MarkerCheck
     _parts: list[bytes] = field(factory=list)
     _size_bytes: int = 0
 
@@ -59,7 +60,7 @@ class Copier:
                 if self._size_bytes >= self.bundle_bytes:
                     break
             if self._parts:
-                yield from ensure_same_store(self.chain)
+                yield from self.markers.ensure_same_store(self.chain, self.mono_ns)
                 ensure_stored((yield PutObject(self.chain.bundle(self.bundle), self._parts)))
         except BackupError as error:
             return BackUpLogsResponse(error_code=ErrorCode.KAFKA_STORAGE_ERROR, reason=str(error))
@@ -138,18 +139,6 @@ class Copier:
         reader = -1 - self.chain.number % 2
         fetch = FollowerFetch(reader, self.session, partition.leader_epoch, offset, is_empty)
         return log.removals.admits(fetch, self.mono_ns + TOMBSTONES_NS)
-
-
-def ensure_same_store(chain: ChainId) -> Script[None]:
-    """Raise BackupError unless this broker's store has the marker that the coordinator has stored for a chain.
-
-    A restore point would otherwise name objects that are in another store.
-    """
-    marker = chain.folder(CHAINS)
-    try:
-        ensure_stored((yield GetObject(marker, 0, 1)))
-    except DamagedBackup:
-        raise BackupError(f"{OTHER_STORE}, since it lacks {marker}") from None
 
 
 def led(partitions: Partitions, cut: Cut) -> Partition:

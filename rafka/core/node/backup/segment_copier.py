@@ -16,9 +16,10 @@ from rafka.core.backup.rows import CopyProgress, Cut, LogKey
 from rafka.core.backup.segments import read_index
 from rafka.core.effects import ObjectSlice, PutObject
 from rafka.core.errors import ErrorCode
-from rafka.core.node.backup.copier import ensure_same_store, led
+from rafka.core.node.backup.copier import led
 from rafka.core.node.backup.local_segments import continues, upload_segment
 from rafka.core.node.backup.salvage import salvage
+from rafka.core.node.backup.same_store import MarkerCheck
 from rafka.core.node.context import NodeContext
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable, value
@@ -47,6 +48,7 @@ class SegmentCopier:
     """Runs a node's copies of segments in the background, and keeps each result until it is asked for."""
 
     node: NodeContext
+    _markers: MarkerCheck = field(factory=MarkerCheck)
     _results: dict[_Job, Extent | _Unreadable | str | None] = field(factory=dict)
     """Each job's segment, or the reason for its failure. None while the job is running."""
 
@@ -112,7 +114,7 @@ class SegmentCopier:
     def _keep_result(self, job: _Job, script: Script[Extent]) -> Script[None]:
         result: Extent | _Unreadable | str
         try:
-            yield from ensure_same_store(job[0])
+            yield from self._markers.ensure_same_store(job[0], self.node.router.stages.now.mono)
             result = yield from script
         except DamagedBackup as error:
             result = _Unreadable(str(error))

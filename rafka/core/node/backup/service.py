@@ -25,6 +25,7 @@ from rafka.core.metadata.image import NO_BROKER
 from rafka.core.node.backup.coordinator import GAPS_NAMED, BackupCoordinator
 from rafka.core.node.backup.copier import Copier
 from rafka.core.node.backup.cutter import Cutter
+from rafka.core.node.backup.same_store import MarkerCheck
 from rafka.core.node.backup.segment_copier import SegmentCopier
 from rafka.core.node.backup.steps import BackupStep
 from rafka.core.node.context import NodeContext
@@ -45,6 +46,7 @@ class BackupService:
         self._segments = SegmentCopier(node)
         self._store_check = StoreCheck(node, backup_url_setting(node.settings.given), _MOVE_REMEDY)
         self._cluster_id = node.control.quorum.config.cluster_id
+        self._markers = MarkerCheck()
         self._is_serving = False
         self.coordinator: BackupCoordinator | None = None
         """None unless this node is the coordinator."""
@@ -121,7 +123,15 @@ class BackupService:
             node, chain = self._node, ChainId(self._source, request.chain)
             bundle_nonce = node.entropy.below(1 << 63)
             bundle_bytes = broker_number(BACKUP_BUNDLE, node.image.layers())
-            copier = Copier(node.partitions, chain, request.session, bundle_nonce, bundle_bytes, now.mono)
+            copier = Copier(
+                node.partitions,
+                chain,
+                request.session,
+                bundle_nonce,
+                bundle_bytes,
+                now.mono,
+                self._markers,
+            )
             script = until(lambda: not self._is_serving, copier.copy(wanted_in(request.rows)))
             run(script, node.out, bind(self._reply, reply_to))
         elif request.step == BackupStep.SEGMENTS:

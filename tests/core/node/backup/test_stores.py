@@ -117,6 +117,7 @@ def test_a_leader_whose_store_lacks_the_chain_uploads_nothing():
 def test_a_lost_marker_leads_to_a_new_full_copy_before_the_next_listing():
     origin = backed_up()
     origin.store.lose(catalogue_of(origin).chains[0].folder(CHAINS))
+    live(origin, 2000)
     origin.write(12)
     live(origin, 500)
     assert Restored(origin, borrower=b"").read() == [*VALUES, b"12"]
