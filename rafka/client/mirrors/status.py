@@ -263,6 +263,7 @@ def alter_mirror(
     action: MirrorAction,
     settings: Mapping[str, str | None] | None = None,
     topics: Iterable[AlteredMirrorTopic] = (),
+    /,
     **flags: bool,
 ) -> Steps[int]:
     """Send an AlterMirror, and return the mirror's new revision.

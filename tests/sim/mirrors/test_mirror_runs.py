@@ -27,6 +27,7 @@ def test_every_promise_is_checked_and_kept():
     assert run_until_checked(PROFILES["mirrors"], ("MR1", "MR3", "MR5", "MR6", "MR7", "MR8"), 2000)
 
 
+@pytest.mark.long
 def test_an_application_counts_once_across_a_drill_and_a_consistent_failover():
     profile = PROFILES["mirrors"]
     profile = evolve(profile, knobs={**profile.knobs, "mirror_drills": True, "nodes": 3})

@@ -31,6 +31,7 @@ NEVER_GRANTED = {
 ORDER_DEPENDENT = {
     "StreamsGroupTopologyDescriptionUpdate",
     "CreatePartitions",
+    "CutLogs",
     "DeleteGroups",
     "ElectLeaders",
     "OffsetDelete",

@@ -1,0 +1,28 @@
+"""What `rafka mirror failover` and `rejoin` print, between two real brokers."""
+
+from rafka import testing
+from rafka.client import Admin
+from tests.cli.command import CommandLine
+from tests.clients.support import until
+
+
+def test_a_failover_names_the_age_of_the_copy_and_the_groups_that_may_repeat_work():
+    with testing.broker(topics={"orders": 1}) as east, testing.broker() as west:
+        standby = CommandLine(west.bootstrap)
+        east.produce("orders", "a", "b")
+        with Admin(east.bootstrap) as admin:
+            admin.alter_group_offsets("behind", {("orders", 0): 1})
+            admin.alter_group_offsets("level", {("orders", 0): 2})
+        standby(f"mirror create east --from {east.bootstrap}")
+        until(lambda: west.committed("level") == {("orders", 0): 2}, "one group has followed")
+        until(lambda: west.committed("behind"), "the other group has followed")
+        assert "omit --topic" in standby("mirror failover east --consistent --topic orders", 2).stderr
+
+        drill = standby.json("mirror failover east --drill")
+        assert (drill["drill"], drill["groups_that_may_repeat"]) == (True, ["behind"])
+        assert drill["lag_seconds"] is not None
+        assert "following the source again: orders" in standby("mirror rejoin east").stdout
+
+        failover = standby("mirror failover east")
+        assert "the copy was last known to be complete" in failover.stdout
+        assert "even in transactions: behind" in failover.stderr
