@@ -7,10 +7,12 @@ from itertools import count
 from pathlib import Path
 
 import pytest
+from pyiceberg.table import StaticTable
 
 from rafka.client import Producer
 from rafka.connect import ConnectRecord, FatalError, RetriableError, SettingError
 from rafka.connect.connectors.iceberg import table as tables
+from rafka.connect.connectors.iceberg.retention import MAX_AGE, MIN_COUNT
 from rafka.connect.connectors.iceberg.sink import IcebergSink
 from rafka.connect.connectors.iceberg.warehouse import FolderWarehouse
 from rafka.connect.testing import SinkHarness, check_sink
@@ -144,10 +146,59 @@ def test_metadata_stays_small_and_what_a_tag_needs_stays(lake, monkeypatch, tmp_
     assert (len(table.snapshots()), len(table.scan(snapshot_id=first).to_arrow())) == (3, 1)
     assert len(table.current_snapshot().manifests(table.io)) <= 3
     needed = {table.metadata_location, *(one.metadata_file for one in table.metadata.metadata_log)}
+    needed.add(f"{table.location()}/metadata/version-hint.text")
     for one in table.snapshots():
         needed |= {one.manifest_list, *(manifest.manifest_path for manifest in one.manifests(table.io))}
     assert {f"file://{path}" for path in tmp_path.glob("lake/events/metadata/*")} == needed
     assert polars_rows(table) == counted(8)
+
+
+@pytest.mark.parametrize(
+    ("properties", "branch", "count"),
+    [
+        ({MAX_AGE: "604800000"}, {}, 5),
+        ({MAX_AGE: "1"}, {}, 1),
+        ({MIN_COUNT: "3"}, {}, 3),
+        ({MAX_AGE: "1"}, {"max_snapshot_age_ms": 604_800_000}, 5),
+        ({MIN_COUNT: "4"}, {"min_snapshots_to_keep": 2}, 2),
+        ({MAX_AGE: "a week"}, {}, 5),
+    ],
+)
+def test_the_retention_of_the_table_and_its_branch_keeps_snapshots(lake, properties, branch, count):
+    with Writer(lake | {"keep_snapshots": 1}) as writer:
+        writer.write(counted(1))
+        table = table_of(lake)
+        table.transaction().set_properties(properties).commit_transaction()
+        table.manage_snapshots().create_branch(
+            table.current_snapshot().snapshot_id, "main", **branch
+        ).commit()
+        for n in range(1, 5):
+            writer.write([{"n": n}])
+    assert len(table_of(lake).snapshots()) == count
+
+
+def hinted_rows(lake):
+    return len(StaticTable.from_metadata(table_of(lake).location()).scan().to_arrow())
+
+
+def test_a_reader_without_a_catalog_finds_the_newest_commit(lake, monkeypatch, tmp_path):
+    put = FolderWarehouse.put
+
+    def overtaken(warehouse, location, data):
+        if location.endswith(tables.VERSION_HINT):
+            monkeypatch.undo()
+            other.write(counted(1))
+        put(warehouse, location, data)
+
+    with Writer(lake) as writer, Writer(lake, partition=1) as other:
+        writer.write(counted(1))
+        assert hinted_rows(lake) == 1
+        monkeypatch.setattr(FolderWarehouse, "put", overtaken)
+        writer.write(counted(1))
+        assert hinted_rows(lake) == 3
+    (tmp_path / "lake/events/metadata" / tables.VERSION_HINT).unlink()
+    with Writer(lake):
+        assert hinted_rows(lake) == 3
 
 
 def test_a_rest_catalog_whose_commits_land_and_fail(lake):

@@ -7,8 +7,9 @@ import pytest
 from pyiceberg import types as ice
 
 from rafka.connect import ConnectRecord, DataType, struct_type
-from rafka.connect.connectors.iceberg.cells import TIME_MS, column_array
+from rafka.connect.connectors.iceberg.cells import column_array
 from rafka.connect.connectors.iceberg.rows import RowMaker
+from rafka.connect.connectors.iceberg.times import TIME_MS, TimeRules
 from rafka.connect.records import RecordOrigin
 
 ORIGIN = RecordOrigin("t", 0, 0, 0, None, None, ())
@@ -30,7 +31,7 @@ ROWS = [
 
 def maker_of(rows, declared, reasons):
     records = [ConnectRecord(row, origin=ORIGIN, value_schema=declared) for row in rows]
-    return RowMaker(records, lambda _, why: reasons.append(why), {}, is_key_value=False)
+    return RowMaker(records, lambda _, why: reasons.append(why), {}, TimeRules(), is_key_value=False)
 
 
 @pytest.mark.parametrize("declared", [None, struct_type({"n": DataType("int64")})])
@@ -48,8 +49,8 @@ def test_settled_columns_are_those_that_widening_gives(declared, monkeypatch):
 def test_milliseconds_are_converted_as_they_are_beside_a_null(kind):
     field = ice.NestedField(1, "at", kind)
     for cells in product([TIME_MS.start - 1, TIME_MS.start, -1, True, TIME_MS[-1], TIME_MS.stop], repeat=2):
-        fast = column_array(field, cells, misfits := {})
-        general = column_array(field, [*cells, None], expected := {})
+        fast = column_array(field, cells, misfits := {}, TimeRules())
+        general = column_array(field, [*cells, None], expected := {}, TimeRules())
         assert (fast, misfits) == (general and general[:2], expected)
 
 

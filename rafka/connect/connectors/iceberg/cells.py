@@ -1,6 +1,6 @@
 """Converts field values ("cells") into Arrow arrays of an Iceberg table's column types.
 
-A value that its column could not hold exactly is refused, never rounded or truncated.
+A value that its column could not hold exactly is refused, unless the pipeline's `TimeRules` truncate it.
 """
 
 import struct
@@ -16,6 +16,7 @@ from pyiceberg import types as ice
 
 from rafka.connect import FatalError, RejectedRecord
 from rafka.connect.connectors.iceberg.evolution import type_name
+from rafka.connect.connectors.iceberg.times import TIME_MS, TimeRules
 from rafka.connect.connectors.s3.arrow import NOT_FINITE, ArrowWriting, arrow_writing, cell_text
 from rafka.connect.pipeline.fields import opened
 from rafka.connect.typed.conversions import MISFITS, json_string, union_fields
@@ -23,8 +24,6 @@ from rafka.formats.datatypes import DataType, UnionValue
 from rafka.formats.strict_json import ExactFloat, JsonText
 
 CELL_ERRORS = (pa.ArrowException, RejectedRecord, *MISFITS)
-TIME_MS = range(-62_135_596_800_000, 253_402_300_800_000)
-"""The years 1 to 9999."""
 SHARED: dict[type, DataType] = {
     ice.BooleanType: DataType("boolean"),
     ice.IntegerType: DataType("int32"),
@@ -81,20 +80,7 @@ def _float(content: Any) -> float:
     return number
 
 
-def _or_milliseconds(convert: Any) -> Callable[[Any], Any]:
-    """Extend a timestamp's conversion, so that a plain integer counts as milliseconds since the epoch."""
-
-    def ticks(content: Any) -> Any:
-        if type(content) is not int:
-            return convert(content)
-        if content not in TIME_MS:
-            raise ValueError("as milliseconds, it is not in the years 1 to 9999")
-        return content * 1000
-
-    return ticks
-
-
-def _primitive_writing(column: ice.IcebergType) -> ArrowWriting:
+def _primitive_writing(column: ice.IcebergType, path: str, times: TimeRules) -> ArrowWriting:
     match column:
         case ice.StringType():
             return ArrowWriting(pa.large_string(), _text)
@@ -114,13 +100,16 @@ def _primitive_writing(column: ice.IcebergType) -> ArrowWriting:
             shared = arrow_writing(SHARED[type(column)]) if type(column) in SHARED else None
     if shared is None:
         raise FatalError(f"the table has a column of type {column}, which this sink cannot write")
-    is_instant = isinstance(column, ice.TimestampType | ice.TimestamptzType)
-    return shared._replace(convert=_or_milliseconds(shared.convert)) if is_instant else shared
+    if isinstance(column, ice.TimestampType | ice.TimestamptzType):
+        return shared._replace(convert=times.timestamp_conversion(path, shared.convert))
+    if isinstance(column, ice.TimeType):
+        return shared._replace(convert=times.time_conversion(shared.convert))
+    return shared
 
 
-def _member(field: ice.NestedField) -> tuple[Any, Callable[[Any], Any]]:
+def _member(field: ice.NestedField, path: str, times: TimeRules) -> tuple[Any, Callable[[Any], Any]]:
     """Return the Arrow field for a nested Iceberg field, and a conversion that also accepts null."""
-    arrow_type, convert = _writing(field.field_type)
+    arrow_type, convert = _writing(field.field_type, path, times)
     name, is_required = field.name, field.required
 
     def member(content: Any) -> Any:
@@ -134,8 +123,8 @@ def _member(field: ice.NestedField) -> tuple[Any, Callable[[Any], Any]]:
     return pa.field(name, arrow_type, nullable=not is_required), member
 
 
-def _struct_writing(column: ice.StructType) -> ArrowWriting:
-    members = {field.name: _member(field) for field in column.fields}
+def _struct_writing(column: ice.StructType, path: str, times: TimeRules) -> ArrowWriting:
+    members = {field.name: _member(field, f"{path}.{field.name}", times) for field in column.fields}
 
     def convert(content: Any) -> dict[str, Any]:
         fields = union_fields(content) if isinstance(content, UnionValue) else opened(content)
@@ -148,12 +137,12 @@ def _struct_writing(column: ice.StructType) -> ArrowWriting:
     return ArrowWriting(pa.struct(field for field, _ in members.values()), convert)
 
 
-def _writing(column: ice.IcebergType) -> ArrowWriting:
+def _writing(column: ice.IcebergType, path: str, times: TimeRules) -> ArrowWriting:
     """Return the Arrow type of a column, together with the function that converts a cell for it."""
     if isinstance(column, ice.StructType):
-        return _struct_writing(column)
+        return _struct_writing(column, path, times)
     if isinstance(column, ice.ListType):
-        element, step = _member(column.element_field)
+        element, step = _member(column.element_field, path, times)
 
         def items(content: Any) -> list[Any]:
             if not isinstance(content, list):
@@ -162,25 +151,29 @@ def _writing(column: ice.IcebergType) -> ArrowWriting:
 
         return ArrowWriting(pa.large_list(element), items)
     if isinstance(column, ice.MapType):
-        (key, of_key), (value, of_value) = _member(column.key_field), _member(column.value_field)
+        key, of_key = _member(column.key_field, path, times)
+        value, of_value = _member(column.value_field, path, times)
         return ArrowWriting(
             pa.map_(key, value), lambda content: [(of_key(k), of_value(v)) for k, v in content.items()]
         )
-    return _primitive_writing(column)
+    return _primitive_writing(column, path, times)
 
 
-def column_array(field: ice.NestedField, cells: Sequence[Any], misfits: dict[int, str]) -> Any:
+def column_array(
+    field: ice.NestedField, cells: Sequence[Any], misfits: dict[int, str], times: TimeRules
+) -> Any:
     """Return the Arrow array for a column, or None if a cell does not fit.
 
     In that case, the index of each bad cell is added to `misfits` with the reason.
     """
-    writing, classes = _writing(field.field_type), set(map(type, cells))
+    writing, classes = _writing(field.field_type, field.name, times), set(map(type, cells))
     if not (field.required and type(None) in classes):
         with suppress(*CELL_ERRORS):
             if classes - {type(None)} <= UNCONVERTED.get(type(field.field_type), set()):
                 return pa.array(cells, writing.type)
-            is_instant = pa.types.is_timestamp(writing.type)
-            if is_instant and classes == {int} and min(cells) in TIME_MS and max(cells) in TIME_MS:
+            is_milliseconds = pa.types.is_timestamp(writing.type) and times.counts_milliseconds(field.name)
+            if is_milliseconds and classes == {int} and min(cells) in TIME_MS and max(cells) in TIME_MS:
+                times.look_for_seconds(field.name, cells)
                 return pa.array(cells, pa.timestamp("ms", writing.type.tz)).cast(writing.type)
             return writing.array(cells)
     # Converting the column as a whole has failed, so find out which cells are at fault.

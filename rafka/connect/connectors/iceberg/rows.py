@@ -10,6 +10,7 @@ from pyiceberg import types as ice
 from rafka.connect import ConnectRecord, FatalError, RejectedRecord, fields_of, to_bytes
 from rafka.connect.connectors.iceberg.cells import column_array
 from rafka.connect.connectors.iceberg.evolution import SchemaWidener
+from rafka.connect.connectors.iceberg.times import TimeRules
 from rafka.formats.datatypes import DataType, struct_type
 
 HEADER = struct_type({"key": DataType("string"), "value": DataType("bytes")})
@@ -46,10 +47,12 @@ class RowMaker:
         records: Sequence[ConnectRecord],
         reject: Callable[[ConnectRecord, str], None],
         chosen: Mapping[str, ice.IcebergType],
+        times: TimeRules,
         *,
         is_key_value: bool,
     ) -> None:
         self._reject, self._chosen, self._is_key_value = reject, chosen, is_key_value
+        self._times = times
         self._records = list(records)
         self._rows: list[dict[str, Any]] = []
         self._keys: list[bytes | None] = []
@@ -95,7 +98,9 @@ class RowMaker:
             if not misfits:
                 metadata_cells = self._record_cells()
                 arrays = [
-                    column_array(field, metadata_cells.get(field.name) or self._cells(field.name), misfits)
+                    column_array(
+                        field, metadata_cells.get(field.name) or self._cells(field.name), misfits, self._times
+                    )
                     for field in columns.fields
                 ]
                 if not misfits:

@@ -10,6 +10,7 @@ from pyiceberg.transforms import Transform, parse_transform
 from pyiceberg.types import IcebergType
 
 from rafka.connect import ByteSize, Secret, SettingError
+from rafka.connect.connectors.iceberg.times import TimestampUnit
 from rafka.connect.connectors.s3.errors import connector_errors
 from rafka.connect.settings import check_range
 from rafka.formats.urls import url_problem
@@ -60,6 +61,10 @@ class IcebergSinkSettings:
     """Whether each field gets a column, or the value stays bytes."""
     columns: dict[str, str] = attrs.field(factory=dict)
     """Iceberg's types for some new columns, such as { celsius = "double" }."""
+    timestamp_units: dict[str, TimestampUnit] = attrs.field(factory=dict)
+    """What the numbers in some timestamp columns count, such as { paid = "s" }; by default milliseconds."""
+    truncate_times: bool = False
+    """Whether a time that is finer than a microsecond is truncated. Otherwise its record is rejected."""
     partition_by: tuple[str, ...] | None = None
     """For a new table: columns, or transforms such as "bucket(16, id)"; by default "day(_kafka_timestamp)"."""
     every: timedelta = timedelta(minutes=1)
@@ -69,7 +74,7 @@ class IcebergSinkSettings:
     max_bytes: ByteSize = ByteSize(32 << 20)
     """Or this many bytes."""
     keep_snapshots: int = 100
-    """The pipeline expires its older snapshots; 0 keeps all."""
+    """The pipeline expires its older snapshots, unless the table's own retention keeps them; 0 keeps all."""
 
     def __attrs_post_init__(self) -> None:
         if not TABLE_NAME.fullmatch(self.table):
@@ -79,6 +84,8 @@ class IcebergSinkSettings:
         self._check_catalog()
         if self.columns and self.mode != "columns":
             raise SettingError("columns", 'they need mode = "columns"')
+        if "_kafka_timestamp" in self.timestamp_units:
+            raise SettingError(("timestamp_units", "_kafka_timestamp"), "Kafka always counts milliseconds")
         self.column_types()
         self.partitioning()
         check_range("max_records", self.max_records, 1, 10_000_000)

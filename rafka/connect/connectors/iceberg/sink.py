@@ -15,7 +15,8 @@ from rafka.connect import FatalError, RetriableError, SinkBatch, SinkConnector, 
 from rafka.connect.connectors.iceberg.catalog import catalog_errors, open_catalog
 from rafka.connect.connectors.iceberg.rows import RowMaker
 from rafka.connect.connectors.iceberg.settings import IcebergSinkSettings
-from rafka.connect.connectors.iceberg.table import ATTEMPTS_MAX, IcebergTable
+from rafka.connect.connectors.iceberg.table import ATTEMPTS_MAX, VERSION_HINT, IcebergTable
+from rafka.connect.connectors.iceberg.times import TimeRules
 from rafka.connect.connectors.s3.errors import connector_errors
 from rafka.objects.bucket import check_bucket
 
@@ -58,6 +59,8 @@ class IcebergSink(SinkConnector):
         settings = self.settings
         self.batch_records, self.batch_bytes = settings.max_records, settings.max_bytes
         self.batch_s = settings.every.total_seconds()
+        self._times = TimeRules(settings.timestamp_units, truncates=settings.truncate_times)
+        self._doubted_columns: set[str] = set()
         with catalog_errors():
             self._catalog = open_catalog(settings)
             assert self._catalog is not None
@@ -71,6 +74,7 @@ class IcebergSink(SinkConnector):
                 self.context.log(
                     f"{settings.table} keeps its own partitioning, which differs from partition_by"
                 )
+        self._write_version_hint()
 
     def close(self) -> None:
         if self._catalog is not None:
@@ -134,7 +138,11 @@ class IcebergSink(SinkConnector):
         self._advanced(batch)
         settings, table = self.settings, self._table
         maker = RowMaker(
-            batch.records, batch.reject, settings.column_types(), is_key_value=settings.mode == "key_value"
+            batch.records,
+            batch.reject,
+            settings.column_types(),
+            self._times,
+            is_key_value=settings.mode == "key_value",
         )
         for _ in range(ATTEMPTS_MAX):
             metadata = table.metadata
@@ -152,7 +160,27 @@ class IcebergSink(SinkConnector):
             raise RetriableError(f"other writers keep changing the columns of {settings.table}")
         if len(files) > MANY_FILES:
             self.context.log(f"one commit has {len(files):,} files: the table's partitions may be too fine")
+        self._warn_of_seconds()
         self._expire()
+        self._write_version_hint()
+
+    def _warn_of_seconds(self) -> None:
+        for column in sorted(self._times.doubtful_columns - self._doubted_columns):
+            self._doubted_columns.add(column)
+            self.context.log(
+                f"numbers in the column {column} were stored as milliseconds, which puts them in 1970: "
+                f'if they count seconds, set timestamp_units = {{ "{column}" = "s" }}'
+            )
+
+    def _write_version_hint(self) -> None:
+        if (
+            self.settings.is_rest
+        ):  # readers ask such a catalog, which may also forbid other files in its tables
+            return
+        try:
+            self._table.write_version_hint()
+        except Exception as error:  # noqa: BLE001 – no row depends on the hint, and the next batch tries again
+            self.context.log(f"{VERSION_HINT} was not updated: {str(error)[:200]}")
 
     def _expire(self) -> None:
         try:

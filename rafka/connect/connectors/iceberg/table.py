@@ -25,12 +25,15 @@ from pyiceberg.transforms import IdentityTransform, Transform
 
 from rafka.connect import FatalError, RetriableError
 from rafka.connect.connectors.iceberg.data_files import write_data_files
+from rafka.connect.connectors.iceberg.retention import retained_snapshots
 from rafka.core.backoff import Backoff
 
 ATTEMPTS_MAX = 10
 BACKOFF_S = Backoff(0.01, 1.28)
 PIPELINE = "rafka.pipeline"
 """The property of a snapshot that says who wrote it."""
+VERSION_HINT = "version-hint.text"
+"""The file that names the current metadata file, for readers that use no catalog."""
 NEW_TABLE = {
     "format-version": "2",
     "write.metadata.delete-after-commit.enabled": "true",
@@ -58,8 +61,18 @@ class _SingleCommit(Transaction):
 
     def commit_transaction(self) -> Table:
         same_table = updates.AssertTableUUID(uuid=self._table.metadata.table_uuid)
-        self._table._do_commit(self._updates, (*self._requirements, same_table))
+        changes = tuple(map(self._with_retention, self._updates))
+        self._table._do_commit(changes, (*self._requirements, same_table))
         return self._table
+
+    def _with_retention(self, update: updates.TableUpdate) -> updates.TableUpdate:
+        """Add a branch's retention settings to an update that moves the branch, which would otherwise erase them."""
+        if not isinstance(update, updates.SetSnapshotRefUpdate):
+            return update
+        if (branch := self._table.metadata.refs.get(update.ref_name)) is None:
+            return update
+        settings = ("min_snapshots_to_keep", "max_snapshot_age_ms", "max_ref_age_ms")
+        return update.model_copy(update={name: getattr(branch, name) for name in settings})
 
 
 def _partition_spec(schema: Schema, wanted: Sequence[tuple[str, Transform[Any, Any]]]) -> PartitionSpec:
@@ -197,21 +210,22 @@ class IcebergTable:
     def expire(self, keep: int) -> None:
         """Remove this pipeline's snapshots beyond the newest `keep`, and their metadata files.
 
-        Nothing is removed until more than a quarter of `keep` can go at once.
+        Snapshots that the table's own retention keeps stay. Expiry reads the manifest lists of all remaining
+        snapshots, so nothing is removed until more than a quarter of their number can go at once.
         """
         table = self._table
         if table is None or table.properties.get("gc.enabled", "true").lower() != "true":
             return
         refs = table.metadata.refs
-        named = {ref.snapshot_id for ref in refs.values()}
+        retained = retained_snapshots(table.metadata, int(time.time() * 1000))
         pipeline_snapshots = [
             snapshot
             for snapshot in table.snapshots()
             if snapshot.summary and snapshot.summary[PIPELINE] == self._pipeline
         ]
         pipeline_snapshots.sort(key=lambda snapshot: (snapshot.sequence_number or 0, snapshot.timestamp_ms))
-        old = [snapshot for snapshot in pipeline_snapshots[:-keep] if snapshot.snapshot_id not in named]
-        if len(old) <= keep // 4:
+        old = [snapshot for snapshot in pipeline_snapshots[:-keep] if snapshot.snapshot_id not in retained]
+        if len(old) <= (len(pipeline_snapshots) - len(old)) // 4:
             return
         files = self._files_of(old)
         unmoved = (
@@ -228,6 +242,21 @@ class IcebergTable:
                 (updates.AssertTableUUID(uuid=table.metadata.table_uuid), *unmoved),
             )
             self._delete(files - self._files_of(table.snapshots()))
+
+    def write_version_hint(self) -> None:
+        """Store the name of the current metadata file in `VERSION_HINT`, which is in the same folder.
+
+        The table is loaded again afterwards, because this write may have replaced the hint of a newer commit.
+        """
+        hinted = None
+        for _ in range(ATTEMPTS_MAX):
+            if self._table is None or self._table.metadata_location == hinted:
+                return
+            hinted = self._table.metadata_location
+            folder, _, name = hinted.rpartition("/")
+            with self._table.io.new_output(f"{folder}/{VERSION_HINT}").create(overwrite=True) as hint:
+                hint.write(name.removesuffix(".metadata.json").encode())
+            self.load()
 
     def _files_of(self, snapshots: Sequence[Snapshot]) -> set[str]:
         """Return the paths of these snapshots' manifests and manifest lists."""

@@ -10,6 +10,7 @@ from contextlib import suppress
 from io import BytesIO
 from pathlib import Path
 from typing import Any, Self
+from uuid import uuid4
 
 import attrs
 from obstore.store import S3Store
@@ -41,10 +42,16 @@ class FolderWarehouse:
     def put(self, location: str, data: bytes) -> None:
         path = self._path(location)
         path.parent.mkdir(parents=True, exist_ok=True)
-        with path.open("wb") as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
+        # The version hint is replaced while others read it, so a file gets its name only when it is complete.
+        draft = path.with_name(f".{uuid4().hex}")
+        try:
+            with draft.open("wb") as file:
+                file.write(data)
+                file.flush()
+                os.fsync(file.fileno())
+            draft.replace(path)
+        finally:
+            draft.unlink(missing_ok=True)
         for folder in path.resolve().parents:
             if folder.is_relative_to(self._folder) and os.name == "posix":
                 descriptor = os.open(folder, os.O_RDONLY)
@@ -141,7 +148,7 @@ class _WarehouseFile(InputFile, OutputFile):
         return BytesIO(self._warehouse.get(self.location))
 
     def create(self, overwrite: bool = False) -> _Upload:
-        del overwrite  # every name has a new UUID
+        del overwrite  # every name but that of the version hint has a new UUID
         return _Upload(self._store)
 
     def _store(self, data: bytes) -> None:

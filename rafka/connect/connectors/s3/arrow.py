@@ -287,7 +287,14 @@ def _whole(number: Any) -> int:
 
 
 def _of_text(count: Callable[[str], int]) -> Conversion:
-    return lambda when: count(when if isinstance(when, str) else when.isoformat())
+    def convert(when: Any) -> int:
+        if isinstance(when, str):
+            return count(when)
+        if not isinstance(when, date | time):
+            raise TypeError("it is no text in ISO 8601")
+        return count(when.isoformat())
+
+    return convert
 
 
 def _listed(convert: Conversion, items: Any) -> Any:
