@@ -21,6 +21,7 @@ to its answer. Both performers obey these laws:
    bounded time of its start; the core does the retrying. `store/failures.py` sorts their `Failed`s into kinds.
 9. An object appears whole or not at all. Once its put is answered by `Done` it is durable, and all nodes see it.
 10. A put or delete that failed as UNAVAILABLE, or whose process died or stopped, may take effect at any later time.
+    So may a second attempt at a put of a bundle or a restore point, whatever the answer was. It has the same bytes.
 11. The store may damage bytes. Whoever reads an object checks them.
 
 Paths are relative to the data directory, with forward slashes; they never begin with "/" or contain "..". Names of

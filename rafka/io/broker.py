@@ -29,6 +29,7 @@ from rafka.core.config.loggers import NOTE_LEVELS, ROOT
 from rafka.core.config.observability import LOGGER_LEVELS, TRACING_ENDPOINT
 from rafka.core.config.quorum import BROKER, CLUSTER_ID, EVERYWHERE
 from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.remote.tiering import UPLOADS
 from rafka.core.config.security.encryption import uses_encryption
 from rafka.core.config.security.sasl import INITIAL_USERS
 from rafka.core.config.setting import entries
@@ -382,7 +383,8 @@ def with_store(machine: Machine, node: Node, driver: Driver) -> Machine:
         return machine
     from rafka.io.storage.object_store import StoreClient, StoreThreads, store_of
 
-    return StoreThreads(machine, StoreClient(store_of(node.settings), node.identity.data_dir), driver)
+    client = StoreClient(store_of(node.settings), node.identity.data_dir)
+    return StoreThreads(machine, client, driver, node.settings.number(UPLOADS))
 
 
 class StartupReporter:

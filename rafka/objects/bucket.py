@@ -1,8 +1,11 @@
 """The settings, client and errors of an S3 bucket.
 
-The credentials are always given explicitly, so the `obstore` library never searches the environment for any.
+The settings always name the credentials: keys, a file of keys, or a role. The `obstore` library therefore never
+falls back to the machine's metadata service.
 """
 
+import html
+import os
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -20,14 +23,22 @@ from obstore.exceptions import (
 )
 from obstore.store import S3Store
 
-from rafka.core.config.security.secret import Secret
+from rafka.core.config.security.secret import HIDDEN, Secret
 from rafka.formats.urls import url_problem
+from rafka.objects.credentials import KEY_TEXT, CredentialsFile, check_role, readable_token_file
 from rafka.objects.errors import BucketSettingError, ObjectStoreRefusal, ObjectStoreUnavailable
 
 REFUSAL = re.compile(
     r"status code: (?:301|400|401|403|501)\b|InvalidAccessKeyId|SignatureDoesNotMatch|redirect without LOCATION"
 )
+TEMPORARY = re.compile(r"RequestTimeout|<Code>(?:BadDigest|IDPCommunicationError|Throttling)<")
+"""Errors that have the status 400, although another attempt may succeed."""
 CODE = re.compile(r"<Code>(\w+)</Code>")
+EXPLANATION = re.compile(r"<Message>([^<]*)</Message>")
+EXPLANATION_LENGTH_MAX = 300
+TOKEN_LIKE = re.compile(r"[\w+/=%.-]{40,}", re.ASCII)
+"""A store can echo only what it was sent. Of that, tokens and signatures are secret, and they are long words."""
+BRIEF_RETRIES = {"max_retries": 2, "retry_timeout": timedelta(seconds=10)}
 
 
 @attrs.frozen(kw_only=True)
@@ -35,21 +46,40 @@ class BucketSettings:
     bucket: str
     prefix: str = ""
     """A folder of the bucket."""
-    access_key: str | Secret
-    secret_key: Secret
+    access_key: str | Secret | None = None
+    secret_key: Secret | None = None
     session_token: Secret | None = None
+    credentials_file: Path | None = None
+    """A file with keys or a session token, in AWS's format. Its changes take effect without a restart."""
+    role: str | None = None
+    """The ARN of a role to assume, instead of keys."""
+    token_file: Path | None = None
+    """The file with the web identity token for the role."""
+    token_endpoint: str | None = None
+    """The URL of the token service (STS); by default Amazon's in the region."""
     region: str = "us-east-1"
     endpoint: str | None = None
     """The URL of a store other than Amazon's."""
     ca_file: Path | None = None
     """One more authority to trust, in PEM."""
+    checksum: bool = True
+    """Whether uploads carry a SHA-256 checksum, which Object Lock requires."""
 
     def __attrs_post_init__(self) -> None:
         check_place(self.bucket, self.prefix, self.endpoint)
         if not re.fullmatch(r"[\w-]+", self.region, re.ASCII):
             raise BucketSettingError("region", 'expected a name such as "eu-west-1"')
+        check_role(self.role, self.token_file, self.token_endpoint)
+        if self.role is not None and (self._credentials() or self.credentials_file):
+            raise BucketSettingError("role", "set either a role or keys, not both")
+        if self.role is None and self.credentials_file is None:
+            for name in ("access_key", "secret_key"):
+                if getattr(self, name) is None:
+                    raise BucketSettingError(
+                        name, "this setting is required without role or credentials_file"
+                    )
         for name, text in self._credentials().items():
-            if not re.fullmatch(r"[ -~]+", text):
+            if not KEY_TEXT.fullmatch(text):
                 raise BucketSettingError(
                     name.removesuffix("_id").replace("secret_access", "secret"), "expected ASCII text"
                 )
@@ -66,11 +96,30 @@ class BucketSettings:
             if credential is not None
         }
 
-    def store(self, timeout: timedelta = timedelta(minutes=30), retries: int = 2) -> S3Store:
-        """Return a client. It retries only briefly, because its callers have their own retries. Raises
+    def _role_config(self) -> dict[str, str]:
+        assert self.role is not None
+        assert self.token_file is not None
+        for variable in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+            if variable in os.environ:  # the library prefers these, and has no option to ignore them
+                raise ObjectStoreRefusal(f"the variable {variable} would override the role: unset it")
+        config = {
+            "role_arn": self.role,
+            "role_session_name": "rafka",
+            "web_identity_token_file": readable_token_file(self.token_file),
+        }
+        return config | ({"aws_endpoint_url_sts": self.token_endpoint} if self.token_endpoint else {})
+
+    def store(self, timeout: timedelta = timedelta(minutes=30), retry_config: Any = BRIEF_RETRIES) -> S3Store:
+        """Return a client. By default it retries only briefly, because its callers have their own retries. Raises
         ObjectStoreRefusal.
         """
-        config: Any = self._credentials() | {"region": self.region}
+        config: Any = self._credentials() if self.role is None else self._role_config()
+        provider = None
+        if self.credentials_file is not None:
+            provider = CredentialsFile(self.credentials_file, self._credentials())
+        config["region"] = self.region
+        if self.checksum:
+            config["checksum_algorithm"] = "SHA256"  # which the request's signature needs anyway
         options: Any = {"timeout": timeout, "read_timeout": timedelta(seconds=60)}
         if self.endpoint is not None:
             # `aws_endpoint_url_s3` is set too, because its environment variable would override `endpoint`.
@@ -84,7 +133,8 @@ class BucketSettings:
                 prefix=self.prefix.strip("/") or None,
                 config=config,
                 client_options=options,
-                retry_config={"max_retries": retries, "retry_timeout": timedelta(seconds=10)},
+                retry_config=retry_config,
+                credential_provider=provider,
             )
         except (OSError, ValueError, BaseError) as error:
             raise ObjectStoreRefusal(f"cannot make a client for the bucket: {summary(error)}") from error
@@ -102,17 +152,32 @@ def check_place(bucket: str, prefix: str, endpoint: str | None) -> None:
 
 
 def summary(error: Exception) -> str:
-    """Return the library's message without its dump of causes, and without an answer's echo of the request."""
-    text, code = str(error), CODE.search(str(error))
-    return " ".join(re.split(r"Debug source:|<\?xml|<Error>", text)[0].split()) + (
-        f" {code[1]}" if code else ""
+    """Return the library's message with the store's error code and explanation, as one line.
+
+    The library's dump of causes is left out, and so is the rest of the store's answer, which may echo the request.
+    """
+    text = str(error)
+    request, marker, answer = re.split(r"Debug source:|<\?xml|<Error\b|<ErrorResponse", text)[0].partition(
+        "status code:"
     )
+    parts = [request + marker + _harmless(answer)]
+    if code := CODE.search(text):
+        parts.append(code[1])
+    if explanation := EXPLANATION.search(text):
+        parts.append(f"({_harmless(html.unescape(explanation[1]))})")
+    return " ".join(" ".join(parts).split())
+
+
+def _harmless(answer: str) -> str:
+    """Return a part of a server's answer without tokens and control characters, and with a limited length."""
+    shown = TOKEN_LIKE.sub(HIDDEN, answer)[:EXPLANATION_LENGTH_MAX]
+    return "".join(character if character.isprintable() else " " for character in shown)
 
 
 def is_refusal(error: Exception) -> bool:
     """Whether an error of the library is permanent: it would recur until a person acts."""
     by_type = isinstance(error, PermissionDeniedError | UnauthenticatedError | NotSupportedError)
-    return bool(by_type or REFUSAL.search(str(error))) and "RequestTimeout" not in str(error)
+    return bool(by_type or REFUSAL.search(str(error))) and not TEMPORARY.search(str(error))
 
 
 @contextmanager

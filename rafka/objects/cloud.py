@@ -1,4 +1,7 @@
-"""S3, Azure and Google Cloud as a broker's object store. The keys are always given, so none are searched for."""
+"""S3, Azure and Google Cloud as a broker's object store.
+
+The settings always name a key or a role, so the library never falls back to the machine's metadata service.
+"""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,10 +19,26 @@ from rafka.core.config.security.secret import Secret
 from rafka.core.events import Entry
 from rafka.core.store.failures import StoreFailure
 from rafka.objects.bucket import BucketSettings, check_place, is_refusal, summary
-from rafka.objects.errors import ObjectStoreRefusal, StoreRequestError
+from rafka.objects.credentials import check_role, readable_token_file
+from rafka.objects.errors import BucketSettingError, ObjectStoreRefusal, StoreRequestError
 
 PART_BYTES = 8 << 20
 """A larger object is uploaded in parts of this size, two at a time."""
+PART_RETRIES = 6
+"""How often a failed request of such an upload is repeated. The pauses add up to a few seconds."""
+_CLOUDS_OF_SETTING = {
+    names.STORE_ROLE: ("s3", "az"),
+    names.STORE_TOKEN_FILE: ("s3", "az"),
+    names.STORE_TOKEN_ENDPOINT: ("s3", "az"),
+    names.STORE_TENANT: ("az",),
+    names.STORE_CREDENTIALS_FILE: ("s3",),
+}
+"""The settings of credentials that only some clouds have."""
+_SETTING_OF_FIELD = {
+    "role": names.STORE_ROLE,
+    "token_file": names.STORE_TOKEN_FILE,
+    "token_endpoint": names.STORE_TOKEN_ENDPOINT,
+}
 _PAST_END = re.compile(r"status code: 416\b|but object was only \d+ bytes|bytes 0--1/0")
 """A range that begins at or past the object's end. The last two come from Azurite."""
 _BY_TEXT = (
@@ -37,19 +56,12 @@ class CloudStore:
     """
 
     def __init__(self, scheme: str, place: str, given: Mapping[str, str]) -> None:
-        for name in (
-            (names.STORE_SECRET_KEY,) if scheme == "gs" else (names.STORE_ACCESS_KEY, names.STORE_SECRET_KEY)
-        ):
-            if not given.get(name):
-                raise ObjectStoreRefusal(f"{scheme}:// needs {name}")
         given = {row.name: row.default for row in BROKER_SETTINGS.values() if row.default} | dict(given)
-        bucket, _, prefix = place.partition("/")
+        _check_credentials(scheme, given)
         timeout = timedelta(milliseconds=int(given[names.STORE_TIMEOUT]))
-        self._client = (
-            _s3(bucket, prefix, given).store(timeout, retries=0)
-            if scheme == "s3"
-            else _other(scheme, bucket, prefix, given, timeout)
-        )
+        # The caller repeats a single request itself, but could repeat a part only with the whole upload.
+        self._client = _client(scheme, place, given, timeout, {"max_retries": 0})
+        self._multipart_client = _client(scheme, place, given, timeout, _part_retries(timeout))
 
     def put(self, name: str, chunks: Iterator[bytes], size: int, *, is_exclusive: bool) -> None:
         """Store an object. It is whole in memory only if it is small or exclusive."""
@@ -58,7 +70,9 @@ class CloudStore:
                 mode: Any = "create" if is_exclusive else "overwrite"
                 self._client.put(name, b"".join(chunks), mode=mode, use_multipart=False)
             else:
-                self._client.put(name, chunks, use_multipart=True, chunk_size=PART_BYTES, max_concurrency=2)
+                self._multipart_client.put(
+                    name, chunks, use_multipart=True, chunk_size=PART_BYTES, max_concurrency=2
+                )
 
     def get(self, name: str, position: int, length: int) -> bytes:
         """Read a range."""
@@ -103,29 +117,60 @@ class CloudStore:
         return sorted(listed, key=lambda entry: entry.name)[:count]
 
 
-def _s3(bucket: str, prefix: str, given: Mapping[str, str]) -> BucketSettings:
-    token, ca_file = given.get(names.STORE_SESSION_TOKEN), given.get(names.STORE_CA_FILE)
-    return BucketSettings(
-        bucket=bucket,
-        prefix=prefix,
-        access_key=given[names.STORE_ACCESS_KEY],
-        secret_key=Secret(given[names.STORE_SECRET_KEY]),
-        session_token=Secret(token) if token else None,
-        region=given[names.STORE_REGION],
-        endpoint=given.get(names.STORE_ENDPOINT),
-        ca_file=Path(ca_file) if ca_file else None,
-    )
+def _check_credentials(scheme: str, given: Mapping[str, str]) -> None:
+    """Raise ObjectStoreRefusal unless the settings name credentials that this cloud can use."""
+    for name, schemes in _CLOUDS_OF_SETTING.items():
+        if given.get(name) and scheme not in schemes:
+            raise ObjectStoreRefusal(f"{scheme}:// cannot use {name}")
+    has_role = bool(given.get(names.STORE_ROLE))
+    try:
+        check_role(
+            given.get(names.STORE_ROLE) or None,
+            _path(given, names.STORE_TOKEN_FILE),
+            given.get(names.STORE_TOKEN_ENDPOINT) or None,
+        )
+    except BucketSettingError as error:
+        raise ObjectStoreRefusal(f"{_SETTING_OF_FIELD[error.name]}: {error.problem}") from None
+    if has_role and given.get(names.STORE_SECRET_KEY):
+        raise ObjectStoreRefusal(f"set either {names.STORE_ROLE} or {names.STORE_SECRET_KEY}, not both")
+    if scheme == "gs":
+        required = [names.STORE_SECRET_KEY]
+    elif scheme == "az":
+        required = [names.STORE_ACCESS_KEY, names.STORE_TENANT if has_role else names.STORE_SECRET_KEY]
+    elif has_role or given.get(names.STORE_CREDENTIALS_FILE):
+        required = []
+    else:
+        required = [names.STORE_ACCESS_KEY, names.STORE_SECRET_KEY]
+    for name in required:
+        if not given.get(name):
+            raise ObjectStoreRefusal(f"{scheme}:// needs {name}")
 
 
-def _other(
-    scheme: str, bucket: str, prefix: str, given: Mapping[str, str], timeout: timedelta
+def _part_retries(timeout: timedelta) -> dict[str, Any]:
+    """Return the library's retry settings for an upload in parts."""
+    # The period covers a part that has timed out, and ends before the signature that the library reuses expires.
+    period = min(2 * timeout + timedelta(seconds=10), timedelta(minutes=4))
+    return {
+        "max_retries": PART_RETRIES,
+        "retry_timeout": period,
+        "backoff": {"max_backoff": timedelta(seconds=3)},
+    }
+
+
+def _client(
+    scheme: str, place: str, given: Mapping[str, str], timeout: timedelta, retry_config: Any
 ) -> S3Store | AzureStore | GCSStore:
-    key, endpoint = given[names.STORE_SECRET_KEY], given.get(names.STORE_ENDPOINT)
+    bucket, _, prefix = place.partition("/")
+    if scheme == "s3":
+        return _s3(bucket, prefix, given).store(timeout, retry_config)
+    endpoint = given.get(names.STORE_ENDPOINT)
     check_place(bucket, prefix, endpoint)
     options: Any = {"timeout": timeout, "allow_http": bool(endpoint and endpoint.startswith("http:"))}
-    config: Any = {"service_account_key": key}
-    if scheme == "az":
-        config = {"account_name": given[names.STORE_ACCESS_KEY], "account_key": key}
+    config: Any = (
+        _azure_credentials(given)
+        if scheme == "az"
+        else {"service_account_key": given[names.STORE_SECRET_KEY]}
+    )
     if endpoint:
         config["endpoint" if scheme == "az" else "base_url"] = endpoint.rstrip("/")
     try:
@@ -136,10 +181,49 @@ def _other(
             prefix=prefix.strip("/") or None,
             config=config,
             client_options=options,
-            retry_config={"max_retries": 0},
+            retry_config=retry_config,
         )
     except (OSError, ValueError, BaseError):  # the library's message may quote the key
         raise ObjectStoreRefusal(f"{names.STORE_SECRET_KEY} or {names.STORE_CA_FILE} is not valid") from None
+
+
+def _s3(bucket: str, prefix: str, given: Mapping[str, str]) -> BucketSettings:
+    key, token = given.get(names.STORE_SECRET_KEY), given.get(names.STORE_SESSION_TOKEN)
+    return BucketSettings(
+        bucket=bucket,
+        prefix=prefix,
+        access_key=given.get(names.STORE_ACCESS_KEY) or None,
+        secret_key=Secret(key) if key else None,
+        session_token=Secret(token) if token else None,
+        credentials_file=_path(given, names.STORE_CREDENTIALS_FILE),
+        role=given.get(names.STORE_ROLE) or None,
+        token_file=_path(given, names.STORE_TOKEN_FILE),
+        token_endpoint=given.get(names.STORE_TOKEN_ENDPOINT) or None,
+        region=given[names.STORE_REGION],
+        endpoint=given.get(names.STORE_ENDPOINT),
+        ca_file=_path(given, names.STORE_CA_FILE),
+        checksum=given[names.STORE_CHECKSUM].strip().lower() == "true",
+    )
+
+
+def _azure_credentials(given: Mapping[str, str]) -> dict[str, str]:
+    config = {"account_name": given[names.STORE_ACCESS_KEY]}
+    if not given.get(names.STORE_ROLE):
+        return config | {"account_key": given[names.STORE_SECRET_KEY]}
+    if not re.fullmatch(r"\w[\w.-]*", given[names.STORE_TENANT], re.ASCII):  # it becomes part of a URL
+        raise ObjectStoreRefusal(f"{names.STORE_TENANT} must be the id or the domain name of a tenant")
+    if endpoint := given.get(names.STORE_TOKEN_ENDPOINT):
+        config["authority_host"] = endpoint.rstrip("/")
+    return config | {
+        "credential_type": "workload_identity",  # so that the library tries no other kind
+        "client_id": given[names.STORE_ROLE],
+        "tenant_id": given[names.STORE_TENANT],
+        "federated_token_file": readable_token_file(Path(given[names.STORE_TOKEN_FILE])),
+    }
+
+
+def _path(given: Mapping[str, str], name: str) -> Path | None:
+    return Path(given[name]) if given.get(name) else None
 
 
 @contextmanager

@@ -15,7 +15,11 @@ CLOUDS = ("s3", "az", "gs")
 
 
 class ObjectStore(Protocol):
-    """An object store. Its calls block, may come from several threads, never retry, and raise StoreRequestError."""
+    """An object store. Its calls block, may come from several threads, and raise StoreRequestError.
+
+    The caller repeats a failed call, so a store retries only the parts of a large upload. The caller may also repeat
+    a slow call while the first one still runs: two puts of one name then have the same bytes.
+    """
 
     def put(self, name: str, chunks: Iterator[bytes], size: int, *, is_exclusive: bool) -> None:
         """Store an object of `size` bytes. If `chunks` raises, nothing is stored."""

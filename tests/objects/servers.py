@@ -4,18 +4,21 @@ import base64
 import hashlib
 import hmac
 import json
+import re
 import shutil
 import threading
 from contextlib import contextmanager
 from email.utils import formatdate
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from urllib.parse import unquote
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 import httpx2
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from rafka.core.config.settings import Settings
+from rafka.io.storage.object_store import store_of
 from tests.connect.services import Service
 from tests.jvm.support import made
 from tests.matrix.support import CACHE, make
@@ -37,6 +40,13 @@ def google_key():
     key = rsa.generate_private_key(65537, 2048)
     pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
     return json.dumps({"private_key": pem, "private_key_id": "1", "client_email": "test@example.invalid"})
+
+
+def store_at(bucket, scheme="s3", **more):
+    key = google_key() if scheme == "gs" else "c2VjcmV0"
+    return store_of(
+        Settings.from_pairs(store_settings(f"{scheme}://lake/a", bucket.endpoint, secret_key=key) | more)
+    )
 
 
 class AzuriteService(Service):
@@ -76,16 +86,20 @@ def azurite():
 
 
 class FakeBucket(ThreadingHTTPServer):
-    """As much of S3's and Google's API as the check of a store uses.
+    """As much of S3's and Google's API as the check of a store uses, and the uploads in parts of all three clouds.
 
     error: a status and a code that answer everything; is_silent: no answer comes; cuts: gets end too early.
+    trouble: called with each request's handler; it may block, and may return an error for that request.
     """
 
     def __init__(self):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.endpoint = f"http://127.0.0.1:{self.server_port}"
         self.objects = {}
+        self.parts = {}
+        self.received_bytes = []
         self.error = None
+        self.trouble = lambda _request: None
         self.ignores_conditions = self.is_silent = self.cuts = False
         self.ended = threading.Event()
 
@@ -107,10 +121,14 @@ class _Handler(BaseHTTPRequestHandler):
         bucket, name = self.server, unquote(self.path)
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
         is_exclusive = "if-none-match" in self.headers or "x-goog-if-generation-match" in self.headers
+        bucket.received_bytes.append(len(body))
+        query = dict(parse_qsl(urlsplit(self.path).query, keep_blank_values=True))
         if bucket.is_silent:
             bucket.ended.wait()
-        elif bucket.error:
-            self.send(bucket.error[0], f"<Error><Code>{bucket.error[1]}</Code></Error>".encode())
+        elif error := bucket.error or bucket.trouble(self):
+            self.send(error[0], f"<Error><Code>{error[1]}</Code>{''.join(error[2:])}</Error>".encode())
+        elif query.keys() & {"uploads", "uploadId", "comp"}:
+            self.answer_upload(name.partition("?")[0], query, body)
         elif (
             self.command == "PUT"
             and is_exclusive
@@ -132,6 +150,20 @@ class _Handler(BaseHTTPRequestHandler):
             self.send(200, b"<ListBucketResult></ListBucketResult>")
         else:
             self.send(206, bucket.objects[name])
+
+    def answer_upload(self, name, query, body):
+        bucket = self.server
+        if "uploads" in query:
+            self.send(200, b"<Result><UploadId>1</UploadId></Result>")
+        elif part := query.get("partNumber") or query.get("blockid"):
+            bucket.parts[name, part] = body
+            self.send(200)
+        elif self.command == "DELETE":
+            self.send(204)
+        else:
+            parts = re.findall(r"<(?:PartNumber|Uncommitted)>([^<]+)", body.decode())
+            bucket.objects[name] = b"".join(bucket.parts.pop((name, part)) for part in parts)
+            self.send(200, b"<Result><ETag>1</ETag></Result>")
 
     do_GET = do_PUT = do_POST = do_DELETE = answer  # noqa: N815
 

@@ -3,33 +3,30 @@
 import os
 import threading
 import time
+from types import SimpleNamespace
 
 import pytest
 
+from rafka.core.backup.names import PointId, new_chain
+from rafka.core.config.remote.tiering import UPLOADS
 from rafka.core.config.settings import Settings
 from rafka.core.effects import GetObject, ListObjects, PutObject, Stop
 from rafka.core.errors import RafkaError
 from rafka.core.events import DiskEvent
 from rafka.core.store.failures import StoreFailure, failure_of
+from rafka.io.broker import with_store
 from rafka.io.drivers.selection import choose
-from rafka.io.storage.object_store import THREADS, StoreClient, StoreThreads, check_at_start, store_of
+from rafka.io.storage.object_store import StoreClient, StoreThreads, check_at_start, store_of
 from rafka.objects.directory import ABANDONED_S, DirectoryStore
 from tests.cli.process import rafka, until
 from tests.io.support import REAL
-from tests.objects.servers import FakeBucket, google_key, store_settings
+from tests.objects.servers import FakeBucket, store_at, store_settings
 
 
 @pytest.fixture
 def bucket():
     with FakeBucket() as server:
         yield server
-
-
-def store_at(bucket, scheme="s3", **more):
-    key = google_key() if scheme == "gs" else "c2VjcmV0"
-    return store_of(
-        Settings.from_pairs(store_settings(f"{scheme}://lake/a", bucket.endpoint, secret_key=key) | more)
-    )
 
 
 @pytest.mark.parametrize("scheme", ["s3", "gs"])
@@ -176,26 +173,48 @@ class Asker:
         return None
 
 
-def test_uploads_do_not_delay_a_put_that_clients_wait_for(tmp_path):
+CHAIN = new_chain("0" * 16, 1, 0, 0)
+
+
+@pytest.mark.parametrize(
+    "urgent",
+    [
+        PutObject("bundle", [b"1"], is_awaited=True, token=1),
+        PutObject(CHAIN.bundle(1), [b"1"], token=1),
+        PutObject(PointId(CHAIN, 0, 0, 0).name, [b"1"], token=1),
+    ],
+)
+def test_uploads_delay_neither_diskless_writes_nor_restore_points(tmp_path, urgent):
     class Busy(DirectoryStore):
         def put(self, name, *words, **more):
-            was_put.set() if name == "bundle" else waits.append(was_put.wait(30))
+            was_put.set() if name == urgent.name else waits.append(was_put.wait(30))
             return super().put(name, *words, **more)
 
-    was_put, waits, count = threading.Event(), [], 2 * THREADS["put"]
-    effects = [PutObject(f"o{n}", [b"1"], token=n + 2) for n in range(count)]
-    effects.append(PutObject("bundle", [b"1"], is_awaited=True, token=1))
+    was_put, waits = threading.Event(), []
+    names = [f"{folder}/o{n}" for folder in ("segments", CHAIN.folder("segments")) for n in range(12)]
+    effects = [*(PutObject(name, [b"1"], token=token) for token, name in enumerate(names, 2)), urgent]
     driver = choose(REAL[0]).driver(print)
-    driver.run(StoreThreads(Asker(effects), StoreClient(Busy(str(tmp_path)), ""), driver), str(tmp_path))
-    assert waits == [True] * count
+    driver.run(StoreThreads(Asker(effects), StoreClient(Busy(str(tmp_path)), ""), driver, 4), str(tmp_path))
+    assert waits == [True] * len(names)
+
+
+def test_as_many_uploads_run_at_once_as_the_setting_says(tmp_path, monkeypatch):
+    together = threading.Barrier(12, timeout=30)
+    monkeypatch.setattr(DirectoryStore, "put", lambda *_, **__: together.wait())
+    settings = Settings.from_pairs({"remote.storage.url": str(tmp_path), UPLOADS: "12"})
+    node = SimpleNamespace(settings=settings, identity=SimpleNamespace(data_dir=""))
+    effects = [PutObject(f"o{n}", [b"1"], token=n + 1) for n in range(12)]
+    driver = choose(REAL[0]).driver(print)
+    driver.run(with_store(Asker(effects), node, driver), str(tmp_path))
+    assert driver.tally.store["put"].moved_bytes == 12
 
 
 @pytest.mark.parametrize("name", REAL)
 def test_uploads_do_not_delay_a_read_and_all_are_counted(tmp_path, name):
-    count, before = 2 * THREADS["put"], set(threading.enumerate())
+    count, before = 8, set(threading.enumerate())
     effects = [*(PutObject(f"o{n}", [b"123"], token=n + 2) for n in range(count)), GetObject("no", 0, 1, 1)]
     driver = choose(name).driver(print)
-    machine = StoreThreads(Asker(effects), StoreClient(HeldStore(str(tmp_path)), ""), driver)
+    machine = StoreThreads(Asker(effects), StoreClient(HeldStore(str(tmp_path)), ""), driver, 4)
     threads = set(threading.enumerate()) - before
     assert driver.run(machine, str(tmp_path)) == 0
     put, get = driver.tally.store["put"], driver.tally.store["get"]

@@ -2,8 +2,9 @@
 
 The broker's logic is a machine, which returns its requests as effects and gets the answers as events.
 `StoreThreads` wraps it outside the flight recorder, so the answers are recorded as input. Each kind of request has
-its own threads, so uploads never delay reads. A thread holds only a few chunks of an upload in memory. The threads
-end with the process: a machine must tolerate that a stop abandons a request (`core/effects.py`, law 10).
+a lane, which is a queue with its own threads, so uploads never delay reads, diskless writes or restore points.
+A thread holds only a few chunks of an upload in memory. The threads end with the process: a machine must tolerate
+that a stop abandons a request (`core/effects.py`, law 10).
 """
 
 from collections import deque
@@ -13,9 +14,10 @@ from contextlib import suppress
 from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
-from time import monotonic_ns
+from time import monotonic_ns, sleep
 
-from rafka.core.backup.names import ROOT
+from rafka.core.backoff import Backoff
+from rafka.core.backup.names import ROOT, bundle_of, point_of
 from rafka.core.config.remote.store import (
     BACKUP_STORE_PREFIX,
     BACKUP_STORE_URL,
@@ -45,17 +47,24 @@ from rafka.core.types import File, FileSlice, MonoNs, Now
 from rafka.hosting.extras import missing_extra
 from rafka.io.drivers.interfaces import Driver
 from rafka.io.log_output import LogOutput
+from rafka.io.storage.silent_requests import RequestRepeater
 from rafka.objects.errors import BucketSettingError, ObjectStoreRefusal, StoreRequestError
 from rafka.objects.split import SplitStore
 from rafka.objects.store import ObjectStore, check_store, open_store
 from rafka.observe.tally import StoreCounters
 
-THREADS = {"get": 32, "put": 4, "delete": 1, "list": 1}
-AWAITED = "awaited"
-"""The queue of the puts that clients wait for. It has one thread."""
+OPERATIONS = ("get", "put", "delete", "list")
+DISKLESS, RESTORE_POINTS, BACKUP_COPIES = "diskless", "point", "copy"
+"""The lanes of puts other than the uploads of tiered segments. Every other lane has the name of its operation."""
+THREADS = {"get": 32, "delete": 1, "list": 1, DISKLESS: 1, RESTORE_POINTS: 10, BACKUP_COPIES: 4}
+"""The size of each lane but that of uploads. Restore points have room for all bundles that a backup has open."""
+UPLOAD_THREADS_MAX = 256
+REPEATED_LANES = ("get", "list", DISKLESS, RESTORE_POINTS)
+"""The lanes whose silent requests are repeated. Their puts come from memory, and no name is used for other bytes."""
 CHUNK_BYTES = 1 << 20
 READS_MAX = 4
-"""How often a slice of an object is read before it counts as damaged."""
+"""How often a slice of an object is read before it counts as damaged, or the store's failure counts."""
+READ_BACKOFF_S = Backoff(0.1, 1.0)
 
 
 def store_of(settings: Settings) -> ObjectStore:
@@ -119,6 +128,16 @@ def _check_within(timeout_s: float, try_store: Callable[[], object], setting: st
         notes(Note("warning", "object store not checked", {"why": str(error)}))
 
 
+def _lane_of(effect: StoreEffect) -> str:
+    if not isinstance(effect, PutObject):
+        return effect.op
+    if effect.is_awaited:
+        return DISKLESS
+    if bundle_of(effect.name) is not None or point_of(effect.name) is not None:
+        return RESTORE_POINTS
+    return BACKUP_COPIES if effect.name.startswith(f"{ROOT}/") else effect.op
+
+
 class StoreClient:
     """Performs store effects, from any number of threads. Uploads read their files from `data_dir`."""
 
@@ -126,9 +145,16 @@ class StoreClient:
         self._store = store
         self._data_dir = data_dir
         self._is_checked = False
+        self._repeaters = {lane: RequestRepeater() for lane in REPEATED_LANES}
 
     def perform(self, effect: StoreEffect) -> DiskEvent:
         """Perform one effect, and block until it has its answer."""
+        repeater = self._repeaters.get(_lane_of(effect))
+        if repeater is None:
+            return self._attempt(effect)
+        return repeater.perform(lambda: self._attempt(effect), _size(effect))
+
+    def _attempt(self, effect: StoreEffect) -> DiskEvent:
         try:
             return self._answer(effect)
         except StoreRequestError as error:
@@ -159,7 +185,10 @@ class StoreClient:
                 return Listed(name, token, store.entries(name, effect.after, OBJECTS_MAX))
 
 
-def _size(effect: PutObject) -> int:
+def _size(effect: StoreEffect) -> int:
+    """Return how many bytes of objects a request moves at most."""
+    if not isinstance(effect, PutObject):
+        return effect.length if isinstance(effect, GetObject) else 0
     return sum(
         piece.length if isinstance(piece, FileSlice | ObjectSlice) else len(piece) for piece in effect.pieces
     )
@@ -191,8 +220,16 @@ def _put(store: ObjectStore, effect: PutObject, data_dir: str) -> None:
 
 
 def _bytes_of(piece: ObjectSlice, store: ObjectStore) -> bytes:
-    for _ in range(READS_MAX):
-        data = store.get(piece.name, piece.position, piece.length)
+    """Read a slice for an upload. A failed read is repeated here, since it would cost the whole upload."""
+    for attempt in range(READS_MAX):
+        try:
+            data = store.get(piece.name, piece.position, piece.length)
+        except StoreRequestError as error:
+            is_temporary = error.failure in (StoreFailure.THROTTLED, StoreFailure.UNAVAILABLE)
+            if not is_temporary or attempt == READS_MAX - 1:
+                raise
+            sleep(READ_BACKOFF_S.pause(attempt))
+            continue
         if len(data) == piece.length and crc32c(data) == piece.crc:
             return data
     raise StoreRequestError(StoreFailure.SOURCE, f"{piece.name} is damaged at position {piece.position}")
@@ -211,20 +248,23 @@ def _chunks_of(piece: FileSlice, data_dir: str) -> Iterator[bytes]:
 
 
 class StoreThreads:
-    """Wraps a machine, performs its store effects in threads, and counts them for metrics."""
+    """Wraps a machine, performs its store effects in threads, and counts them for metrics.
 
-    def __init__(self, machine: Machine, client: StoreClient, driver: Driver) -> None:
+    `uploads` is the number of tiered segments that may be uploaded at once.
+    """
+
+    def __init__(self, machine: Machine, client: StoreClient, driver: Driver, uploads: int) -> None:
         self._machine = machine
         self._client = client
         self._driver = driver
-        self._counters = driver.tally.store = {op: StoreCounters() for op in THREADS}
+        self._counters = driver.tally.store = {op: StoreCounters() for op in OPERATIONS}
         self._answers: deque[tuple[StoreEffect, DiskEvent, int]] = deque()
         """The answers that wait for the next tick, each with its effect and its duration in ns."""
-        threads = THREADS | {AWAITED: 1}
-        self._queues: dict[str, SimpleQueue[StoreEffect | None]] = {op: SimpleQueue() for op in threads}
-        for op, count in threads.items():
+        threads = THREADS | {"put": min(uploads, UPLOAD_THREADS_MAX)}
+        self._queues: dict[str, SimpleQueue[StoreEffect | None]] = {lane: SimpleQueue() for lane in threads}
+        for lane, count in threads.items():
             for _ in range(count):
-                Thread(target=self._work, args=(op,), name=f"rafka-store-{op}", daemon=True).start()
+                Thread(target=self._work, args=(lane,), name=f"rafka-store-{lane}", daemon=True).start()
 
     def handle(self, event: Event, now: Now) -> None:
         """Pass an event on."""
@@ -243,8 +283,7 @@ class StoreThreads:
         others: list[Effect] = []
         for effect in self._machine.drain():
             if isinstance(effect, StoreEffect):
-                is_awaited = isinstance(effect, PutObject) and effect.is_awaited
-                self._queues[AWAITED if is_awaited else effect.op].put(effect)
+                self._queues[_lane_of(effect)].put(effect)
                 continue
             if type(effect) is Stop:
                 for queue in self._queues.values():
@@ -266,8 +305,8 @@ class StoreThreads:
         elif isinstance(answer, Loaded):
             counters.moved_bytes += len(answer.data)
 
-    def _work(self, op: str) -> None:
-        queue = self._queues[op]
+    def _work(self, lane: str) -> None:
+        queue = self._queues[lane]
         while (effect := queue.get()) is not None:
             began = monotonic_ns()
             answer = self._client.perform(effect)

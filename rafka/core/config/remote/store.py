@@ -14,6 +14,12 @@ STORE_REGION: Final = "remote.storage.region"
 STORE_ACCESS_KEY: Final = "remote.storage.access.key"
 STORE_SECRET_KEY: Final = "remote.storage.secret.key"  # noqa: S105 – a name
 STORE_SESSION_TOKEN: Final = "remote.storage.session.token"  # noqa: S105 – a name
+STORE_CREDENTIALS_FILE: Final = "remote.storage.credentials.file"
+STORE_ROLE: Final = "remote.storage.role"
+STORE_TENANT: Final = "remote.storage.role.tenant"
+STORE_TOKEN_FILE: Final = "remote.storage.role.token.file"  # noqa: S105 – a name
+STORE_TOKEN_ENDPOINT: Final = "remote.storage.role.token.endpoint"  # noqa: S105 – a name
+STORE_CHECKSUM: Final = "remote.storage.checksum.enable"
 STORE_CA_FILE: Final = "remote.storage.ca.file"
 STORE_TIMEOUT: Final = "remote.storage.timeout.ms"
 STORE_PREFIX: Final = "remote.storage."
@@ -100,6 +106,40 @@ STORE_ROWS: Final = (
         ConfigType.PASSWORD,
         None,
         "The session token of a temporary S3 key. Rafka only.",
+    ),
+    Setting(
+        STORE_CREDENTIALS_FILE,
+        ConfigType.STRING,
+        None,
+        "A file with S3's keys or session token, in the format of AWS's credentials file. Changes of the file "
+        "take effect without a restart. Rafka only.",
+    ),
+    Setting(
+        STORE_ROLE,
+        ConfigType.STRING,
+        None,
+        "The identity to use instead of a secret key: the ARN of an AWS role, or the client id of an Azure "
+        "workload identity. Rafka only.",
+    ),
+    Setting(STORE_TENANT, ConfigType.STRING, None, "The tenant of an Azure workload identity. Rafka only."),
+    Setting(
+        STORE_TOKEN_FILE,
+        ConfigType.STRING,
+        None,
+        "The file with the identity token that is exchanged for the role's credentials. Rafka only.",
+    ),
+    Setting(
+        STORE_TOKEN_ENDPOINT,
+        ConfigType.STRING,
+        None,
+        "The HTTPS URL of AWS's token service (STS), or of Azure's authority host. If unset, the cloud "
+        "provider's default is used. Rafka only.",
+    ),
+    Setting(
+        STORE_CHECKSUM,
+        ConfigType.BOOLEAN,
+        "true",
+        "Whether uploads to S3 carry a SHA-256 checksum, which Object Lock requires. Rafka only.",
     ),
     Setting(
         STORE_CA_FILE,

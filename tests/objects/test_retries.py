@@ -1,0 +1,120 @@
+"""A store that throttles, stays silent or demands checksums."""
+
+import base64
+import hashlib
+import itertools
+import os
+import threading
+
+import pytest
+
+from rafka.core.backoff import Backoff
+from rafka.core.backup.names import new_chain
+from rafka.core.effects import GetObject, ListObjects, ObjectSlice, PutObject
+from rafka.core.events import Done, Failed
+from rafka.core.record.crc32c import crc32c
+from rafka.io.storage import silent_requests
+from rafka.io.storage.object_store import StoreClient
+from rafka.objects import cloud
+from tests.objects.servers import FakeBucket, store_at
+
+SLOW_DOWN = (503, "SlowDown")
+
+
+@pytest.fixture
+def bucket():
+    with FakeBucket() as server:
+        yield server
+
+
+@pytest.fixture
+def impatient(monkeypatch):
+    monkeypatch.setattr(silent_requests, "PATIENCE_S", Backoff(0.01, 0.01))
+
+
+def refuse_every(bucket, period):
+    numbers = itertools.count(1)
+    bucket.trouble = lambda _: None if next(numbers) % period else SLOW_DOWN
+
+
+@pytest.mark.parametrize("scheme", ["s3", "az", "gs"])
+@pytest.mark.parametrize("part_bytes", [4096, pytest.param(cloud.PART_BYTES, marks=pytest.mark.long)])
+def test_a_refused_part_is_all_that_is_sent_again(bucket, monkeypatch, scheme, part_bytes):
+    monkeypatch.setattr(cloud, "PART_BYTES", part_bytes)
+    refuse_every(bucket, 10)
+    parts = [os.urandom(part_bytes) for _ in range(32)]
+    assert isinstance(StoreClient(store_at(bucket, scheme), "").perform(PutObject("o", parts)), Done)
+    is_intact = bucket.objects["/lake/a/o"] == b"".join(parts)
+    sent_share = sum(bucket.received_bytes) / (32 * part_bytes)
+    print(f"{scheme}: {sent_share:.3f} bytes were sent per byte stored")
+    assert is_intact
+    assert 1.05 < sent_share <= 1.25
+
+
+def test_a_copy_survives_a_refused_read(bucket):
+    bucket.objects["/lake/a/source"] = b"abc"
+    refuse_every(bucket, 3)
+    pieces = [ObjectSlice("source", 0, 3, crc32c(b"abc"))] * 3
+    assert isinstance(StoreClient(store_at(bucket), "").perform(PutObject("copy", pieces)), Done)
+    assert bucket.objects["/lake/a/copy"] == b"abc" * 3
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize(
+    "effect",
+    [
+        PutObject("bundle", [b"1"], is_awaited=True),
+        PutObject(new_chain("0" * 16, 1, 0, 0).bundle(1), [b"1"]),
+        GetObject("o", 0, 1),
+        ListObjects("o"),
+    ],
+)
+def test_a_silent_request_is_repeated(bucket, effect):
+    numbers = itertools.count()
+
+    def first_is_silent(_request):
+        if next(numbers) == 0:
+            bucket.ended.wait()
+            return SLOW_DOWN
+        return None
+
+    bucket.objects["/lake/a/o"], bucket.trouble = b"1", first_is_silent
+    assert not isinstance(StoreClient(store_at(bucket), "").perform(effect), Failed)
+
+
+@pytest.mark.usefixtures("impatient")
+def test_a_slow_first_attempt_still_counts():
+    attempts, all_begun, ended = itertools.count(), threading.Barrier(3, timeout=30), threading.Event()
+
+    def attempt():
+        number = next(attempts)
+        all_begun.wait()
+        if number:
+            ended.wait()
+        return number
+
+    assert silent_requests.RequestRepeater().perform(attempt, 0) == 0
+    ended.set()
+    assert next(attempts) == 1 + silent_requests.REPEATS_MAX
+
+
+@pytest.mark.parametrize("is_enabled", [True, False])
+def test_puts_and_parts_carry_a_checksum(bucket, monkeypatch, is_enabled):
+    monkeypatch.setattr(cloud, "PART_BYTES", 4)
+    checksums = []
+    bucket.trouble = lambda request: checksums.append(request.headers["x-amz-checksum-sha256"])
+    store = store_at(bucket, **({} if is_enabled else {"remote.storage.checksum.enable": "FALSE"}))
+    for count in (1, 2):
+        store.put("o", iter([b"abcd"] * count), 4 * count, is_exclusive=False)
+    expected = base64.b64encode(hashlib.sha256(b"abcd").digest()).decode()
+    assert checksums.count(expected) == (3 if is_enabled else 0)
+
+
+def test_an_error_keeps_the_explanation_but_no_token(bucket):
+    token = "FwoGZXIvYXdz" * 9
+    message = (
+        f"<Message>Object Lock needs &apos;Content-MD5&apos;,\n not {token}</Message><Token-0>echo</Token-0>"
+    )
+    bucket.error = (400, "InvalidRequest", message)
+    answer = StoreClient(store_at(bucket), "").perform(PutObject("o", [b"1"]))
+    assert answer.text.endswith("Bad Request: InvalidRequest (Object Lock needs 'Content-MD5', not [hidden])")
