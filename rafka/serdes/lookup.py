@@ -48,7 +48,10 @@ class SchemaLookup:
                     if len(self._unknown_until) >= UNKNOWN_MAX:
                         self._unknown_until.clear()
                     self._unknown_until[key] = time.monotonic() + self._unknown_s
-                    raise Unreadable(f"the registry has no schema {schema_id}") from None
+                    # Rafka's registry says why it has no schema for a record of a mirrored topic.
+                    is_plain = error.code != RegistryCode.SCHEMA_NOT_FOUND or "found" in str(error).lower()
+                    reason = "" if is_plain else f": {error}"
+                    raise Unreadable(f"the registry has no schema {schema_id}{reason}") from None
                 raise RegistryUnavailable(f"The registry refuses schema {schema_id}: {error}") from None
         return self._sources[key]
 

@@ -142,21 +142,28 @@ def _typed_scalar(value: Any, declared: DataType | None) -> Any:
 class SchemaReaders:
     """Reads records in the wire format of a registry, with the types of their schemas."""
 
-    def __init__(self, lookup: "SchemaLookup") -> None:
+    def __init__(self, lookup: "SchemaLookup", topic: str = "") -> None:
         self._lookup = lookup
+        self._topic = topic
         self._reader = cache(self._new_reader)
 
-    def read(self, data: SchemaData) -> tuple[Any, DataType | None]:
+    def of_topic(self, topic: str) -> "SchemaReaders":
+        """Return readers that name a topic to the registry, because a mirrored topic has another region's ids."""
+        return SchemaReaders(self._lookup, topic)
+
+    def read(self, data: SchemaData, side: str = "value") -> tuple[Any, DataType | None]:
         """Return a record's value and its declared type. Raises Unreadable and RegistryUnavailable."""
         try:
-            read, declared = self._reader(data.schema_id)
+            read, declared = self._reader(data.schema_id, self._topic and f"{self._topic}-{side}")
             return _typed(read(data.body), declared), declared
         except RegistryUnavailable:
             raise
         except Exception as error:  # on malformed input the libraries raise errors of every kind
             raise Unreadable(str(error)) from error
 
-    def _new_reader(self, schema_id: int | UUID) -> tuple[Callable[[bytes], Any], DataType | None]:
+    def _new_reader(
+        self, schema_id: int | UUID, subject: str
+    ) -> tuple[Callable[[bytes], Any], DataType | None]:
         from rafka.connect.typed.avro import avro_reading
         from rafka.connect.typed.json_schema import json_reading
         from rafka.formats.strict_json import load_json
@@ -164,7 +171,7 @@ class SchemaReaders:
         from rafka.schemas.source import AVRO, PROTOBUF
         from rafka.serdes.schema_data import reader_of
 
-        source = self._lookup.source(schema_id)
+        source = self._lookup.source(schema_id, subject)
         if source.kind == PROTOBUF:
             return reader_of(source, None), None
         read: Callable[[bytes], Any]
@@ -195,7 +202,7 @@ def key_text(key: bytes, headers: Headers, form: str, schemas: SchemaReaders | N
         return _blob(key)
     if schemas and (with_schema := framed(key, headers, "key")):
         with suppress(Unreadable):
-            value = schemas.read(with_schema)[0]
+            value = schemas.read(with_schema, "key")[0]
             return encode(value).decode() if form == "json" else spelled(value)
     if form == "json":
         read_json(key)

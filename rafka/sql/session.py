@@ -116,7 +116,8 @@ class SqlSession:
                 is_view=topic in views,
             )
             file = self._directory / f"{len(self.spools)}.jsonl"
-            self.spools[topic] = TopicSpool(file, self.statement.columns, choices.schemas, form)
+            schemas = choices.schemas and choices.schemas.of_topic(topic)
+            self.spools[topic] = TopicSpool(file, self.statement.columns, schemas, form)
 
     def is_bound(self) -> bool:
         """Return whether the query is valid with the columns that are known so far."""

@@ -177,7 +177,7 @@ def read(source: ViewSource, columns: Columns, schemas: SchemaReaders | None, wi
 
     In a `latest()` table, each record also retracts the previous row of its key.
     """
-    context = wiring.context
+    context, schemas = wiring.context, schemas and schemas.of_topic(source.topic)
     forward = _expiring(source.keep_ms, wiring) if source.keep_ms else wiring.forward
     column_keys = {name: str(index) for index, name in enumerate(columns)}
     fields = [

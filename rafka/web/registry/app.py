@@ -17,6 +17,7 @@ from rafka.web.clients import Caller, CallerPool, ClusterAccess
 from rafka.web.json_api import CallerRoute, json_app, json_body, json_response
 from rafka.web.registry.delegation import SubjectDelegate
 from rafka.web.registry.endpoints import DECISIONS, QUERIES, RegistryCall
+from rafka.web.registry.regions import RegionalSchemas
 from rafka.web.registry.store import RegistryStore
 
 MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
@@ -40,7 +41,7 @@ def registry_app(
     `has_subject_acls`, callers who have rights only on subjects are served too, using the login of `access`.
     """
     pool = CallerPool(access, client_id, allows_anonymous=allows_anonymous)
-    store = RegistryStore(topic)
+    store, regions = RegistryStore(topic), RegionalSchemas(topic)
     delegate = SubjectDelegate(pool, store, topic) if has_subject_acls else None
 
     @asynccontextmanager
@@ -59,7 +60,7 @@ def registry_app(
     endpoints["GET /v1/metadata/version"] = CallerRoute(pool, _version)
     endpoints["GET /v1/metadata/id"] = CallerRoute(pool, _cluster_ids)
     for name in (*QUERIES, *DECISIONS):
-        endpoints[name] = CallerRoute(pool, partial(_answer, store, delegate, name))
+        endpoints[name] = CallerRoute(pool, partial(_answer, store, delegate, regions, name))
     routes = [
         Route(full_path, endpoint, methods=name.split()[:1], max_body_size=REQUEST_BYTES_MAX)
         for name, endpoint in endpoints.items()
@@ -80,17 +81,30 @@ async def _cluster_ids(_request: Request, caller: Caller) -> Response:
     return json_response({"scope": {"path": [], "clusters": clusters}}, media_type=MEDIA_TYPE)
 
 
-async def _answer(
+async def _result(
     store: RegistryStore, delegate: SubjectDelegate | None, name: str, request: Request, caller: Caller
-) -> Response:
+) -> object:
+    """Return the result of a request in this cluster's own registry."""
     body = await json_body(request) if request.method in ("POST", "PUT") else {}
     call = partial(RegistryCall, request, body)
     if delegate is not None and caller.login is not None and await delegate.is_needed(name, caller):
-        result = await delegate.answer(name, caller, call())
-    elif name in QUERIES:
-        result = await store.read(caller, lambda image: QUERIES[name](call(image)))
-    else:
-        result = await store.change(caller, lambda image: DECISIONS[name](call(image)))
+        return await delegate.answer(name, caller, call())
+    if name in QUERIES:
+        return await store.read(caller, lambda image: QUERIES[name](call(image)))
+    return await store.change(caller, lambda image: DECISIONS[name](call(image)))
+
+
+async def _answer(
+    store: RegistryStore,
+    delegate: SubjectDelegate | None,
+    regions: RegionalSchemas,
+    name: str,
+    request: Request,
+    caller: Caller,
+) -> Response:
+    result = await regions.answer(
+        name, request, caller, partial(_result, store, delegate, name, request, caller)
+    )
     media_type = (
         "application/json" if request.headers.get("accept", "").startswith("application/json") else MEDIA_TYPE
     )
