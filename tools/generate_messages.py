@@ -95,7 +95,11 @@ OURS: dict[str, list[Json]] = {
     ],
     "BrokerRegistrationRequest": [{"name": "EarlierIncarnations", "type": "[]uuid", "tag": 10_000}],
     "BrokerRegistrationResponse": [{"name": "IsDirectoryOutdated", "type": "bool", "tag": 10_000}],
-    "CredentialInfo": [{"name": "Salt", "type": "bytes", "tag": 10_000}],
+    "CredentialInfo": [
+        {"name": "Salt", "type": "bytes", "tag": 10_000},
+        {"name": "StoredKey", "type": "bytes", "tag": 10_001},
+        {"name": "ServerKey", "type": "bytes", "tag": 10_002},
+    ],
     "DefaultPrincipalData": [
         {"name": "Groups", "type": "[]string", "tag": 10_000},
         {"name": "HasUnknownGroups", "type": "bool", "tag": 10_001},
@@ -111,7 +115,10 @@ OURS: dict[str, list[Json]] = {
     "DescribeLogDirsResult": [
         {"name": "HangMs", "type": "int64", "tag": 10_000, "versions": "2+", "ignorable": True}
     ],
-    "DescribeUserScramCredentialsRequest": [{"name": "WithSalts", "type": "bool", "tag": 10_000}],
+    "DescribeUserScramCredentialsRequest": [
+        {"name": "WithSalts", "type": "bool", "tag": 10_000},
+        {"name": "WithKeys", "type": "bool", "tag": 10_001},
+    ],
     "FetchRequest.FetchPartition": [
         {"name": "Verify", "type": "bool", "tag": 10_000, "versions": "12+", "ignorable": True}
     ],

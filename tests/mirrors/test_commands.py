@@ -153,7 +153,7 @@ def test_a_refused_login_is_shown_and_acls_follow_once_it_is_mended(operators, t
     east, west = operators
     wrong = east.broker.client_settings() | {"sasl.password": "not-this-one"}
     (tmp_path / "wrong.properties").write_text(write_properties(wrong))
-    created = west("mirror", "create", "dr", "--from-config", tmp_path / "wrong.properties", "--acls")
+    created = west("mirror", "create", "dr", "--from-config", tmp_path / "wrong.properties", "--acls", code=1)
     assert "login refused" in created.stderr
     for words in ("read orders", "alter cluster"):
         east("acl", "add", "--for", "ann", *words.split())

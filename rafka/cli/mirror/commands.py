@@ -14,6 +14,15 @@ from collections.abc import Iterable
 import click
 
 from rafka.cli.lazy import LazyGroup
+from rafka.cli.mirror.check import (
+    findings_after,
+    findings_json,
+    move_findings,
+    point_findings,
+    show_findings,
+    warn_of_findings,
+    warn_of_uncopied_kinds,
+)
 from rafka.cli.mirror.failover_report import consistent_report, drill_report, lag_report, plain_report
 from rafka.cli.mirror.output import (
     show_mirror,
@@ -25,30 +34,42 @@ from rafka.cli.mirror.output import (
     warn_of_lost_settings,
 )
 from rafka.cli.mirror.programs import programs_at, programs_json, show_programs
-from rafka.cli.mirror.source import MirrorClusters, OtherCluster, clusters_of, source_settings, with_source
+from rafka.cli.mirror.source import (
+    OtherCluster,
+    clusters_of,
+    find_source,
+    source_settings,
+    with_source,
+)
 from rafka.cli.options import F, Seconds, read_pairs, with_broker
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.text import printable
 from rafka.client.mirrors import failover as moves
 from rafka.client.mirrors import omissions, rewind
 from rafka.client.mirrors.consistent import fail_over_consistently
+from rafka.client.mirrors.findings import FOLLOWS
+from rafka.client.mirrors.inventory import ItemKind
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, status_of
 from rafka.client.mirrors.rejoin import rejoin as undo_failover
+from rafka.client.mirrors.reversal import reversal_findings
 from rafka.client.mirrors.status import MirrorStatus, alter_mirror, describe_mirrors, stores_failovers
 from rafka.client.mirrors.verify import PartitionComparison
 from rafka.client.mirrors.verify import verify as compare
 from rafka.client.offsets import TopicPartition
 from rafka.core.config.remote.mirror import (
+    COPIED_USERS,
     COPIES_ACLS,
     COPIES_MIRRORED,
+    COPIES_QUOTAS,
     LOGIN_SETTINGS,
     RATE,
     SERVERS,
+    SOURCE_CLUSTER,
     TOPIC_PREFIX,
 )
 from rafka.core.config.setting import entries
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.mirrors.model import UNREVERSED, MirrorAction
+from rafka.core.metadata.mirrors.model import SCHEMAS_LEFT_OUT, UNREVERSED, MirrorAction
 from rafka.core.regex.pattern import Pattern
 from rafka.core.shape import evolve
 from rafka.formats.units import counted, without_unit
@@ -67,6 +88,9 @@ with_topics = click.option(
 )
 with_timeout = click.option(
     "--timeout", type=Seconds(), default=120, show_default=True, metavar="SECONDS", help="How long to wait."
+)
+with_dry_run = click.option(
+    "--dry-run", is_flag=True, help="Change nothing, and show what would follow, stay behind or be repeated."
 )
 
 
@@ -112,6 +136,27 @@ def _change(
     return status
 
 
+def _create(name: str, settings: dict[str, str | None]) -> MirrorProcedure[MirrorStatus]:
+    """Create a mirror. One of the same name is replaced if the source has never accepted its login."""
+    for existing in (yield from at(MirrorSide.TARGET, describe_mirrors, name)):
+        if _is_login_refused(existing) and not existing.topics and SOURCE_CLUSTER not in existing.settings:
+            yield from at(MirrorSide.TARGET, alter_mirror, name, MirrorAction.DELETE)
+    return (yield from _change(name, MirrorAction.CREATE, settings, awaits_source=True))
+
+
+def _is_login_refused(status: MirrorStatus) -> bool:
+    return any("login refused" in problem for problem in status.own_problems)
+
+
+def _need_login(status: MirrorStatus) -> None:
+    """Raise RafkaError if the source refuses the mirror's login, which unlike an outage does not pass by itself."""
+    if _is_login_refused(status):
+        raise RafkaError(
+            f"the source refuses the login, so the mirror {status.name} copies nothing: "
+            "repeat the command with the right credentials"
+        )
+
+
 def _report(status: MirrorStatus, verb: str, *, as_json: bool) -> None:
     if as_json:
         show_mirror(status, as_json=True)
@@ -154,19 +199,6 @@ def _left_behind(offsets: range) -> str:
     return f"only the source has the offsets {offsets.start} to {offsets.stop - 1}, after the cut"
 
 
-def find_source(clusters: MirrorClusters, name: str) -> None:
-    """Use the source addresses that are stored in the mirror, unless an option has named others."""
-    if clusters.source.servers:
-        return
-    settings = clusters.run(status_of(name)).settings
-    is_secured = settings.get("security.protocol", "PLAINTEXT") != "PLAINTEXT"
-    if SERVERS not in settings or (is_secured and not clusters.source.is_given):
-        raise click.UsageError(
-            "this command connects to the source itself: give --from-profile or --from-config"
-        )
-    clusters.source = clusters.source._replace(servers=settings[SERVERS])
-
-
 @click.group(
     cls=LazyGroup,
     elsewhere={"rehearse": "rafka.cli.mirror.rehearse:rehearse"},
@@ -191,6 +223,10 @@ def mirror() -> None:
 )
 @click.option("--prefix", metavar="TEXT", help="Add this prefix to each topic's name.")
 @click.option("--acls", is_flag=True, help="Copy the ACLs of topics, groups and transactional ids.")
+@click.option(
+    "--users", multiple=True, metavar="REGEX", help="Copy these SCRAM users of a Rafka source. Repeatable."
+)
+@click.option("--quotas", is_flag=True, help="Copy the quotas.")
 @with_mirror_settings
 @with_broker
 def create(  # noqa: PLR0913 – options
@@ -200,6 +236,8 @@ def create(  # noqa: PLR0913 – options
     topics: tuple[str, ...],
     prefix: str | None,
     acls: bool,
+    users: tuple[str, ...],
+    quotas: bool,
     rate: str | None,
     pairs: tuple[str, ...],
     bootstrap: str,
@@ -214,6 +252,8 @@ def create(  # noqa: PLR0913 – options
         "topics.include": ",".join(topics),
         TOPIC_PREFIX: prefix,
         COPIES_ACLS: "true" if acls else None,
+        COPIED_USERS: ",".join(users),
+        COPIES_QUOTAS: "true" if quotas else None,
     }
     settings = (
         source_settings(source)
@@ -221,9 +261,10 @@ def create(  # noqa: PLR0913 – options
         | _settings(rate, pairs)
     )
     with clusters_of(bootstrap) as clusters:
-        status = clusters.run(_change(name, MirrorAction.CREATE, settings, awaits_source=True))
+        status = clusters.run(_create(name, settings))
     _report(status, "created", as_json=as_json)
-    warn(_unmatched(status))
+    warn([*_unmatched(status), *(notice for notice in status.own_notices if notice == SCHEMAS_LEFT_OUT)])
+    _need_login(status)
 
 
 @mirror.command(
@@ -255,6 +296,8 @@ def alter(
         status = clusters.run(_change(name, MirrorAction.ALTER, settings, awaits_source=True))
     _report(status, "altered", as_json=as_json)
     warn(_unmatched(status) if "topics.include" in settings else ())
+    if source.is_given:
+        _need_login(status)
 
 
 @mirror.command("list", short_help="List the mirrors, with their lag.", examples=["rafka mirror list"])
@@ -275,6 +318,30 @@ def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
     """Show the settings of the mirror NAME, the lag of each partition, and any problems that stop the copying."""
     with clusters_of(bootstrap) as clusters:
         show_mirror(clusters.run(status_of(name)), as_json=as_json)
+
+
+@mirror.command(
+    short_help="Show what a move would take along.",
+    examples=["rafka mirror check east", "rafka mirror check east --from-config east.properties --json"],
+)
+@with_name
+@with_topics
+@with_source
+@click.option("--strict", is_flag=True, help="Exit with 1 unless everything follows.")
+@with_broker
+def check(
+    *, name: str, topics: tuple[str, ...], source: OtherCluster, strict: bool, bootstrap: str, as_json: bool
+) -> None:
+    """Compare both clusters of the mirror NAME, and say what a promotion would take along, leave behind or repeat.
+
+    The command checks topics and their settings, groups and their settings, users, ACLs, quotas, tenants, schemas,
+    pipelines and views. If the source cannot be read, it reports what this cluster knows. Nothing is changed.
+    """
+    with clusters_of(bootstrap, source) as clusters:
+        findings = move_findings(clusters, clusters.run(status_of(name)), topics, waits=True)
+    show_findings(name, findings, as_json=as_json)
+    if strict and (count := sum(finding.outcome is not FOLLOWS for finding in findings)):
+        raise RafkaError(f"{counted(count, 'finding')} without the outcome 'follows'")
 
 
 @mirror.command(short_help="Stop copying for a while.", examples=["rafka mirror pause east"])
@@ -343,13 +410,15 @@ def delete(*, name: str, has_topics: bool, bootstrap: str, as_json: bool) -> Non
 @click.option(
     "--force",
     is_flag=True,
-    help="Promote even if the source's topics are read-only already, or it has records that will not be copied.",
+    help="Promote even if the source's topics are read-only already, it has records that will not be copied, "
+    "or a group here is behind.",
 )
 @click.option(
     "--listed-groups",
     is_flag=True,
     help="Promote even if the mirror cannot tell whether the source lists all its groups.",
 )
+@with_dry_run
 @with_timeout
 @with_broker
 def promote(  # noqa: PLR0913 – the options of a command
@@ -360,6 +429,7 @@ def promote(  # noqa: PLR0913 – the options of a command
     still_for: float,
     force: bool,
     listed_groups: bool,
+    dry_run: bool,
     timeout: float,
     bootstrap: str,
     as_json: bool,
@@ -376,16 +446,29 @@ def promote(  # noqa: PLR0913 – the options of a command
             omissions.need_all_topics(name, topics),
         )
         before = clusters.run(status_of(name))
+        if dry_run:
+            show_findings(
+                name, move_findings(clusters, before, topics, waits=True), as_json=as_json, is_dry_run=True
+            )
+            clusters.run(_checked(checks, force=force), timeout)
+            return
         programs = programs_at(clusters, before, topics, with_source=True)
         if not as_json:
             show_programs(programs)
         clusters.run(_checked(checks, force=force), timeout)
-        procedure = moves.promote(name, topics, int(still_for * 1000), needs_all_groups=not listed_groups)
+        procedure = moves.promote(
+            name, topics, int(still_for * 1000), needs_all_groups=not listed_groups, awaits_groups=not force
+        )
         done = clusters.run(procedure, timeout + still_for)
+        findings = findings_after(clusters, before, topics, with_source=True)
     show_stopped(
-        name, done.topics, {"source_is_read_only": done.is_fenced} | programs_json(programs), as_json=as_json
+        name,
+        done.topics,
+        {"source_is_read_only": done.is_fenced} | programs_json(programs) | findings_json(findings),
+        as_json=as_json,
     )
     warn_of_lost_settings(before, done.topics)
+    warn_of_findings([finding for finding in findings if finding.kind is not ItemKind.TOPIC_SETTING])
     if done.is_fenced and not as_json:
         click.echo(
             "they are read-only at the source; `rafka mirror reverse` there makes them follow this cluster"
@@ -413,6 +496,7 @@ def promote(  # noqa: PLR0913 – the options of a command
     help="Go back to the last point at which every transaction is whole, together with its offsets.",
 )
 @click.option("--drill", is_flag=True, help="Fail over only as a test, which `rafka mirror rejoin` undoes.")
+@with_dry_run
 @with_timeout
 @with_broker
 def failover(
@@ -421,6 +505,7 @@ def failover(
     topics: tuple[str, ...],
     consistent: bool,
     drill: bool,
+    dry_run: bool,
     timeout: float,
     bootstrap: str,
     as_json: bool,
@@ -435,6 +520,11 @@ def failover(
         )
     with clusters_of(bootstrap) as clusters:
         before = clusters.run(status_of(name))
+        if dry_run:
+            findings = move_findings(clusters, before, topics, waits=False)
+            findings += point_findings(before, int(time.time() * 1000)) if consistent else ()
+            show_findings(name, findings, as_json=as_json, is_dry_run=True)
+            return
         is_stored = clusters.run(at(MirrorSide.TARGET, lambda _: stores_failovers()))
         if consistent:
             done = clusters.run(fail_over_consistently(name, Compression(), is_drill=drill), timeout)
@@ -444,9 +534,14 @@ def failover(
             # The look-ups come second, because a failover must not wait for anything.
             report = plain_report(clusters, before, stopped)
         programs = programs_at(clusters, before, topics, with_source=False)
+        findings = findings_after(clusters, before, topics, with_source=False)
     report = report.joined(lag_report(before, stopped)).joined(drill_report(before, stopped))
     show_stopped(
-        name, stopped, report.fields | programs_json(programs), as_json=as_json, is_consistent=consistent
+        name,
+        stopped,
+        report.fields | programs_json(programs) | findings_json(findings),
+        as_json=as_json,
+        is_consistent=consistent,
     )
     warn_of_lost_settings(before, stopped)
     if not as_json:
@@ -454,6 +549,7 @@ def failover(
             click.echo(printable(line))
         show_programs(programs)
     warn(report.warnings)
+    warn_of_uncopied_kinds(findings)
     if not is_stored:
         why = "pipelines will not report this failover, because the upgrade to 0.3.0 is not finalized"
         warn([f"{why}: check their output for missing or repeated records"])
@@ -492,6 +588,7 @@ def rejoin(
 @click.option(
     "--force", is_flag=True, help="Also delete the unexpired records that the other cluster has deleted."
 )
+@with_dry_run
 @with_timeout
 @with_broker
 def reverse(  # noqa: PLR0913 – the options of a command
@@ -502,6 +599,7 @@ def reverse(  # noqa: PLR0913 – the options of a command
     rate: str | None,
     pairs: tuple[str, ...],
     force: bool,
+    dry_run: bool,
     timeout: float,
     bootstrap: str,
     as_json: bool,
@@ -513,10 +611,16 @@ def reverse(  # noqa: PLR0913 – the options of a command
     """
     settings = source_settings(source) | _settings(rate, pairs)
     with clusters_of(bootstrap, source) as clusters:
-        check = omissions.need_no_earlier_records(name, topics, int(time.time() * 1000))
-        clusters.run(_checked([check], force=force), timeout)
+        earlier_records = omissions.need_no_earlier_records(name, topics, int(time.time() * 1000))
+        findings = clusters.run(reversal_findings(name, settings, topics), timeout)
+        if dry_run:
+            show_findings(name, findings, as_json=as_json, is_dry_run=True)
+        clusters.run(_checked([earlier_records], force=force), timeout)
+        if dry_run:
+            return
         done = clusters.run(rewind.reverse(name, settings, topics, Compression()), timeout)
-    show_rewound(name, done, as_json=as_json)
+    show_rewound(name, done, findings_json(findings), as_json=as_json)
+    warn_of_findings([finding for finding in findings if finding.kind is not ItemKind.RECORDS])
     if done.cuts:
         warn([f"these topics are now read-only here: `rafka mirror promote {name}` moves the writes back"])
 

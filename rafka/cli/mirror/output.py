@@ -159,7 +159,7 @@ def warn_of_lost_settings(before: MirrorStatus, stopped: Sequence[MirrorTopicSta
         warn([f"the source's {setting} was not copied for {topics}: {remedy}"])
 
 
-def show_rewound(name: str, done: Rewinding, *, as_json: bool) -> None:
+def show_rewound(name: str, done: Rewinding, more: dict[str, object] | None = None, *, as_json: bool) -> None:
     """Print the outcome of a reversal or truncation."""
     warn(
         f"{partition}: all its records were saved, also those that the source has or has replaced"
@@ -174,7 +174,10 @@ def show_rewound(name: str, done: Rewinding, *, as_json: bool) -> None:
             {"topic": topic, "partition": index, "cut": offset}
             for (topic, index), offset in done.cuts.items()
         ]
-        show_json({"mirror": name, "partitions": cuts, "saved": done.saved, "groups_moved_back": done.groups})
+        show_json(
+            {"mirror": name, "partitions": cuts, "saved": done.saved, "groups_moved_back": done.groups}
+            | (more or {})
+        )
         return
     topics = ", ".join(dict.fromkeys(partition.topic for partition in done.cuts))
     click.echo(f"following the source again: {topics}" if topics else "no partition had to be cut")

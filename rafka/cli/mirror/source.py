@@ -19,7 +19,7 @@ from rafka.cli.network.retry import at_most, persist
 from rafka.cli.network.scripts import explained_errors, run
 from rafka.cli.options import F, read_bootstrap, suggested
 from rafka.cli.settings.client import ClientFile, read_command_config
-from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, Visit, drive
+from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, Visit, drive, status_of
 from rafka.core.config.remote.mirror import LOGIN_SETTINGS, SERVERS
 from rafka.core.errors import ConfigError, RafkaError
 
@@ -206,3 +206,16 @@ def clusters_of(bootstrap: str, source: OtherCluster | None = None) -> Iterator[
         yield MirrorClusters(
             stack.enter_context(ConnectionPool(bootstrap, [])), source or OtherCluster(), stack
         )
+
+
+def find_source(clusters: MirrorClusters, name: str) -> None:
+    """Use the source addresses that are stored in the mirror, unless an option has named others."""
+    if clusters.source.servers:
+        return
+    settings = clusters.run(status_of(name)).settings
+    is_secured = settings.get("security.protocol", "PLAINTEXT") != "PLAINTEXT"
+    if SERVERS not in settings or (is_secured and not clusters.source.is_given):
+        raise click.UsageError(
+            "this command connects to the source itself: give --from-profile or --from-config"
+        )
+    clusters.source = clusters.source._replace(servers=settings[SERVERS])

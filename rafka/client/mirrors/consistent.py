@@ -15,6 +15,7 @@ The point is kept until the last step, so an interrupted procedure can be run ag
 
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.failover import chosen, fail_over, need_drills
+from rafka.client.mirrors.group_moves import move_share_groups_back
 from rafka.client.mirrors.groups import CommittedGroup, GroupCommit, GroupCommits, set_offsets, within_cuts
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, at, offsets_of, status_of
 from rafka.client.mirrors.rewind import (
@@ -150,7 +151,8 @@ class _PointGroups:
     def restore(self) -> MirrorProcedure[list[str]]:
         """Commit these offsets, and return the groups that have changed."""
         topics = {partition.topic for partition in self._cuts}
-        return (yield from at(TARGET, set_offsets, topics, self._at_point, self._wanted_for))
+        changed = yield from at(TARGET, set_offsets, topics, self._at_point, self._wanted_for)
+        return changed + (yield from at(TARGET, move_share_groups_back, self._cuts))
 
     def _wanted_for(self, group_id: str, group: CommittedGroup) -> GroupCommits:
         if group_id in self._at_point:

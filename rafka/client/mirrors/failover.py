@@ -8,6 +8,7 @@ read-only, and waits until everything is copied. The functions are procedures (`
 from collections.abc import Sequence
 
 from rafka.client.errors import ClientError
+from rafka.client.mirrors.group_moves import await_groups
 from rafka.client.mirrors.procedure import (
     READ_COMMITTED,
     MirrorProcedure,
@@ -35,7 +36,7 @@ from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.config.remote.mirror import SOURCE_CLUSTER, TOPIC_PREFIX
 from rafka.core.config.topic import MIRROR_STATE, MIRRORING, READ_ONLY, STOPPING
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.mirrors.model import GROUPS_UNSURE, MirrorAction, MirrorFact
+from rafka.core.metadata.mirrors.model import GROUPS_UNSURE, Mirror, MirrorAction, MirrorFact
 from rafka.core.shape import value
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
@@ -153,13 +154,19 @@ def orphans(status: MirrorStatus, topics: Sequence[MirrorTopicStatus]) -> Mirror
 
 
 def promote(
-    name: str, topics: Sequence[str] = (), still_ms: int = 5_000, *, needs_all_groups: bool = True
+    name: str,
+    topics: Sequence[str] = (),
+    still_ms: int = 5_000,
+    *,
+    needs_all_groups: bool = True,
+    awaits_groups: bool = True,
 ) -> MirrorProcedure[Promotion]:
     """Stop the writes at the source, wait until everything has been copied, and fail over.
 
     Apache Kafka cannot make a topic read-only, so its end offsets must stay unchanged for `still_ms` instead. If
     the procedure fails before the failover, the source takes writes again. With `needs_all_groups`, the promotion
-    is refused unless the mirror is sure that it has copied the offsets of all groups.
+    is refused unless the mirror is sure that it has copied the offsets of all groups. With `awaits_groups`, it
+    also waits for the groups whose members here keep their offsets from being copied.
     """
     status = yield from status_of(name)
     need_no_drill(status, topics, "here")
@@ -180,11 +187,16 @@ def promote(
         yield from _need_writable(_source_names(status, topics))
     try:
         yield from _catch_up(name, topics, (yield from _source_ends(status, topics)))
+        # This wait can last for a whole session, so the source takes writes meanwhile. The one below is then short.
+        if awaits_groups:
+            yield from _await_groups(status, topics)
         ends = None
         while ends is None:
             if is_fenced:
                 yield from freeze(SOURCE, _source_names(status, topics), frozen)
             status, ends = yield from _drain(status, topics, 0 if is_fenced else still_ms)
+            if awaits_groups and ends is not None and (yield from _await_groups(status, topics)):
+                ends = None  # a source that is not read-only may have taken writes during the wait
         if needs_all_groups:
             _need_all_groups(status)
     except RafkaError as error:
@@ -204,6 +216,10 @@ def promote(
         if end > cuts.get(partition, 0)
     }
     return Promotion(promoted, is_fenced, missed)
+
+
+def _await_groups(status: MirrorStatus, topics: Sequence[str]) -> MirrorProcedure[bool]:
+    return await_groups(Mirror(status.name, status.settings), _source_names(status, topics))
 
 
 def _unfreeze(topics: list[str], cause: RafkaError) -> MirrorProcedure[None]:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.failover import chosen, need_source, orphans
+from rafka.client.mirrors.group_moves import move_share_groups_back
 from rafka.client.mirrors.groups import (
     CommittedGroup,
     GroupCommits,
@@ -16,6 +17,7 @@ from rafka.client.mirrors.groups import (
     set_offsets,
     within_cuts,
 )
+from rafka.client.mirrors.inventory import group_progress
 from rafka.client.mirrors.omissions import missing_at_start
 from rafka.client.mirrors.procedure import (
     READ_COMMITTED,
@@ -40,6 +42,7 @@ from rafka.client.mirrors.rewind import (
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.reports.groups import SHARE
 from rafka.client.script import Steps, call
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.api.metadata_response import MetadataResponse
@@ -203,6 +206,9 @@ def _restore_groups(
         return within_cuts(group.commits, cuts)
 
     changed = yield from at(TARGET, set_offsets, names, (), wanted_for)
+    shares = {} if mirror.prefix else (yield from at(SOURCE, group_progress, group_type=SHARE))
+    selected = {group_id: group for group_id, group in shares.items() if mirror.groups.selects(group_id)}
+    changed += yield from at(TARGET, move_share_groups_back, cuts, selected)
     return changed, sorted(own_groups)
 
 

@@ -15,7 +15,8 @@ from rafka.client.batches.fetch import FetchedBatch
 from rafka.client.batches.produce import produce_request
 from rafka.client.errors import BrokerError, ClientError, check
 from rafka.client.group.requests import commit_request, offset_fetch_request, read_offsets
-from rafka.client.mirrors.failover import chosen, need_no_drill
+from rafka.client.mirrors.failover import chosen
+from rafka.client.mirrors.group_moves import move_share_groups_back
 from rafka.client.mirrors.groups import need_coordinators
 from rafka.client.mirrors.procedure import (
     POLL_MS,
@@ -33,6 +34,7 @@ from rafka.client.mirrors.procedure import (
     status_of,
 )
 from rafka.client.mirrors.reading import read_from
+from rafka.client.mirrors.reversal import hand_over, reversible_topics
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, describe_mirrors
 from rafka.client.mirrors.verify import unconfirmed_offsets
 from rafka.client.network.discovery import fetch_metadata
@@ -60,12 +62,11 @@ from rafka.core.config.remote.mirror import (
     MIRROR_SETTINGS,
     SERVERS,
     SOURCE_CLUSTER,
-    TOPIC_PREFIX,
 )
 from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.setting import INT32_MAX, INT64_MAX
-from rafka.core.config.topic import MIRRORING, RECEIPTS, STOPPED, STOPPING, kinds_in
+from rafka.core.config.topic import MIRRORING, RECEIPTS, STOPPED, kinds_in
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, MirrorAction, MirrorFact
 from rafka.core.metadata.topics.names import LENGTH_MAX
@@ -135,17 +136,7 @@ def reverse(
     """
     source_mirror = yield from status_of(name, SOURCE)
     target_id, source_id = (yield from at(TARGET, cluster_id)), (yield from at(SOURCE, cluster_id))
-    if source_mirror.settings.get(TOPIC_PREFIX):
-        raise ClientError("a mirror with a prefix cannot be reversed")
-    need_no_drill(source_mirror, topics, "in the other cluster")
-    if busy := chosen(source_mirror, topics, STOPPING, *([MIRRORING] if topics else [])):
-        raise ClientError(
-            f"{busy[0].name} is still {busy[0].state} at the other cluster: promote it, or fail over"
-        )
-    if not (stopped := chosen(source_mirror, topics, STOPPED)):
-        raise ClientError(
-            f"no topic of the mirror {name} has been promoted or failed over at the other cluster"
-        )
+    stopped = reversible_topics(source_mirror, topics)
     mirrors = yield from at(TARGET, describe_mirrors)
     existing = [mirror for mirror in mirrors if mirror.name == name and mirror.revision >= 0]
     done = {topic.source_topic_id for mirror in existing for topic in chosen(mirror, (), MIRRORING)}
@@ -171,6 +162,7 @@ def reverse(
         inherited |= {} if is_whole else {_INCLUDE: ""}
         yield from at(TARGET, alter_mirror, name, MirrorAction.CREATE, inherited | wanted)
     if stopped:
+        yield from hand_over(source_mirror, settings, topics)
         yield from freeze(TARGET, [stopped_topic.name for stopped_topic in stopped], [])
     yield from _lower_cuts(cuts, stopped)
     names = [stopped_topic.name for stopped_topic in stopped]
@@ -387,6 +379,9 @@ def _rewind(
     unproven = (yield from _unconfirmed_cuts(compacted, ends, codecs)) if can_compare else compacted
     cuts = {**cuts, **unproven}
     groups = yield from at(TARGET, _move_groups_back, cuts)
+    groups += yield from at(
+        TARGET, move_share_groups_back, {partition: cut.offset for partition, cut in cuts.items()}
+    )
     # Compaction may have removed older values in favour of those that are cut off, so such a log is copied anew.
     offsets = {
         partition: 0 if ends[partition] > cut.offset and partition in compacted else cut.offset

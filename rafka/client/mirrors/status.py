@@ -5,7 +5,7 @@ partition's leader knows how far the copying has come.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Final
+from typing import Any, Final
 
 from rafka.client.errors import ClientError, Unanswered, Unsupported, check
 from rafka.client.network.discovery import fetch_metadata
@@ -23,6 +23,7 @@ from rafka.core.api.describe_mirrors_response import (
     DescribeMirrorsResponse,
 )
 from rafka.core.config.topic import MIRRORING
+from rafka.core.message.wire import STRING_LENGTH_MAX
 from rafka.core.metadata.capabilities import HISTORIES, MIRRORS
 from rafka.core.metadata.features import (
     is_unfinalized,
@@ -163,6 +164,8 @@ class MirrorStatus:
     """Why the mirror has no newer point; empty if nothing is known to prevent one."""
     point_offsets: tuple[DescribedPointOffset, ...] = ()
     """The group offsets of that point, if they were asked for."""
+    entities: tuple[str, ...] = ()
+    """The keys of the group settings, users and quotas that the mirror has copied, if they were asked for."""
 
     @property
     def followed(self) -> list[tuple[MirrorTopicStatus, MirrorPartitionStatus]]:
@@ -257,6 +260,23 @@ def _need_mirrors() -> Steps[None]:
         raise Unsupported(f"the broker runs a version without {MIRRORS.subject}: {MIRRORS.remedy}")
 
 
+def _need_short(key: str, text: str) -> None:
+    """Raise ClientError for a value that no request can carry. A broker would only close the connection."""
+    if (size := len(text.encode(errors="replace"))) <= STRING_LENGTH_MAX:
+        return
+    remedy = "shorten it, for example with a pattern in place of a list of names"
+    if key == "ssl.truststore.certificates":
+        remedy = (
+            "name a trust store with only the source's authority, or none (no ssl.ca.location and no "
+            "ssl.truststore.location), so that the brokers trust the authorities of their own system"
+        )
+    elif key.startswith("ssl."):
+        remedy = "leave out the certificates that the source does not need"
+    raise ClientError(
+        f"{key} has {size} bytes, and a mirror's setting may have {STRING_LENGTH_MAX}: {remedy}"
+    )
+
+
 def alter_mirror(
     _topology: Topology,
     name: str,
@@ -264,27 +284,31 @@ def alter_mirror(
     settings: Mapping[str, str | None] | None = None,
     topics: Iterable[AlteredMirrorTopic] = (),
     /,
-    **flags: bool,
+    **fields: Any,
 ) -> Steps[int]:
     """Send an AlterMirror, and return the mirror's new revision.
 
-    A setting of None is removed. `flags` are the request's boolean fields, such as `is_promotion`.
+    A setting of None is removed. `fields` are further fields of the request, such as `is_promotion`.
     """
+    for key, text in (settings or {}).items():
+        _need_short(key, text or "")
     yield from _need_mirrors()
     changes = [MirrorSettingChange(name=key, value=text) for key, text in (settings or {}).items()]
-    request = AlterMirrorRequest(name=name, action=action, settings=changes, topics=list(topics), **flags)
+    request = AlterMirrorRequest(name=name, action=action, settings=changes, topics=list(topics), **fields)
     answer = yield from call(request, AlterMirrorResponse)
     check(answer.error_code, f"mirror {name}", answer.error_message)
     return answer.revision
 
 
 def describe_mirrors(
-    topology: Topology, name: str = "", *, with_point_offsets: bool = False
+    topology: Topology, name: str = "", *, with_point_offsets: bool = False, with_entities: bool = False
 ) -> Steps[list[MirrorStatus]]:
     """Ask every broker about one mirror, or all. What only a silent broker knows stays unknown."""
     yield from _need_mirrors()
     yield from fetch_metadata([], topology)
-    request = DescribeMirrorsRequest(name=name, with_point_offsets=with_point_offsets)
+    request = DescribeMirrorsRequest(
+        name=name, with_point_offsets=with_point_offsets, with_entities=with_entities
+    )
     replies = yield [RequestStep(request, node, timeout_ms=PROBE_MS) for node in sorted(topology.addresses)]
     answers = [reply for reply in replies if isinstance(reply, DescribeMirrorsResponse)]
     if not answers:
@@ -331,6 +355,7 @@ def merged(answers: list[DescribeMirrorsResponse]) -> list[MirrorStatus]:
                     described.point_ms,
                     max(view.point_problem for view in views),
                     tuple(described.point_offsets),
+                    tuple(described.entities),
                 )
             )
         elif topics:

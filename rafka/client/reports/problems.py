@@ -41,7 +41,8 @@ def summary(found: ClusterHealth) -> str:
     parts += [_count(found.topics, "topic"), _count(found.partitions, "partition")]
     if found.reassigning:
         parts += [f"{len(found.reassigning)} on the move"]
-    return f"healthy: {', '.join(parts)}"
+    caveat = "; but mirroring needs attention" if found.mirrors else ""
+    return f"healthy: {', '.join(parts)}{caveat}"
 
 
 def problems(found: ClusterHealth) -> Iterator[str]:

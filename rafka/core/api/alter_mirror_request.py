@@ -58,6 +58,48 @@ class AlteredMirrorTopic(Message):
         self.earlier_ids: list[Uuid] = [] if earlier_ids is None else earlier_ids
 
 
+class AdoptedAcl(Message):
+    __slots__ = (
+        "resource_type",
+        "resource_name",
+        "pattern_type",
+        "principal",
+        "host",
+        "operation",
+        "permission_type",
+    )
+    VERSIONS = range(0, 1)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("resource_type", "int8", None, "0+", "", "", 0, False),
+        ("resource_name", "string", None, "0+", "", "", "", False),
+        ("pattern_type", "int8", None, "0+", "", "", 0, False),
+        ("principal", "string", None, "0+", "", "", "", False),
+        ("host", "string", None, "0+", "", "", "", False),
+        ("operation", "int8", None, "0+", "", "", 0, False),
+        ("permission_type", "int8", None, "0+", "", "", 0, False),
+    )
+
+    def __init__(
+        self,
+        *,
+        resource_type: int = 0,
+        resource_name: str = "",
+        pattern_type: int = 0,
+        principal: str = "",
+        host: str = "",
+        operation: int = 0,
+        permission_type: int = 0,
+    ) -> None:
+        self.resource_type: int = resource_type
+        self.resource_name: str = resource_name
+        self.pattern_type: int = pattern_type
+        self.principal: str = principal
+        self.host: str = host
+        self.operation: int = operation
+        self.permission_type: int = permission_type
+
+
 class AlterMirrorRequest(Message):
     __slots__ = (
         "name",
@@ -68,6 +110,8 @@ class AlterMirrorRequest(Message):
         "is_drill",
         "is_to_point",
         "is_rejoin",
+        "adopted_acls",
+        "adopted_entities",
     )
     API_KEY: ClassVar[int] = 10003
     VERSIONS = range(0, 1)
@@ -81,6 +125,8 @@ class AlterMirrorRequest(Message):
         ("is_drill", "bool", None, "0+", "", "1:0+", False, False),
         ("is_to_point", "bool", None, "0+", "", "2:0+", False, False),
         ("is_rejoin", "bool", None, "0+", "", "3:0+", False, False),
+        ("adopted_acls", "[]struct", AdoptedAcl, "0+", "", "4:0+", (), False),
+        ("adopted_entities", "[]string", None, "0+", "", "5:0+", (), False),
     )
 
     def __init__(
@@ -94,6 +140,8 @@ class AlterMirrorRequest(Message):
         is_drill: bool = False,
         is_to_point: bool = False,
         is_rejoin: bool = False,
+        adopted_acls: list[AdoptedAcl] | None = None,
+        adopted_entities: list[str] | None = None,
     ) -> None:
         self.name: str = name
         self.action: int = action
@@ -103,3 +151,5 @@ class AlterMirrorRequest(Message):
         self.is_drill: bool = is_drill
         self.is_to_point: bool = is_to_point
         self.is_rejoin: bool = is_rejoin
+        self.adopted_acls: list[AdoptedAcl] = [] if adopted_acls is None else adopted_acls
+        self.adopted_entities: list[str] = [] if adopted_entities is None else adopted_entities

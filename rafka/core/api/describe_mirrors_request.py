@@ -8,13 +8,14 @@ from rafka.core.message.base import Message, Schema
 
 
 class DescribeMirrorsRequest(Message):
-    __slots__ = ("name", "with_point_offsets")
+    __slots__ = ("name", "with_point_offsets", "with_entities")
     API_KEY: ClassVar[int] = 10005
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("name", "string", None, "0+", "", "", "", False),
         ("with_point_offsets", "bool", None, "0+", "", "0:0+", False, False),
+        ("with_entities", "bool", None, "0+", "", "1:0+", False, False),
     )
 
     def __init__(
@@ -22,6 +23,8 @@ class DescribeMirrorsRequest(Message):
         *,
         name: str = "",
         with_point_offsets: bool = False,
+        with_entities: bool = False,
     ) -> None:
         self.name: str = name
         self.with_point_offsets: bool = with_point_offsets
+        self.with_entities: bool = with_entities

@@ -70,6 +70,7 @@ class DescribedMirror(Message):
         "point_ms",
         "point_problem",
         "point_offsets",
+        "entities",
     )
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -84,6 +85,7 @@ class DescribedMirror(Message):
         ("point_ms", "int64", None, "0+", "", "0:0+", -1, False),
         ("point_problem", "string", None, "0+", "", "1:0+", "", False),
         ("point_offsets", "[]struct", DescribedPointOffset, "0+", "", "2:0+", (), False),
+        ("entities", "[]string", None, "0+", "", "3:0+", (), False),
     )
 
     def __init__(
@@ -99,6 +101,7 @@ class DescribedMirror(Message):
         point_ms: int = -1,
         point_problem: str = "",
         point_offsets: list[DescribedPointOffset] | None = None,
+        entities: list[str] | None = None,
     ) -> None:
         self.name: str = name
         self.state: str = state
@@ -112,6 +115,7 @@ class DescribedMirror(Message):
         self.point_offsets: list[DescribedPointOffset] = (
             [] if point_offsets is None else point_offsets
         )
+        self.entities: list[str] = [] if entities is None else entities
 
 
 class DescribedMirrorFact(Message):

@@ -24,13 +24,14 @@ class UserName(Message):
 
 
 class DescribeUserScramCredentialsRequest(Message):
-    __slots__ = ("users", "with_salts")
+    __slots__ = ("users", "with_salts", "with_keys")
     API_KEY: ClassVar[int] = 50
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("users", "[]struct", UserName, "0+", "0+", "", (), False),
         ("with_salts", "bool", None, "0+", "", "10000:0+", False, False),
+        ("with_keys", "bool", None, "0+", "", "10001:0+", False, False),
     )
 
     def __init__(
@@ -38,6 +39,8 @@ class DescribeUserScramCredentialsRequest(Message):
         *,
         users: list[UserName] | None | Unset = UNSET,
         with_salts: bool = False,
+        with_keys: bool = False,
     ) -> None:
         self.users: list[UserName] | None = [] if isinstance(users, Unset) else users
         self.with_salts: bool = with_salts
+        self.with_keys: bool = with_keys

@@ -8,13 +8,15 @@ from rafka.core.message.base import Message, Schema
 
 
 class CredentialInfo(Message):
-    __slots__ = ("mechanism", "iterations", "salt")
+    __slots__ = ("mechanism", "iterations", "salt", "stored_key", "server_key")
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("mechanism", "int8", None, "0+", "", "", 0, False),
         ("iterations", "int32", None, "0+", "", "", 0, False),
         ("salt", "bytes", None, "0+", "", "10000:0+", b"", False),
+        ("stored_key", "bytes", None, "0+", "", "10001:0+", b"", False),
+        ("server_key", "bytes", None, "0+", "", "10002:0+", b"", False),
     )
 
     def __init__(
@@ -23,10 +25,14 @@ class CredentialInfo(Message):
         mechanism: int = 0,
         iterations: int = 0,
         salt: bytes = b"",
+        stored_key: bytes = b"",
+        server_key: bytes = b"",
     ) -> None:
         self.mechanism: int = mechanism
         self.iterations: int = iterations
         self.salt: bytes = salt
+        self.stored_key: bytes = stored_key
+        self.server_key: bytes = server_key
 
 
 class DescribeUserScramCredentialsResult(Message):

@@ -192,6 +192,46 @@ class PointOffset(Message):
         self.metadata: str = metadata
 
 
+class SourceEntityValue(Message):
+    __slots__ = ("name", "text")
+    VERSIONS = range(0, 1)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("name", "string", None, "0+", "", "", "", False),
+        ("text", "string", None, "0+", "", "", "", False),
+    )
+
+    def __init__(
+        self,
+        *,
+        name: str = "",
+        text: str = "",
+    ) -> None:
+        self.name: str = name
+        self.text: str = text
+
+
+class SourceEntity(Message):
+    __slots__ = ("key", "entity_content")
+    VERSIONS = range(0, 1)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("key", "string", None, "0+", "", "", "", False),
+        ("entity_content", "[]struct", SourceEntityValue, "0+", "", "", (), False),
+    )
+
+    def __init__(
+        self,
+        *,
+        key: str = "",
+        entity_content: list[SourceEntityValue] | None = None,
+    ) -> None:
+        self.key: str = key
+        self.entity_content: list[SourceEntityValue] = (
+            [] if entity_content is None else entity_content
+        )
+
+
 class UpdateMirrorRequest(Message):
     __slots__ = (
         "name",
@@ -204,6 +244,7 @@ class UpdateMirrorRequest(Message):
         "point_ms",
         "point_partitions",
         "point_offsets",
+        "entities",
     )
     API_KEY: ClassVar[int] = 10004
     VERSIONS = range(0, 1)
@@ -219,6 +260,7 @@ class UpdateMirrorRequest(Message):
         ("point_ms", "int64", None, "0+", "", "1:0+", 0, False),
         ("point_partitions", "[]struct", PointPartition, "0+", "", "2:0+", (), False),
         ("point_offsets", "[]struct", PointOffset, "0+", "", "3:0+", (), False),
+        ("entities", "[]struct", SourceEntity, "0+", "", "4:0+", (), False),
     )
 
     def __init__(
@@ -234,6 +276,7 @@ class UpdateMirrorRequest(Message):
         point_ms: int = 0,
         point_partitions: list[PointPartition] | None = None,
         point_offsets: list[PointOffset] | None = None,
+        entities: list[SourceEntity] | None = None,
     ) -> None:
         self.name: str = name
         self.revision: int = revision
@@ -247,3 +290,4 @@ class UpdateMirrorRequest(Message):
             [] if point_partitions is None else point_partitions
         )
         self.point_offsets: list[PointOffset] = [] if point_offsets is None else point_offsets
+        self.entities: list[SourceEntity] = [] if entities is None else entities

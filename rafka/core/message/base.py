@@ -36,7 +36,7 @@ Schema = tuple[SchemaRow, ...]
 NEVER: Final = 0x7FFF
 """The FLEXIBLE_FROM of a message that has no flexible version."""
 SECRET_FIELDS: Final = frozenset(
-    ("auth_bytes", "hmac", "salt", "salted_password", "server_key", "stored_key")
+    ("auth_bytes", "entity_content", "hmac", "salt", "salted_password", "server_key", "stored_key")
 )
 """The fields that the text of a message leaves out."""
 

@@ -46,6 +46,7 @@ from rafka.core.metadata.opaque_records import (
     CONFIG,
     EARLIER_IDS,
     LAST_FAILOVER,
+    MIRRORED_ENTITY,
     STORE_FACTS,
     TIERING_END,
     USER,
@@ -193,6 +194,10 @@ def _is_in_drill(own: Mapping[str, str]) -> bool:
     return MIRROR_DRILL in own
 
 
+def _has_mirrored_entities(image: Image) -> bool:
+    return any(key[:2] == (CONFIG, MIRRORED_ENTITY) for key in image.carried)
+
+
 def _has_extents(image: Image) -> bool:
     return REMOTE_EXTENTS in image.topics
 
@@ -312,6 +317,9 @@ MIRROR_RECOVERY: Final = Capability(
     is_on_topic=_is_in_drill,
     apis=("CutLogs",),
 )
+MIRRORED_ENTITIES: Final = Capability(
+    "mirrored group settings, users and quotas", 300, is_required=_has_mirrored_entities
+)
 TIERING_ENDS: Final = Capability("safe restarts of tiering", 300, is_required=_has_tiering_ends)
 STORE_IDENTITIES: Final = Capability("checks of the object store's identity", 300, is_required=_has_backup_id)
 BACKUP_CHOICES: Final = Capability("backups of chosen topics", 300, is_required=_chooses_topics)
@@ -326,7 +334,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(TIERING, DISKLESS_TOPICS, STORAGE_REPORTS, OBJECT_STORE),
     BACKUPS,
     ERASURES,
-    *(HISTORIES, MIRROR_PROTECTIONS, MIRROR_RECOVERY, TIERING_ENDS),
+    *(HISTORIES, MIRROR_PROTECTIONS, MIRROR_RECOVERY, MIRRORED_ENTITIES, TIERING_ENDS),
     *(STORE_IDENTITIES, BACKUP_CHOICES),
 )
 BY_API: Final = {name: capability for capability in CAPABILITIES for name in capability.apis}

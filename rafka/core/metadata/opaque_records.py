@@ -38,6 +38,8 @@ STORE_FACTS: Final = 119
 """The resource type of the ConfigRecords that tie a cluster to its object store; see `configs/store_marks.py`."""
 BACKUP_ID: Final = "rafka.backup.id"
 """The name of one of those records, which makes the name of the backup's folder unique."""
+MIRRORED_ENTITY: Final = 118
+"""The resource type of the ConfigRecords that mark what a mirror has copied; see `mirrors/entities.py`."""
 ErasureLists = dict[str, "Erasures"]
 _KEY_FIELDS: Final = {10: ("token_id",), 11: ("name", "mechanism"), 18: ("id",)}
 """The identifying fields of DelegationTokenRecord, UserScramCredentialRecord and AccessControlEntryRecord."""

@@ -123,7 +123,15 @@ LAG: Final = Channel("lag", INTER_BROKER, ("DescribeLag", "DescribeConfigs"), ti
 MIRRORED_OFFSETS: Final = Channel(
     "mirrored-offsets",
     INTER_BROKER,
-    ("ListOffsets", "ListGroups", "OffsetFetch", "OffsetCommit", "DescribeMirrors"),
+    (
+        "ListOffsets",
+        "ListGroups",
+        "OffsetFetch",
+        "OffsetCommit",
+        "DescribeMirrors",
+        "DescribeShareGroupOffsets",
+        "AlterShareGroupOffsets",
+    ),
     timeout_ms=10_000,
 )
 EXTENTS: Final = Channel("extents", INTER_BROKER, ("UpdateExtents",), timeout_ms=10_000, backoff_ms=10)

@@ -6,6 +6,7 @@ from rafka.sim.knobs import Knob
 
 STEPS: Final = ("promote", "failover", "trim", "outage", "restore", "recreate")
 RECOVERY_STEPS: Final = ("drill", "consistent_failover", "promote", "outage")
+GROUP_STEPS: Final = ("promote", "failover", "outage")
 MIRRORS: Final = Knob(
     "mirrors",
     "Whether the hosts are three clusters with mirrors. --nodes counts them all: 3, 5, 7 or 9, by default the seed's.",
@@ -20,5 +21,11 @@ DRILLS: Final = Knob(
     "mirror_drills",
     "Whether the mirrors make consistent points for an exactly-once application. The steps of the operator are then: "
     f"{', '.join(RECOVERY_STEPS)}.",
+    default=False,
+)
+GROUPS_AND_ACLS: Final = Knob(
+    "mirror_groups",
+    "Whether groups of every type, group settings and ACLs change, and the mirrors copy them. The steps of the "
+    f"operator are then: {', '.join(GROUP_STEPS)}.",
     default=False,
 )

@@ -37,7 +37,8 @@ from rafka.sim.mirrors.clients import (
     ClusterApplications,
 )
 from rafka.sim.mirrors.exactly_once import ExactlyOnceCounter
-from rafka.sim.mirrors.knobs import DRILLS, RECOVERY_STEPS, STEP, STEPS
+from rafka.sim.mirrors.groups_and_acls import AUTHORIZER, GroupsAndAcls
+from rafka.sim.mirrors.knobs import DRILLS, GROUP_STEPS, GROUPS_AND_ACLS, RECOVERY_STEPS, STEP, STEPS
 from rafka.sim.mirrors.oracle import MirrorOracle, SeenReplicas, end_alike
 from rafka.sim.mirrors.recovery_steps import RecoverySteps
 from rafka.sim.mirrors.site import MIRROR, OperatedCluster
@@ -100,6 +101,11 @@ class MirrorRun:
             raise ProfileError(f"three clusters with mirrors have 3, 5, 7 or 9 nodes together, not {nodes}")
         self._knobs = knobs.changed({"nodes": nodes})
         self._segment_bytes = min(knobs.segment_bytes, SEGMENT_BYTES_MAX)
+        self._has_groups = bool(self._knobs[GROUPS_AND_ACLS])
+        if self._has_groups and self._knobs[DRILLS]:
+            raise ProfileError(
+                f"{GROUPS_AND_ACLS.name} and {DRILLS.name} choose different steps: set only one"
+            )
         order = chance.fork("sizes")
         # Choose the clusters with three nodes at random. The north is the least likely one.
         large = sorted(NAMES, key=lambda name: order.draw() + (name == "north") / 2)[: (nodes - 3) // 2]
@@ -130,6 +136,8 @@ class MirrorRun:
         self._recovery = RecoverySteps(self._operator, self._oracle, choices)
         self._operator.begin_writes, self._operator.end_writes = self._begin_writes, self._end_writes
         self._operator.has_writes = lambda: bool(self._writing)
+        self._groups: GroupsAndAcls | None = None
+        """Set once the mirrors exist, in a run with the knob `mirror_groups`."""
         self._phase = "boot"
 
     def _boots(self, name: str, size: int, wrap: Wrap | None) -> list[Boot]:
@@ -140,7 +148,8 @@ class MirrorRun:
         min_isr = dict.fromkeys(("min.insync.replicas", "transaction.state.log.min.isr"), str(size // 2 + 1))
         out_of_bounds = {"log.segment.bytes": str(self._segment_bytes)}
         hosts = [f"{name}-{number}" for number in range(1, size + 1)]
-        plain = cluster(hosts, SETTINGS | factors | min_isr, f"{name}-cluster", out_of_bounds)
+        settings = SETTINGS | factors | min_isr | (_for_groups(size) if self._has_groups else {})
+        plain = cluster(hosts, settings, f"{name}-cluster", out_of_bounds)
         boots: list[Boot] = [partial(self._boot, boot, name, index) for index, boot in enumerate(plain)]
         return boots if wrap is None else list(map(wrap, boots))
 
@@ -179,7 +188,8 @@ class MirrorRun:
             "consistent.interval.ms": interval_ms if self._has_drills else 0,
         }
         is_thin = min(filter(None, rates)) <= THIN_BYTES_PER_S
-        return {key: str(number) for key, number in settings.items()}, is_thin
+        copied = {"acls.enable": "true"} if self._has_groups else {"group.settings.enable": "false"}
+        return {key: str(number) for key, number in settings.items()} | copied, is_thin
 
     def outcome(self) -> Outcome:
         """Run all phases, and return the outcome."""
@@ -187,7 +197,7 @@ class MirrorRun:
         try:
             self._begin()
             steps = self._chance.fork("steps")
-            names = RECOVERY_STEPS if self._has_drills else STEPS
+            names = RECOVERY_STEPS if self._has_drills else GROUP_STEPS if self._has_groups else STEPS
             chosen = self._knobs[STEP]
             for _ in range(max(self._time_ms // STEP_MS, 1)):
                 drawn = steps.one_of(*names, *names[:2])
@@ -227,6 +237,10 @@ class MirrorRun:
         operator.wait(lambda: "" if operator.history(west, BUSY).end > 2 else "nothing is copied")
         operator.wait(lambda: "" if west.admin("group_offsets", MOVED) else "no offset is copied")
         west.admin("alter_group_offsets", MOVED, {BUSY: 2})
+        if self._has_groups:
+            self._groups = GroupsAndAcls(operator, self._ledger)
+            self._groups.begin(east)
+            operator.wait(self._groups.difference)
         for applications in map(self._applications, NAMES):
             script = partial(applications.watch, partial(self._saw_offset, applications.cluster))
             self._clients[applications.cluster].start(
@@ -287,7 +301,12 @@ class MirrorRun:
         """Repair what has diverged, and return what still differs between the clusters, or "" if nothing does."""
         self._operator.repair()
         # Commands take time, in which a transaction may time out and get its markers.
-        return self._unequal_logs() or self._unequal_groups() or self._unequal_logs()
+        return (
+            self._unequal_logs()
+            or self._unequal_groups()
+            or (self._groups.difference() if self._groups else "")
+            or self._unequal_logs()
+        )
 
     def _unequal_logs(self) -> str:
         """Describe the first replica that has not caught up with the cluster that takes the writes; "" if none."""
@@ -358,6 +377,10 @@ class MirrorRun:
         return ClusterApplications(name, shared, self._oracle)
 
     def _begin_writes(self, site: OperatedCluster) -> None:
+        if self._groups is not None:
+            if self._phase == "promote":
+                self._groups.check_promotion(self._operator.standby, site)
+            self._groups.change(site)
         applications = self._writing[site.name] = self._applications(site.name)
         scripts: dict[str, RoutedScript] = {
             "writer": applications.write,
@@ -383,6 +406,14 @@ class MirrorRun:
             self._oracle.group_offset(name, partition, position)
         elif name == "west" and position.offset < 2 and not self._has_drills:  # those set it to the source's
             raise Violation("MR6", f"the group that has moved to the west is back at {position.offset}")
+
+
+def _for_groups(size: int) -> dict[str, str]:
+    """Return the settings that ACLs and share groups need in a cluster of some nodes."""
+    state_topic = {"num.partitions": 1, "replication.factor": size, "min.isr": size // 2 + 1}
+    return AUTHORIZER | {
+        f"share.coordinator.state.topic.{name}": str(number) for name, number in state_topic.items()
+    }
 
 
 def _differences(

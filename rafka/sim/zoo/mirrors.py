@@ -100,7 +100,7 @@ def _closes_gaps(plant: Plant) -> None:
 )
 def _passes_the_end(plant: Plant) -> None:
     # Each end is a high watermark and a leader epoch. No group's offset is limited by so high an end.
-    plant.replace_result(group_rounds, "_ends_in", lambda ends, _: dict.fromkeys(ends, (1 << 60, 0)))
+    plant.replace_result(group_rounds, "ends_in", lambda ends, _: dict.fromkeys(ends, (1 << 60, 0)))
 
 
 @bug(

@@ -34,6 +34,12 @@ def test_an_application_counts_once_across_a_drill_and_a_consistent_failover():
     assert run_until_checked(profile, ("MR9", "MR10", "steps: consistent_failover"), 2000)
 
 
+def test_groups_of_every_type_and_acls_follow_a_promotion_and_a_failover():
+    profile = PROFILES["mirrors"]
+    profile = evolve(profile, knobs={**profile.knobs, "mirror_groups": True, "nodes": 3})
+    assert run_until_checked(profile, ("MR11", "MR12", "steps: promote", "steps: failover"), 2000)
+
+
 def test_a_segment_is_read_while_the_cleaner_renames_it():
     disk = SimDisk.of({"0.log": bytes(build_batch([Record(b"k", b"v")], timestamp=0))})
     log = SimpleNamespace(segments=[SimpleNamespace(base_offset=0, file="0.log.swap")])

@@ -17,6 +17,9 @@ SOURCE_CLUSTER: Final = "source.cluster.id"
 TOPIC_PREFIX: Final = "topic.prefix"
 RATE: Final = "bytes.per.second"
 COPIES_ACLS: Final = "acls.enable"
+COPIES_GROUP_SETTINGS: Final = "group.settings.enable"
+COPIES_QUOTAS: Final = "quotas.enable"
+COPIED_USERS: Final = "users.include"
 POINT_INTERVAL: Final = "consistent.interval.ms"
 COPIES_MIRRORED: Final = "mirrored.topics.enable"
 
@@ -86,6 +89,12 @@ MIRROR_SETTINGS: Final = LOGIN_SETTINGS | table(
         "Whether to begin mirroring topics that the source mirrors itself; by default only without a prefix.",
     ),
     Setting(COPIES_ACLS, ConfigType.BOOLEAN, "false", "Whether the source's ACLs follow."),
+    Setting(
+        COPIES_GROUP_SETTINGS, ConfigType.BOOLEAN, "true", "Whether the selected groups' settings follow."
+    ),
+    _patterns(COPIED_USERS, "", "The SCRAM users that follow a Rafka source."),
+    _patterns("users.exclude", "", "The exceptions to `users.include`."),
+    Setting(COPIES_QUOTAS, ConfigType.BOOLEAN, "false", "Whether the source's quotas follow."),
     Setting(
         "replication.factor",
         ConfigType.SHORT,

@@ -1,4 +1,4 @@
-"""Alters and describes SCRAM credentials (KIP-554). A description has no secret.
+"""Alters and describes SCRAM credentials (KIP-554). A description has no secret, unless a mirror asks for the keys.
 
 Unlike in Kafka, a user's delegation tokens are removed with its last credential.
 
@@ -31,6 +31,7 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult, Re
 from rafka.core.security.sasl.credentials import credential_record
 from rafka.core.security.sasl.scram import ITERATIONS_MAX, ITERATIONS_MIN, SCRAM_MECHANISMS
 from rafka.core.stored.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
+from rafka.core.tenant.names import prefix_of
 
 FIELD_BYTES_MAX: Final = 1024
 """The limit for a name and for a salt."""
@@ -111,11 +112,17 @@ def describe_user_scram_credentials(
     """Describe the named users, or all users if the request names none.
 
     A salt is no secret, since any login is told it. It must be asked for, so other clients get what Kafka answers.
+    The keys are for mirrors, and need ClusterAction. A cluster that cannot check that right gives them to nobody.
     """
+    if request.with_keys and (context.client.tenant or not context.settings.authorization.is_enabled):
+        code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+        return ControllerResult(DescribeUserScramCredentialsResponse(error_code=code), [])
     credentials: dict[str, list[CredentialInfo]] = {}
     for record in scram_credentials(context.image):
         salt = record.salt if request.with_salts else b""
         info = CredentialInfo(mechanism=record.mechanism, iterations=record.iterations, salt=salt)
+        if request.with_keys and _may_leave_cluster(record.name, context):
+            info.salt, info.stored_key, info.server_key = record.salt, record.stored_key, record.server_key
         credentials.setdefault(record.name, []).append(info)
     results = []
     for user, count in Counter(
@@ -132,3 +139,13 @@ def describe_user_scram_credentials(
             result.error_message = "This user has no SCRAM credential."
         results.append(result)
     return ControllerResult(DescribeUserScramCredentialsResponse(results=results), [])
+
+
+def _may_leave_cluster(user: str, context: ControllerContext) -> bool:
+    """Whether a mirror may copy a user's keys.
+
+    A super user belongs to one cluster. A tenant's user would be outside any tenant in the other cluster.
+    """
+    principal, tenants = f"User:{user}", context.image.tenants
+    is_tenants = bool(prefix_of(user)) or principal in tenants.by_user or principal in tenants.former_users
+    return not is_tenants and principal not in context.settings.authorization.super_users

@@ -19,7 +19,7 @@ from rafka.core.stored.remove_access_control_entry_record import RemoveAccessCon
 from rafka.core.tenant.names import prefix_of_principal
 from rafka.core.types import Uuid
 
-_KINDS = (ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID)
+COPIED_RESOURCES = (ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID)
 
 
 def followed_acls(theirs: Iterable[Acl], mirror: Mirror, image: Image) -> list[Acl]:
@@ -29,9 +29,9 @@ def followed_acls(theirs: Iterable[Acl], mirror: Mirror, image: Image) -> list[A
     resource, because clients depend on it.
     """
     pairs = (
-        (source_acl, _renamed(source_acl, mirror.prefix))
+        (source_acl, renamed_acl(source_acl, mirror.prefix))
         for source_acl in theirs
-        if source_acl.resource_type in _KINDS and not prefix_of_principal(source_acl.principal)
+        if source_acl.resource_type in COPIED_RESOURCES and not prefix_of_principal(source_acl.principal)
     )
     return [
         local_acl
@@ -40,7 +40,7 @@ def followed_acls(theirs: Iterable[Acl], mirror: Mirror, image: Image) -> list[A
     ]
 
 
-def _renamed(acl: Acl, prefix: str) -> Acl:
+def renamed_acl(acl: Acl, prefix: str) -> Acl:
     """Return a source's ACL for the local names of its topics. An ACL for all topics becomes one for the prefix."""
     if acl.resource_type != ResourceType.TOPIC or not prefix:
         return acl
@@ -68,7 +68,7 @@ def is_echoed(theirs: Iterable[Acl], mirror: Mirror, image: Image, prefixes: Col
     """
     copies = (acl for acl_id, acl in image.acls.by_id.items() if acl_id == _id_of(mirror.name, acl))
     echoes = {
-        _renamed(acl, prefix)
+        renamed_acl(acl, prefix)
         for acl in copies
         if acl.resource_type == ResourceType.TOPIC
         for prefix in prefixes
@@ -89,6 +89,17 @@ def acl_changes(mirror: str, wanted: Iterable[Acl], image: Image) -> list[Messag
         for acl_id, acl in image.acls.by_id.items()
         if acl_id not in by_id and acl_id == _id_of(mirror, acl)
     ]
+
+
+def adoption_records(mirror: str, acls: Iterable[Acl], image: Image) -> list[Message]:
+    """Return the records that turn ACLs of this cluster's administrators into a mirror's copies."""
+    adopted, records = set(acls), list[Message]()
+    for acl_id, acl in image.acls.by_id.items():
+        is_copy = acl in adopted and any(acl_id == _id_of(name, acl) for name in image.mirror_configs)
+        if acl in adopted and not is_copy:
+            records.append(RemoveAccessControlEntryRecord(id=acl_id))
+            records.append(AccessControlEntryRecord(id=_id_of(mirror, acl), **acl_fields(acl)))
+    return records
 
 
 def _id_of(mirror: str, acl: Acl) -> Uuid:

@@ -15,7 +15,9 @@ from rafka.core.api.alter_mirror_request import AlteredMirrorTopic, AlterMirrorR
 from rafka.core.api.alter_mirror_response import AlterMirrorResponse
 from rafka.core.config.combinations import TopicOperation
 from rafka.core.config.remote.mirror import (
+    COPIED_USERS,
     COPIES_ACLS,
+    COPIES_QUOTAS,
     LOGIN_SETTINGS,
     MIRROR_SETTINGS,
     POINT_INTERVAL,
@@ -42,6 +44,7 @@ from rafka.core.message.wire import STRING_LENGTH_MAX
 from rafka.core.metadata.capabilities import (
     MIRROR_PROTECTIONS,
     MIRROR_RECOVERY,
+    MIRRORED_ENTITIES,
     MIRRORS,
     capability_refusal,
     is_available,
@@ -50,7 +53,8 @@ from rafka.core.metadata.configs.records import config_changes
 from rafka.core.metadata.configs.topic_configs import parsed
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import MIRROR, RECOVERING, TOPIC, Image, TopicImage
-from rafka.core.metadata.mirrors.acls import acl_changes
+from rafka.core.metadata.mirrors.acls import acl_changes, adoption_records
+from rafka.core.metadata.mirrors.entities import mark_records, marked_entities
 from rafka.core.metadata.mirrors.model import (
     NEEDS_KEY,
     NOTICES,
@@ -78,6 +82,7 @@ from rafka.core.metadata.topics.histories import (
 )
 from rafka.core.metadata.topics.kinds import refusal_of_operation
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
+from rafka.core.security.acl.wire import acl_of
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.core.stored.remove_topic_record import RemoveTopicRecord
 from rafka.core.types import ZERO_UUID
@@ -129,7 +134,7 @@ def _decide(request: AlterMirrorRequest, entry: dict[str, str], context: Control
         case MirrorAction.CREATE:
             _create(request, entry, context)
         case MirrorAction.ALTER:
-            return _alter(request, entry, context)
+            return _alter(request, entry, context) + _adopt_copies(request, image)
         case MirrorAction.PAUSE | MirrorAction.RESUME if entry[STATE] == STOPPED:
             raise _Refused(
                 f"The mirror {name} has failed over: its topics take writes of their own. "
@@ -142,7 +147,9 @@ def _decide(request: AlterMirrorRequest, entry: dict[str, str], context: Control
             return _without_notices(name, image)
         case MirrorAction.DELETE | MirrorAction.DELETE_WITH_TOPICS:
             entry.clear()
-            return _delete(request, context)
+            return _delete(request, context) + mark_records(
+                name, marked_entities(image, name), is_marked=False
+            )
         case MirrorAction.FAILOVER:
             entry[STATE] = entry[STATE] if request.topics else STOPPED
             return _failover(request, context) + without_point(name, entry, image)
@@ -200,6 +207,14 @@ def _alter(request: AlterMirrorRequest, entry: dict[str, str], context: Controll
     return []
 
 
+def _adopt_copies(request: AlterMirrorRequest, image: Image) -> list[Message]:
+    """Return the records with which a reversed mirror takes over the originals of what the first mirror copied."""
+    records = adoption_records(request.name, map(acl_of, request.adopted_acls), image)
+    if is_available(MIRRORED_ENTITIES, image):
+        records += mark_records(request.name, request.adopted_entities, is_marked=True)
+    return records
+
+
 def _parsed(request: AlterMirrorRequest) -> dict[str, str]:
     """Return the canonical values that a request sets."""
     for setting in request.settings:
@@ -227,6 +242,11 @@ def _wrong_together(entry: Mapping[str, str], context: ControllerContext) -> str
         return "The source has this cluster's id."
     if entry.get(COPIES_ACLS) == "true" and not context.settings.authorization.is_enabled:
         return f"{COPIES_ACLS} needs an authorizer in this cluster."
+    if entry.get(COPIED_USERS) or entry.get(COPIES_QUOTAS) == "true":
+        if entry.get(TOPIC_PREFIX):
+            return "A mirror with a prefix copies neither users nor quotas: each region has its own."
+        if refusal := capability_refusal(MIRRORED_ENTITIES, context):
+            return refusal.message
     return wrong_with_source(entry)
 
 

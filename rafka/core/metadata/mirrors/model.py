@@ -15,8 +15,11 @@ from enum import IntEnum, StrEnum
 from typing import Final
 
 from rafka.core.config.remote.mirror import (
+    COPIED_USERS,
     COPIES_ACLS,
+    COPIES_GROUP_SETTINGS,
     COPIES_MIRRORED,
+    COPIES_QUOTAS,
     MIRROR_SETTINGS,
     POINT_INTERVAL,
     RATE,
@@ -64,6 +67,10 @@ GROUPS_UNSURE: Final = (
     "let the mirror's login describe the topic __consumer_offsets at the source"
 )
 """The notice by which `promote` knows that the copied groups may not be all."""
+SCHEMAS_LEFT_OUT: Final = (
+    "the source's _schemas is not mirrored, so a schema registry here cannot decode the copied records: "
+    "add the topic to topics.include, or accept this by adding it to topics.exclude"
+)
 EPOCHS_AHEAD: Final = 10
 """A mirrored partition's leader epoch is raised this far above the source's, so elections there rarely stall it."""
 
@@ -127,7 +134,11 @@ class NameFilter:
 
     def selects(self, name: str) -> bool:
         """Return whether a name is selected."""
-        return _matches(self.include, name) and not _matches(self.exclude, name)
+        return _matches(self.include, name) and not self.excludes(name)
+
+    def excludes(self, name: str) -> bool:
+        """Return whether a name is left out on purpose."""
+        return _matches(self.exclude, name)
 
 
 class Mirror:
@@ -148,6 +159,15 @@ class Mirror:
             values[COPIES_MIRRORED] == "true" if values[COPIES_MIRRORED] else not self.prefix
         )
         self.copies_acls = values[COPIES_ACLS] == "true"
+        self.users = NameFilter(_compiled(values[COPIED_USERS]), _compiled(values["users.exclude"]))
+        # A mirror with a prefix, or a partial reversal, runs beside a mirror in the other direction. The two would copy
+        # removed users, quotas and group settings back.
+        is_one_way = not self.prefix and bool(self.topics.include)
+        self.copies_group_settings = (
+            is_one_way and values[COPIES_GROUP_SETTINGS] == "true" and bool(self.groups.include)
+        )
+        self.copies_users = is_one_way and bool(self.users.include)
+        self.copies_quotas = is_one_way and values[COPIES_QUOTAS] == "true"
         self.replication_factor = int(values["replication.factor"])
         self.bytes_per_second = int(values[RATE])
         self.fetch_bytes_max = int(values["fetch.max.bytes"])

@@ -19,7 +19,12 @@ from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.metadata.acls import refusal_of_acl
-from rafka.core.metadata.capabilities import MIRROR_PROTECTIONS, MIRROR_RECOVERY, is_available
+from rafka.core.metadata.capabilities import (
+    MIRROR_PROTECTIONS,
+    MIRROR_RECOVERY,
+    MIRRORED_ENTITIES,
+    is_available,
+)
 from rafka.core.metadata.configs.encryption import with_encryption
 from rafka.core.metadata.configs.protections import default_key
 from rafka.core.metadata.configs.racks import refusal_of_racks
@@ -28,6 +33,7 @@ from rafka.core.metadata.configs.topic_configs import checked
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import MIRROR, TOPIC, Image, PartitionImage, TopicImage
 from rafka.core.metadata.mirrors.acls import acl_changes
+from rafka.core.metadata.mirrors.entities import entity_changes, local_entities
 from rafka.core.metadata.mirrors.model import (
     EPOCHS_AHEAD,
     NEEDS_KEY,
@@ -75,13 +81,15 @@ def update_mirror(request: UpdateMirrorRequest, context: ControllerContext) -> C
         return ControllerResult(response, [])
     if request.point_action:
         return _update_point(mirror, request, context.image)
+    if request.entities:
+        return _update_entities(mirror, request, context)
     recorded = {SOURCE_CLUSTER: mirror.source_cluster_id}
     records = config_changes(MIRROR, mirror.name, recorded, {SOURCE_CLUSTER: request.source_cluster_id})
     planned: dict[str, str] = {}
     for wanted in {source_topic.name: source_topic for source_topic in request.topics}.values():
         outcome = _follow(mirror, wanted, planned, context)
         if isinstance(outcome, Refusal):
-            response.refusals.append(RefusedSourceTopic(name=wanted.name, reason=outcome.message or ""))
+            response.refusals.append(RefusedSourceTopic(name=wanted.name, reason=_with_remedy(outcome)))
             continue
         records += outcome
         if len(records) > PARTITIONS_MAX:  # the broker asks for the rest again
@@ -93,6 +101,31 @@ def update_mirror(request: UpdateMirrorRequest, context: ControllerContext) -> C
                 response.error_message = f"the ACL '{acl}' is invalid here: {refusal.message}"[:1000]
                 return ControllerResult(response, records)
         records += acl_changes(mirror.name, acls, context.image)
+    return ControllerResult(response, records)
+
+
+def _with_remedy(refusal: Refusal) -> str:
+    """Return the reason why a topic cannot follow. Other clusters accept some values that Rafka does not."""
+    reason = refusal.message or ""
+    if refusal.code != ErrorCode.INVALID_CONFIG or "topic.properties.exclude" in reason:
+        return reason
+    remedy = "Change the setting at the source, or add it to the mirror's topic.properties.exclude."
+    return f"{reason.removesuffix('.')}. {remedy}"
+
+
+def _update_entities(
+    mirror: Mirror, request: UpdateMirrorRequest, context: ControllerContext
+) -> ControllerResult:
+    response, records = UpdateMirrorResponse(), list[Message]()
+    local = local_entities(context.image)
+    entities = request.entities if is_available(MIRRORED_ENTITIES, context.image) else ()
+    for key, content in {entity.key: entity.entity_content for entity in entities}.items():
+        wanted = {entry.name: entry.text for entry in content}
+        outcome = entity_changes(mirror, key, local.get(key, {}), wanted, context)
+        if isinstance(outcome, str):
+            response.refusals.append(RefusedSourceTopic(name=key, reason=outcome))
+        else:
+            records += outcome
     return ControllerResult(response, records)
 
 

@@ -34,7 +34,7 @@ from rafka.core.node.mirrors.copy_lag import CopyLag
 from rafka.core.node.mirrors.history_guard import HistoryGuard
 from rafka.core.node.mirrors.point_floor import PointFloor
 from rafka.core.node.mirrors.source_partition import SourcePartition
-from rafka.core.record.batch import HEADER_BYTES, Batch, Header, check, patch, size_at
+from rafka.core.record.batch import HEADER_BYTES, MAGIC, Batch, Header, check, patch, size_at
 from rafka.core.record.marker import PRODUCER_RESET, build_marker
 from rafka.core.replication.follower import NO_EPOCH
 from rafka.core.replication.partition import Partition
@@ -42,6 +42,12 @@ from rafka.core.script import run
 from rafka.core.shape import field, mutable
 from rafka.core.types import Buffer, Now
 
+MAGIC_POSITION: Final = 16
+"""Where a batch of any format states its format."""
+OLD_FORMAT: Final = (
+    "have a format from before Kafka 0.11, which Rafka cannot store. Delete these records at the source, or delete "
+    "the topic here, add it to topics.exclude, and copy it with MirrorMaker 2"
+)
 BACKOFF_NS: Final = 200_000_000
 BATCH_BYTES: Final = 16 << 10
 """Every this many bytes of a batch count as one more batch against the budget of `step`."""
@@ -288,6 +294,9 @@ class PartitionCopier:
         space = self.node.partitions.space
         end, epoch = self._end, self.partition.log.epochs.latest
         while batches_left > 0:
+            if len(data) - position > MAGIC_POSITION and data[position + MAGIC_POSITION] < MAGIC:
+                self.fail(f"the source's records after offset {end} {OLD_FORMAT}", now)
+                break
             if len(data) - position < HEADER_BYTES or size_at(data, position)[1] > len(data) - position:
                 position = len(data)  # the response ends inside a batch
                 break

@@ -27,7 +27,7 @@ If a partition of the source's `__consumer_offsets` has no leader, ListGroups si
 reads that topic's metadata to notice this.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
@@ -51,7 +51,7 @@ from rafka.core.config.topic import MIRROR_SOURCE, MIRROR_STATE, MIRRORING
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
-from rafka.core.metadata.image import TOPIC, TopicImage
+from rafka.core.metadata.image import TOPIC, Image, TopicImage
 from rafka.core.metadata.mirrors.model import GROUPS_UNSURE, is_halted, source_id, topics_of
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node.context import NodeContext
@@ -72,11 +72,11 @@ _HAS_MEMBERS: Final = (
     ErrorCode.REBALANCE_IN_PROGRESS,
 )
 
-_OffsetKey = tuple[str, Uuid, int]
+CopiedOffsetKey = tuple[str, Uuid, int]
 """The key of a committed offset: group id, this cluster's topic id, and partition index."""
 _Commit = tuple[int, int, str]
 """Offset, leader epoch and metadata."""
-PlacedOffsets = dict[_OffsetKey, int]
+PlacedOffsets = dict[CopiedOffsetKey, int]
 """The offsets that this broker has committed here. They survive a change of the mirror's settings, not a restart."""
 
 
@@ -85,13 +85,18 @@ class GroupRounds(Rounds):
 
     def __init__(self, node: NodeContext, source: SourceCluster, placed: PlacedOffsets) -> None:
         super().__init__(node, source, "groups")
+        self.share_groups: list[tuple[Receiver, str]] | None = None
+        """The source's selected share groups with their coordinators, for `share_rounds.py`; None until all are known.
+
+        A mirror with a prefix selects none, because it cannot tell whether a share group has ever run in this region.
+        """
         self._placed = placed
-        self._copied: dict[_OffsetKey, _Commit] = {}
+        self._copied: dict[CopiedOffsetKey, _Commit] = {}
         """The source's commits that need no more copying."""
         self._renew_at = 0
-        self._wanted: dict[_OffsetKey, _Commit] = {}
+        self._wanted: dict[CopiedOffsetKey, _Commit] = {}
         """The source's commits that this round compares with the offsets here."""
-        self._listed: set[_OffsetKey] = set()
+        self._listed: set[CopiedOffsetKey] = set()
         """The keys of all commits that the source had in the last round."""
         self._joined: set[str] = set()
         """The groups that have had members at the source, if the mirror has a prefix. Only they have a protocol
@@ -144,6 +149,7 @@ class GroupRounds(Rounds):
     def _fetch(self, outcomes: StageOutcomes, now: Now) -> None:
         """Ask each broker of the source for the offsets of its selected groups."""
         requests: list[tuple[Receiver, Message]] = []
+        share_groups: list[tuple[Receiver, str]] = []
         self._joined = set()
         for receiver, _, response in outcomes:
             if isinstance(response, MetadataResponse):
@@ -155,20 +161,20 @@ class GroupRounds(Rounds):
                     "groups", response.error_code if isinstance(response, ListGroupsResponse) else response
                 )
                 continue
-            group_ids = [
-                group.group_id
-                for group in response.groups
-                if "share" not in (group.group_type, group.protocol_type)
-            ]
-            selected = [
-                group_id
-                for group_id in group_ids
+            selected = []
+            for group in response.groups:
                 # A group id with a tenant's prefix belongs to that tenant, and is not copied.
-                if self.source.mirror.groups.selects(group_id) and not prefix_of(group_id)
-            ]
+                if not self.source.mirror.groups.selects(group.group_id) or prefix_of(group.group_id):
+                    continue
+                if "share" not in (group.group_type, group.protocol_type):
+                    selected.append(group.group_id)
+                elif not self.source.mirror.prefix:
+                    share_groups.append((receiver, group.group_id))
             requests += ((receiver, request) for request in _offset_fetches(selected))
             if self.source.mirror.prefix:
                 self._joined.update(group.group_id for group in response.groups if group.protocol_type)
+        if not self._failures:
+            self.share_groups = share_groups
         self.ask(requests, self._find_copies, now)
 
     def _find_copies(self, outcomes: StageOutcomes, now: Now) -> None:
@@ -225,7 +231,7 @@ class GroupRounds(Rounds):
         mirrored = {
             source_id(image, local.name): local for local in topics_of(image, source.mirror.name, MIRRORING)
         }
-        source_commits: dict[_OffsetKey, _Commit] = {}
+        source_commits: dict[CopiedOffsetKey, _Commit] = {}
         fetched, self._fetched = self._fetched, []
         returned = dict(self._copies_in(outcomes))
         self._returned = {local.topic_id for local in returned.values()}
@@ -278,7 +284,7 @@ class GroupRounds(Rounds):
             for request in _offset_fetches(group_ids)
         ]
         listings = [(node_id, ListGroupsRequest()) for node_id in by_node]
-        self.ask([*self._end_lookups(), *listings, *fetches], self._commit, now)
+        self.ask([*end_lookups(image, self._wanted), *listings, *fetches], self._commit, now)
 
     def _topics_in(self, outcomes: StageOutcomes) -> Iterator[tuple[str, OffsetFetchResponseTopics]]:
         """Yield each group id and topic in the OffsetFetch responses, and note the failures."""
@@ -293,24 +299,9 @@ class GroupRounds(Rounds):
                     self.failed(f"the offsets of {group.group_id}", group.error_code)
                 yield from ((group.group_id, topic) for topic in group.topics)
 
-    def _end_lookups(self) -> Iterator[tuple[Receiver, Message]]:
-        """Yield a ListOffsets request for each local leader of a wanted partition."""
-        by_id = self.node.image.topics_by_id
-        partitions = dict.fromkeys(key[1:] for key in self._wanted)
-        by_leader = grouped(
-            (by_id[topic_id].partitions[index].leader, (by_id[topic_id].name, index))
-            for topic_id, index in partitions
-        )
-        for leader, led in by_leader.items():
-            parts = grouped(
-                (name, ListOffsetsPartition(partition_index=index, timestamp=LATEST)) for name, index in led
-            )
-            topics = [ListOffsetsTopic(name=name, partitions=lookups) for name, lookups in parts.items()]
-            yield leader, ListOffsetsRequest(replica_id=-1, topics=topics)
-
     def _commit(self, outcomes: StageOutcomes, now: Now) -> None:
         """Decide for each wanted offset whether to commit it here, or to leave it and tell the operator why."""
-        image, ends = self.node.image, _ends_in(outcomes)
+        image, ends = self.node.image, ends_in(outcomes)
         local_offsets = {
             (group, topic.topic_id, partition.partition_index): partition.committed_offset
             for group, topic in self._topics_in(outcomes)
@@ -339,7 +330,7 @@ class GroupRounds(Rounds):
             local_offset = local_offsets.get(key, -1)
             local_group = local_groups[group]
             if local_group.group_state not in _WITHOUT_MEMBERS:
-                if local_offset < 0:
+                if local_offset < offset:
                     notices.setdefault(
                         group, f"has members here, so its offsets in {topic.name} do not follow"
                     )
@@ -390,7 +381,7 @@ class GroupRounds(Rounds):
             if not group.error_code
         }
 
-    def _is_own(self, key: _OffsetKey, local_offset: int, source_offset: int) -> bool:
+    def _is_own(self, key: CopiedOffsetKey, local_offset: int, source_offset: int) -> bool:
         """Whether the local offset must stay: it is ahead of the source's, and this broker did not commit it."""
         return local_offset > source_offset and local_offset != self._placed.get(key)
 
@@ -457,7 +448,23 @@ def _offset_fetches(groups: list[str]) -> Iterator[Message]:
         yield OffsetFetchRequest(groups=request_groups)
 
 
-def _ends_in(outcomes: StageOutcomes) -> dict[tuple[str, int], tuple[int, int]]:
+def end_lookups(image: Image, keys: Iterable[CopiedOffsetKey]) -> Iterator[tuple[Receiver, Message]]:
+    """Yield a ListOffsets request for each local leader of the partitions of some offsets."""
+    by_id = image.topics_by_id
+    partitions = dict.fromkeys(key[1:] for key in keys)
+    by_leader = grouped(
+        (by_id[topic_id].partitions[index].leader, (by_id[topic_id].name, index))
+        for topic_id, index in partitions
+    )
+    for leader, led in by_leader.items():
+        parts = grouped(
+            (name, ListOffsetsPartition(partition_index=index, timestamp=LATEST)) for name, index in led
+        )
+        topics = [ListOffsetsTopic(name=name, partitions=lookups) for name, lookups in parts.items()]
+        yield leader, ListOffsetsRequest(replica_id=-1, topics=topics)
+
+
+def ends_in(outcomes: StageOutcomes) -> dict[tuple[str, int], tuple[int, int]]:
     """Return each partition's high watermark, and the epoch of the record before it."""
     return {
         (topic.name, partition.partition_index): (partition.offset, partition.leader_epoch)

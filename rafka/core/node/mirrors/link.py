@@ -28,6 +28,7 @@ from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.copier import BACKOFF_NS, PartitionCopier
 from rafka.core.node.mirrors.copy_facts import CopyFacts
 from rafka.core.node.mirrors.copy_lag import CopyLag
+from rafka.core.node.mirrors.entity_rounds import EntityRounds
 from rafka.core.node.mirrors.erasure_rounds import ErasureRounds
 from rafka.core.node.mirrors.fetcher import SourceFetcher
 from rafka.core.node.mirrors.group_rounds import GroupRounds, PlacedOffsets
@@ -36,6 +37,7 @@ from rafka.core.node.mirrors.history_guard import HistoryGuard
 from rafka.core.node.mirrors.point_rounds import PointRounds
 from rafka.core.node.mirrors.reports import FactReporter
 from rafka.core.node.mirrors.rounds import Rounds
+from rafka.core.node.mirrors.share_rounds import ShareGroupRounds
 from rafka.core.node.mirrors.source import IF_RESTORED, SourceCluster
 from rafka.core.node.mirrors.source_partition import SourcePartition
 from rafka.core.node.mirrors.topic_rounds import TopicRounds
@@ -67,6 +69,8 @@ class MirrorLink:
         """The group offsets that this broker has committed for the mirror. They are kept here to outlast the
         rounds.
         """
+        self._placed_starts: PlacedOffsets = {}
+        """The same for the start offsets of share groups."""
         self._handovers: dict[Partition, Handover] = {}
         self._rewinds: dict[TopicIdPartition, int] = {}
         """The offset of each partition's last rewind under this leader."""
@@ -135,6 +139,9 @@ class MirrorLink:
         if is_syncing and not self.rounds:
             metadata, groups = TopicRounds(node, self.source), GroupRounds(node, self.source, self._placed)
             self.rounds = metadata, groups, ErasureRounds(node, self.source)
+            self.rounds += (ShareGroupRounds(node, self.source, groups, self._placed_starts),)
+            if mirror.copies_group_settings or mirror.copies_users or mirror.copies_quotas:
+                self.rounds += (EntityRounds(node, self.source),)
             if mirror.point_interval_ms and not mirror.prefix:
                 self.point_rounds = PointRounds(node, self.source, metadata)
         topics = topics_of(image, mirror.name, MIRRORING, STOPPING)

@@ -23,6 +23,8 @@ HURRY_MS: Final = 100
 """The interval after a round that has left work undone."""
 FULL_EVERY: Final = 10
 """Every tenth round is a full one: it also compares what rarely changes, and retries what was refused."""
+LOGGED_MAX: Final = 1000
+"""The most problems that are remembered as logged."""
 Receiver = Address | int
 """A broker of the source by its address, or one of this cluster by its id."""
 StageOutcomes = list[tuple[Receiver, Message, Message | str]]
@@ -47,12 +49,19 @@ class Rounds:
         self._lane = lane
         """The name of the connection to the source that these rounds use."""
         self._failures: list[str] = []
+        self._logged: set[str] = set()
+        """The problems that were logged since the last round without any. The reasons for one outage can alternate."""
         self._began_ns = 0
         self._has_ended = False
         self._requests: RequestGroup[tuple[Receiver, Message]] = RequestGroup()
         self._outcomes: StageOutcomes = []
         self._next_stage: Callable[[StageOutcomes, Now], None] | None = None
         node.out.alarms.set(self._begin, MonoNs(0))
+
+    @property
+    def interval_ms(self) -> int:
+        """The time between the beginnings of two rounds."""
+        return self.source.mirror.interval_ms
 
     def end(self) -> None:
         """Send nothing more."""
@@ -107,12 +116,14 @@ class Rounds:
         """
         problems = list(dict.fromkeys([*self._failures, *refusals]))
         for problem in problems[:10]:
-            if problem not in self.problems:
+            if problem not in self._logged:
                 self.node.out.note(
                     "warning", "mirror has a problem", mirror=self.source.mirror.name, problem=problem
                 )
+        is_kept = problems and len(self._logged) < LOGGED_MAX
+        self._logged = (self._logged if is_kept else set()).union(problems[:10])
         self.problems = problems
         self.is_complete = self.is_complete or not (self._failures or has_more)
-        interval_ms = self.source.mirror.interval_ms
+        interval_ms = self.interval_ms
         next_round_ns = self._began_ns + (min(HURRY_MS, interval_ms) if has_more else interval_ms) * MS
         self.node.out.alarms.set(self._begin, MonoNs(max(next_round_ns, now.mono + MS)))

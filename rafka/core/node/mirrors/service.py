@@ -20,6 +20,7 @@ from rafka.core.config.topic import MIRROR_DRILL, MIRROR_NAME, MIRROR_ORIGINS, M
 from rafka.core.effects import Reply
 from rafka.core.events import Requested
 from rafka.core.metadata.image import TopicImage
+from rafka.core.metadata.mirrors.entities import marked_entities
 from rafka.core.metadata.mirrors.model import Mirror, MirrorFact, fact, source_id
 from rafka.core.metadata.mirrors.points import point_offsets, point_time
 from rafka.core.node.context import NodeContext
@@ -173,6 +174,7 @@ def _described(link: MirrorLink, request: DescribeMirrorsRequest) -> DescribedMi
         synced_revision=mirror.revision if is_synced else -1,
         problems=[problem for rounds in link.rounds for problem in rounds.problems[:PROBLEMS_MAX]],
         notices=[notice for rounds in link.rounds for notice in rounds.notices[:PROBLEMS_MAX]],
+        entities=marked_entities(image, mirror.name) if request.with_entities else [],
         point_ms=point_time(mirror, image),
         point_problem="" if link.point_rounds is None else link.point_rounds.obstacle,
         point_offsets=[

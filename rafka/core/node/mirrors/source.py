@@ -149,7 +149,8 @@ class SourceCluster:
     def _problem_with(self, outcome: Message | str) -> str:
         """Return why the outcome of a Metadata request cannot be used; empty if it can."""
         if not isinstance(outcome, MetadataResponse):
-            return f"the source cannot be reached: {outcome}"
+            # A request during the pause between two attempts to connect fails for the same reason as the last attempt.
+            return f"the source cannot be reached: {outcome}".replace(" is not tried again yet", "", 1)
         if outcome.error_code or not outcome.brokers or not outcome.cluster_id:
             return "the source names no brokers"
         if outcome.cluster_id == self.own_id:

@@ -28,6 +28,7 @@ from rafka.core.api.update_mirror_request import (
 )
 from rafka.core.api.update_mirror_response import UpdateMirrorResponse
 from rafka.core.config import resolve
+from rafka.core.config.log import SEGMENT_BYTES_MIN
 from rafka.core.config.setting import entries
 from rafka.core.config.topic import (
     MIRROR_NAME,
@@ -43,7 +44,13 @@ from rafka.core.errors import ConfigError, ErrorCode, code_of
 from rafka.core.message import Message
 from rafka.core.metadata.image import TOPIC
 from rafka.core.metadata.mirrors.acls import followed_acls, is_echoed
-from rafka.core.metadata.mirrors.model import UNREVERSED, has_failed_over, is_epoch_due, source_id
+from rafka.core.metadata.mirrors.model import (
+    SCHEMAS_LEFT_OUT,
+    UNREVERSED,
+    has_failed_over,
+    is_epoch_due,
+    source_id,
+)
 from rafka.core.metadata.topics.histories import lacks_history
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.rounds import FULL_EVERY, Receiver, Rounds, StageOutcomes
@@ -54,6 +61,7 @@ from rafka.core.node.mirrors.uncopied_settings import (
     notices_of_settings,
     uncopied_settings,
 )
+from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.security.acl.model import AclFilter
 from rafka.core.security.acl.wire import acl_fields, acl_of, filter_fields
 from rafka.core.types import Now, Uuid
@@ -278,7 +286,7 @@ class TopicRounds(Rounds):
                 try:
                     text = TOPIC_SETTINGS[entry.name].parse(entry.value)
                 except ConfigError:
-                    text = entry.value  # the controller says what is wrong with it
+                    text = _nearest_value(entry.name, entry.value)
                 if entry.config_source == resolve.TOPIC or text != defaults[entry.name][0]:
                     settings[entry.name] = text
         return settings
@@ -323,6 +331,14 @@ class TopicRounds(Rounds):
         self._compared.difference_update(topic.topic_id for topic in changed)
         self._end(now)
 
+    def _leaves_schemas_out(self) -> bool:
+        """Whether the mirror copies records without the source's schemas, and the operator has not chosen that."""
+        mirror, schemas = self.source.mirror, self.source.topics.get(SCHEMAS_TOPIC)
+        if schemas is None or not mirror.topics.include or mirror.topics.excludes(SCHEMAS_TOPIC):
+            return False
+        is_copied = MIRROR_NAME in self.node.image.own_config(mirror.prefix + SCHEMAS_TOPIC)
+        return not is_copied and not mirror.selects_topic(SCHEMAS_TOPIC)
+
     def _end(self, now: Now) -> None:
         refusals = [f"{name or 'ACLs'}: {reason}" for name, reason in self._refusals.items()]
         self.notices = [
@@ -331,8 +347,17 @@ class TopicRounds(Rounds):
             for name in sorted(self._frozen)
         ]
         self.notices += [f"{name}: {UNREVERSED}" for name in sorted(self._unreversed)]
+        self.notices += [SCHEMAS_LEFT_OUT] if self._leaves_schemas_out() else []
         self.notices += notices_of_settings(self._uncopied, self.source.mirror, self.node.image)
         self.finish(now, has_more=self._has_more, refusals=refusals)
+
+
+def _nearest_value(name: str, text: str) -> str:
+    """Return what to copy in place of a value that Rafka does not accept.
+
+    Before 4.0, Kafka allowed smaller segments. The controller says what is wrong with any other value.
+    """
+    return str(SEGMENT_BYTES_MIN) if name == "segment.bytes" and text.isdecimal() else text
 
 
 def _described(name: str, topic: MetadataResponseTopic) -> SourceTopic:

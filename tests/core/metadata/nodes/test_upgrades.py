@@ -29,6 +29,8 @@ NEW_FORMAT = Capability("new formats", RELEASE, is_on_topic=lambda own: own.get(
 NEW_SINCE_0_2 = [
     capabilities.HISTORIES.subject,
     capabilities.MIRROR_PROTECTIONS.subject,
+    capabilities.MIRROR_RECOVERY.subject,
+    capabilities.MIRRORED_ENTITIES.subject,
     capabilities.TIERING_ENDS.subject,
     capabilities.STORE_IDENTITIES.subject,
     capabilities.BACKUP_CHOICES.subject,

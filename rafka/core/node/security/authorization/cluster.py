@@ -50,6 +50,13 @@ def configs(operation: AclOperation, access: RequestAccess, body: Any) -> Any:
     return access.withhold(body, check)
 
 
+def credential_keys(access: RequestAccess, body: Any) -> Any:
+    """Give the keys of SCRAM credentials only to a client that could also read them in the metadata log."""
+    if body.with_keys:
+        access.require(rights.CLUSTER_ACTION)
+    return body
+
+
 def create_token(access: RequestAccess, body: Any) -> Any:
     """Require CreateTokens on the owner of a token, unless that is the client (KIP-373)."""
     owner = f"{body.owner_principal_type}:{body.owner_principal_name}"

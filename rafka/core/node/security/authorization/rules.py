@@ -102,7 +102,8 @@ _TABLE: Final = {
     "CutLogs": _rule(_whole(rights.DESCRIBE_CLUSTER), after=[groups.visible_cut_offsets]),
     "CreateDelegationToken": _rule(cluster.create_token),
     "DescribeDelegationToken": _rule(after=[cluster.visible_tokens]),
-    """DescribeAcls DescribeLogDirs DescribeQuorum DescribeUserScramCredentials
+    "DescribeUserScramCredentials": _rule(_whole(rights.DESCRIBE_CLUSTER), cluster.credential_keys),
+    """DescribeAcls DescribeLogDirs DescribeQuorum
     DescribeUpgrade DescribeStorage DescribeBackup
     ListPartitionReassignments""": _rule(_whole(rights.DESCRIBE_CLUSTER)),
     """DescribeClientQuotas ListConfigResources DescribeMirrors DescribeLag

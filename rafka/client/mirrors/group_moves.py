@@ -1,0 +1,99 @@
+"""What a promotion or a truncation of mirrored topics must do about the groups of the target cluster ("here")."""
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from rafka.client.errors import ClientError
+from rafka.client.group.requests import find_coordinator
+from rafka.client.mirrors.inventory import InventoriedGroup, group_progress
+from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, offsets_of
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import TopicPartition
+from rafka.client.reports.groups import SHARE
+from rafka.client.script import Steps
+from rafka.client.share.offsets import alter_start_offsets
+from rafka.core.metadata.mirrors.model import Mirror
+
+TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
+GROUP_POLL_MS: Final = 250
+
+
+def await_groups(mirror: Mirror, topics: Collection[str]) -> MirrorProcedure[bool]:
+    """Wait until no group here is behind the offsets that it has at the source now, in some mirrored topics.
+
+    The brokers cannot copy the offsets of a group with members. Such a group catches up by consuming, or follows
+    once its members are gone. A member that died with its cluster stays listed until its session expires.
+    Return whether there was anything to wait for.
+    """
+    if mirror.prefix:  # a group that has had members here is this region's own
+        return False
+    local = yield from at(TARGET, group_progress)
+    group_ids = [
+        name for name, group in local.items() if group.has_had_members and mirror.groups.selects(name)
+    ]
+    if not group_ids:
+        return False
+    first = latest = yield from at(SOURCE, group_progress, group_ids)
+    ends = yield from at(SOURCE, offsets_of, topics)
+    has_waited = False
+    # Comparing with the latest offsets too lets the wait end if a group is reset or deleted at the source.
+    while behind := _behind(local, first, ends).keys() & _behind(local, latest, ends).keys():
+        group_id, has_waited = min(behind), True
+        yield Patience(
+            f"the group {group_id} is behind the source in {_behind(local, first, ends)[group_id]}, and would repeat "
+            "work. Stop its consumers here and let their sessions expire, or add the group to groups.exclude",
+            GROUP_POLL_MS,
+        )
+        local = yield from at(TARGET, group_progress, group_ids)
+        latest = yield from at(SOURCE, group_progress, group_ids)
+    return has_waited
+
+
+def _behind(
+    local: Mapping[str, InventoriedGroup],
+    source: Mapping[str, InventoriedGroup],
+    ends: Mapping[TopicPartition, int],
+) -> dict[str, TopicPartition]:
+    """Return the groups that are behind the source, each with a partition in which it is."""
+    return {
+        group_id: partition
+        for group_id, group in source.items()
+        if group_id in local and not local[group_id].is_hidden
+        if (group.group_type == SHARE) == (local[group_id].group_type == SHARE)
+        for partition, offset in group.offsets.items()
+        if partition in ends and local[group_id].offsets.get(partition, 0) < min(offset, ends[partition])
+    }
+
+
+def move_share_groups_back(
+    topology: Topology,
+    cuts: Mapping[TopicPartition, int],
+    at_source: Mapping[str, InventoriedGroup] | None = None,
+) -> Steps[list[str]]:
+    """Make the share groups forget what they have finished beyond the cuts, where other records will be.
+
+    With `at_source`, a group also returns to the start offsets that it has there. Return the groups that have changed.
+    """
+    groups = yield from group_progress(topology, group_type=SHARE)
+    if not groups:
+        return []
+    ends = yield from offsets_of(topology, {partition.topic for partition in cuts})
+    moved = []
+    for group_id, group in sorted(groups.items()):
+        source_offsets = at_source[group_id].offsets if at_source and group_id in at_source else {}
+        offsets = {}
+        for partition in group.offsets.keys() & cuts.keys():
+            start, end = group.offsets[partition], ends[partition]
+            offset = min(start, cuts[partition], source_offsets.get(partition, start))
+            has_finished_later = group.unfinished.get(partition, 0) < end - start and end > cuts[partition]
+            if offset < start or has_finished_later:
+                offsets[partition] = offset
+        if offsets and group.has_members:
+            raise ClientError(
+                f"the share group {group_id} has read records that are to be cut off: stop its consumers"
+            )
+        if offsets:
+            node = yield from find_coordinator(topology, group_id)
+            yield from alter_start_offsets(node, group_id, sorted(offsets.items()))
+            moved.append(group_id)
+    return moved

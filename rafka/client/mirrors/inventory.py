@@ -1,0 +1,249 @@
+"""Reads everything in one of a mirror's clusters that applications depend on, so that two clusters can be compared."""
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from enum import StrEnum
+from typing import Final, TypeVar
+
+from rafka.client.errors import BrokerError, NotAuthorized, Unsupported, check
+from rafka.client.group.requests import offset_fetch_request, read_offsets
+from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, at, offsets_of
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import TopicPartition
+from rafka.client.reports.groups import SHARE
+from rafka.client.reports.quotas import list_quotas
+from rafka.client.reports.tenants import tenant_names
+from rafka.client.script import Steps, call
+from rafka.client.security.acls import describe_acls
+from rafka.client.share.offsets import start_offsets
+from rafka.core.api.api_versions_response import ApiVersionsResponse
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.api.describe_user_scram_credentials_request import DescribeUserScramCredentialsRequest
+from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
+from rafka.core.api.list_config_resources_request import ListConfigResourcesRequest
+from rafka.core.api.list_config_resources_response import ListConfigResourcesResponse
+from rafka.core.api.list_groups_request import ListGroupsRequest
+from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
+from rafka.core.api.offset_fetch_response import OffsetFetchResponse
+from rafka.core.config import resolve
+from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.metadata.features import release_of, supported_in, versions_request
+from rafka.core.metadata.image import GROUP, TOPIC
+from rafka.core.metadata.topics.names import BROKERS_TOPICS
+from rafka.core.quota.entity import entity_of, entity_text
+from rafka.core.security.acl.model import Acl, AclFilter
+from rafka.core.shape import evolve, field, value
+from rafka.core.tenant.names import prefix_of, prefix_of_principal
+
+T = TypeVar("T")
+RESOURCES_A_REQUEST: Final = 200
+_WITHOUT_MEMBERS: Final = ("", "Empty", "Dead")
+OverridesByName = dict[str, dict[str, str]]
+"""The settings that each topic or group overrides, by its name."""
+
+
+class ItemKind(StrEnum):
+    """The kinds of things that can follow a move or stay behind."""
+
+    MIRROR = "mirror"
+    TOPIC = "topic"
+    RECORDS = "records"
+    TOPIC_SETTING = "topic setting"
+    GROUP = "group"
+    GROUP_SETTINGS = "group settings"
+    USER = "user"
+    ACL = "acl"
+    QUOTA = "quota"
+    TENANT = "tenant"
+    SCHEMAS = "schemas"
+    PROGRAM = "program"
+
+
+@value
+class InventoriedGroup:
+    """A group of any type, and how far it has read."""
+
+    group_type: str
+    has_members: bool
+    has_had_members: bool
+    """False for a group whose offsets were only committed from outside, for example by a mirror."""
+    offsets: Mapping[TopicPartition, int] = field(factory=dict)
+    """The committed offsets, or the start offsets of a share group."""
+    unfinished: Mapping[TopicPartition, int] = field(factory=dict)
+    """For a share group: the number of records from the start offset on that it has yet to finish, if known."""
+    is_hidden: bool = False
+    """Whether the user may not read the group's offsets."""
+
+
+@value
+class ClusterInventory:
+    """What a cluster has, as far as one user may see it. What belongs to a tenant is left out."""
+
+    topic_names: Sequence[str] = ()
+    topics: OverridesByName = field(factory=dict)
+    """The settings of the topics that were asked about."""
+    ends: Mapping[TopicPartition, int] = field(factory=dict)
+    """The high watermarks of the topics that were asked about."""
+    groups: Mapping[str, InventoriedGroup] = field(factory=dict)
+    group_settings: OverridesByName = field(factory=dict)
+    users: Mapping[str, frozenset[tuple[int, bytes]]] = field(factory=dict)
+    """The mechanism and the salt of each credential. Equal salts show that one credential is a copy of the other."""
+    acls: frozenset[Acl] = frozenset()
+    quotas: Mapping[str, Mapping[str, float]] = field(factory=dict)
+    """By the text of the entity."""
+    tenants: Sequence[str] = ()
+    unreadable: Mapping[ItemKind, str] = field(factory=dict)
+    """The kinds that could not be read, each with the reason."""
+
+
+def take_inventory(side: MirrorSide, topics: Collection[str]) -> MirrorProcedure[ClusterInventory]:
+    """Read a cluster's inventory, with the ends of `topics`. Raises RafkaError only if the cluster does not answer."""
+    unreadable: dict[ItemKind, str] = {}
+
+    def read(kind: ItemKind, script: Callable[[Topology], Steps[T]]) -> MirrorProcedure[T | None]:
+        try:
+            return (yield from at(side, script))
+        except RafkaError as error:
+            unreadable[kind] = str(error)
+            return None
+
+    names = yield from at(side, topic_names)
+    existing = [name for name in names if name in topics]
+    settings = yield from read(ItemKind.TOPIC_SETTING, lambda _: _overrides(TOPIC, existing, resolve.TOPIC))
+    groups = yield from read(ItemKind.GROUP, group_progress)
+    ends = yield from read(ItemKind.RECORDS, lambda topology: offsets_of(topology, existing))
+    group_settings = yield from read(ItemKind.GROUP_SETTINGS, _group_settings)
+    users = yield from read(ItemKind.USER, _users)
+    acls = yield from read(ItemKind.ACL, cluster_acls)
+    quotas = yield from read(ItemKind.QUOTA, _quotas)
+    tenants = yield from read(ItemKind.TENANT, _tenants)
+    return ClusterInventory(
+        topic_names=names,
+        topics=settings or {},
+        ends=ends or {},
+        groups=groups or {},
+        group_settings=group_settings or {},
+        users=users or {},
+        acls=acls or frozenset(),
+        quotas=quotas or {},
+        tenants=tenants or (),
+        unreadable=unreadable,
+    )
+
+
+def topic_names(topology: Topology) -> Steps[list[str]]:
+    """Return the names of all topics but those of the brokers and of tenants."""
+    metadata = yield from fetch_metadata(None, topology)
+    names = (topic.name or "" for topic in metadata.topics if not topic.is_internal)
+    return sorted(name for name in names if name and name not in BROKERS_TOPICS and not prefix_of(name))
+
+
+def group_progress(
+    topology: Topology, only: Collection[str] | None = None, *, group_type: str = ""
+) -> Steps[dict[str, InventoriedGroup]]:
+    """Return the groups that the brokers list, by their ids. `only` and `group_type` narrow the result."""
+    yield from fetch_metadata(None, topology)
+    groups = {}
+    for node in sorted(topology.addresses):
+        listed = yield from call(ListGroupsRequest(), ListGroupsResponse, node=node)
+        check(listed.error_code, "the groups")
+        for group in listed.groups:
+            is_wanted = (only is None or group.group_id in only) and group_type in ("", group.group_type)
+            if is_wanted and not prefix_of(group.group_id):
+                groups[group.group_id] = yield from _progress_of(topology, node, group)
+    return groups
+
+
+def _progress_of(topology: Topology, node: int, group: ListedGroup) -> Steps[InventoriedGroup]:
+    group_id, is_share = group.group_id, SHARE in (group.group_type, group.protocol_type)
+    progress = InventoriedGroup(
+        SHARE if is_share else group.group_type.lower() or "classic",
+        has_members=group.group_state not in _WITHOUT_MEMBERS,
+        has_had_members=is_share or bool(group.protocol_type),
+    )
+    try:
+        if is_share:
+            starts = yield from start_offsets(node, group_id)
+            return evolve(
+                progress,
+                offsets={partition: start for partition, (start, _) in starts.items()},
+                unfinished={partition: lag for partition, (_, lag) in starts.items() if lag >= 0},
+            )
+        response = yield from call(
+            offset_fetch_request(topology, group_id, None), OffsetFetchResponse, node=node
+        )
+        positions = read_offsets(topology, response, group_id)
+    except NotAuthorized:  # whoever may describe the cluster is shown all groups, but not their offsets
+        return evolve(progress, is_hidden=True)
+    return evolve(progress, offsets={partition: position.offset for partition, position in positions.items()})
+
+
+def cluster_acls(_topology: Topology) -> Steps[frozenset[Acl]]:
+    """Return all ACLs but those of tenants. A cluster without an authorizer has none."""
+    try:
+        acls = yield from describe_acls(AclFilter())
+    except BrokerError as error:
+        if error.code != ErrorCode.SECURITY_DISABLED:
+            raise
+        return frozenset()
+    return frozenset(
+        acl for acl in acls if not prefix_of(acl.name) and not prefix_of_principal(acl.principal)
+    )
+
+
+def _overrides(resource_type: int, names: Sequence[str], config_source: int) -> Steps[OverridesByName]:
+    overrides = {}
+    for start in range(0, len(names), RESOURCES_A_REQUEST):
+        resources = [
+            DescribeConfigsResource(resource_type=resource_type, resource_name=name, configuration_keys=None)
+            for name in names[start : start + RESOURCES_A_REQUEST]
+        ]
+        response = yield from call(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
+        for result in response.results:
+            check(result.error_code, result.resource_name, result.error_message)
+            overrides[result.resource_name] = {
+                entry.name: entry.value or ""
+                for entry in result.configs
+                if entry.config_source == config_source
+            }
+    return overrides
+
+
+def _group_settings(_topology: Topology) -> Steps[OverridesByName]:
+    try:
+        response = yield from call(
+            ListConfigResourcesRequest(resource_types=[GROUP]), ListConfigResourcesResponse
+        )
+    except Unsupported as error:
+        raise Unsupported("the cluster is too old to list the groups that have settings") from error
+    check(response.error_code, "the groups with settings")
+    names = sorted(
+        entry.resource_name for entry in response.config_resources if not prefix_of(entry.resource_name)
+    )
+    overrides = yield from _overrides(GROUP, names, resolve.DYNAMIC_GROUP)
+    return {name: settings for name, settings in overrides.items() if settings}
+
+
+def _users(_topology: Topology) -> Steps[dict[str, frozenset[tuple[int, bytes]]]]:
+    request = DescribeUserScramCredentialsRequest(users=None, with_salts=True)
+    response = yield from call(request, DescribeUserScramCredentialsResponse)
+    check(response.error_code, "the users", response.error_message)
+    return {
+        result.user: frozenset((info.mechanism, info.salt) for info in result.credential_infos)
+        for result in response.results
+        if not prefix_of(result.user)
+    }
+
+
+def _quotas(_topology: Topology) -> Steps[dict[str, dict[str, float]]]:
+    return {
+        entity_text(entity_of(quota.entity.items())): quota.values
+        for quota in (yield from list_quotas({}))
+        if not any(prefix_of(name or "") for name in quota.entity.values())
+    }
+
+
+def _tenants(_topology: Topology) -> Steps[list[str]]:
+    is_rafka = release_of(supported_in((yield from call(versions_request(), ApiVersionsResponse))))
+    return (yield from tenant_names()) if is_rafka else []

@@ -1,0 +1,176 @@
+"""What `reverse` means for everything but records: ACLs, and the topics that only the former source has.
+
+"Here" is the former source, which becomes the target of the reversed mirror. "The other cluster" has taken over.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from rafka.client.errors import ClientError
+from rafka.client.mirrors.failover import chosen, need_no_drill
+from rafka.client.mirrors.findings import FOLLOWS, STAYS, MoveFinding, MoveOutcome
+from rafka.client.mirrors.inventory import ItemKind, cluster_acls, group_progress, topic_names
+from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, at, offsets_of, settings_of, status_of
+from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, describe_mirrors
+from rafka.client.offsets import TopicPartition
+from rafka.client.security.acls import delete_acls, describe_acls
+from rafka.core.api.alter_mirror_request import AdoptedAcl
+from rafka.core.config.remote.mirror import COPIES_ACLS, TOPIC_PREFIX
+from rafka.core.config.topic import MIRROR_STATE, MIRRORING, STOPPED, STOPPING
+from rafka.core.metadata.mirrors.acls import COPIED_RESOURCES
+from rafka.core.metadata.mirrors.model import Mirror, MirrorAction
+from rafka.core.security.acl.model import WILDCARD, Acl, AclFilter, AclPermission, PatternType, ResourceType
+from rafka.core.security.acl.wire import acl_fields
+from rafka.core.shape import field, value
+from rafka.formats.units import counted
+
+TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
+
+
+@value
+class AclHandover:
+    """The ACLs here that the original mirror has copied, or would have copied, by what becomes of them.
+
+    An ACL that the other cluster lacks was either removed there or never copied. In doubt, access is not granted.
+    """
+
+    shared: Sequence[Acl] = field(factory=list)
+    """Both clusters have these. The reversed mirror removes them once the other cluster does."""
+    revoked: Sequence[Acl] = field(factory=list)
+    """The permissions that only this cluster has. They are removed."""
+    denials: Sequence[Acl] = field(factory=list)
+    """The denials that only this cluster has. They stay."""
+
+
+def reversible_topics(original: MirrorStatus, topics: Sequence[str]) -> list[MirrorTopicStatus]:
+    """Return the topics, all or the named ones, that the other cluster's mirror has taken over. Raises ClientError."""
+    if original.settings.get(TOPIC_PREFIX):
+        raise ClientError("a mirror with a prefix cannot be reversed")
+    need_no_drill(original, topics, "in the other cluster")
+    if busy := chosen(original, topics, STOPPING, *([MIRRORING] if topics else [])):
+        raise ClientError(
+            f"{busy[0].name} is still {busy[0].state} at the other cluster: promote it, or fail over"
+        )
+    if not (stopped := chosen(original, topics, STOPPED)):
+        raise ClientError(
+            f"no topic of the mirror {original.name} has been promoted or failed over at the other cluster"
+        )
+    return stopped
+
+
+def _plan_acls(
+    original: MirrorStatus, settings: Mapping[str, str | None], topics: Sequence[str]
+) -> MirrorProcedure[AclHandover]:
+    """Compare the ACLs of both clusters for the reversal of `topics`, or of the whole mirror.
+
+    `settings` are those that the operator gives the reversed mirror.
+    """
+    mirror = Mirror(original.name, original.settings)
+    if not mirror.copies_acls or settings.get(COPIES_ACLS) == "false":
+        return AclHandover()
+    is_whole = not topics and original.state == STOPPED
+    names = {topic.name for topic in chosen(original, topics, STOPPED)}
+    local_topics = set((yield from at(TARGET, topic_names)))
+
+    def is_covered(acl: Acl) -> bool:
+        is_literal = acl.pattern_type == PatternType.LITERAL and acl.name != WILDCARD
+        if is_literal and acl.resource_type == ResourceType.TOPIC:
+            return acl.name in names or (
+                is_whole and acl.name not in local_topics and mirror.topics.selects(acl.name)
+            )
+        if is_literal and acl.resource_type == ResourceType.GROUP:
+            return is_whole and mirror.groups.selects(acl.name)
+        return is_whole and acl.resource_type in COPIED_RESOURCES
+
+    local = sorted(filter(is_covered, (yield from at(TARGET, cluster_acls))))
+    theirs = set((yield from at(SOURCE, lambda _: describe_acls(AclFilter()))))
+    return AclHandover(
+        [acl for acl in local if acl in theirs],
+        [acl for acl in local if acl not in theirs and acl.permission == AclPermission.ALLOW],
+        [acl for acl in local if acl not in theirs and acl.permission != AclPermission.ALLOW],
+    )
+
+
+def hand_over(
+    original: MirrorStatus, settings: Mapping[str, str | None], topics: Sequence[str]
+) -> MirrorProcedure[None]:
+    """Remove the revoked ACLs, and have the reversed mirror own what the `original` mirror has copied from here."""
+    name, acls = original.name, (yield from _plan_acls(original, settings, topics))
+    mirror, entities = Mirror(name, original.settings), list[str]()
+    if mirror.copies_group_settings or mirror.copies_users or mirror.copies_quotas:
+        described = yield from at(SOURCE, describe_mirrors, name, with_entities=True)
+        entities = [key for status in described for key in status.entities]
+    if acls.revoked:
+        yield from at(TARGET, lambda _: delete_acls(acls.revoked))
+    if acls.shared or entities:
+        adopted = [AdoptedAcl(**acl_fields(acl)) for acl in acls.shared]
+        yield from at(
+            TARGET, alter_mirror, name, MirrorAction.ALTER, adopted_acls=adopted, adopted_entities=entities
+        )
+
+
+def reversal_findings(
+    name: str, settings: Mapping[str, str | None], topics: Sequence[str]
+) -> MirrorProcedure[list[MoveFinding]]:
+    """Return what `reverse` would do here. Nothing is changed."""
+    original = yield from status_of(name, SOURCE)
+    stopped = reversible_topics(original, topics)
+    local_topics, their_topics = (yield from at(TARGET, topic_names)), (yield from at(SOURCE, topic_names))
+    mirror = Mirror(name, original.settings)
+    own = [
+        topic
+        for topic in local_topics
+        if not topics and mirror.selects_topic(topic) and topic not in their_topics
+    ]
+    shared = [topic.name for topic in stopped if topic.name in local_topics]
+    states = (yield from at(TARGET, settings_of, shared, [MIRROR_STATE])) if shared else {}
+    stopped = [topic for topic in stopped if states.get(topic.name, {}).get(MIRROR_STATE) != MIRRORING]
+    findings = [
+        MoveFinding(ItemKind.TOPIC, topic.name, FOLLOWS, "it becomes read-only here") for topic in stopped
+    ]
+    detail = "the other cluster has deleted it or never got it. Unless you delete it here, a failback brings it back"
+    findings += (MoveFinding(ItemKind.TOPIC, topic, STAYS, detail) for topic in own)
+    cuts = {
+        TopicPartition(topic.name, partition.index): partition.cut_offset
+        for topic in stopped
+        if topic.name in shared
+        for partition in topic.partitions
+    }
+    if cuts:
+        findings += yield from _beyond_cuts(cuts)
+    if stopped:
+        findings += _acl_findings((yield from _plan_acls(original, settings, topics)))
+    return findings
+
+
+def _beyond_cuts(cuts: dict[TopicPartition, int]) -> MirrorProcedure[list[MoveFinding]]:
+    """Return the findings about the records here that the other cluster lacks, and the groups that have read them."""
+    ends = yield from at(TARGET, offsets_of, {partition.topic for partition in cuts})
+    findings = [
+        MoveFinding(
+            ItemKind.RECORDS,
+            str(partition),
+            MoveOutcome.REMOVED,
+            f"{counted(lost, 'offset')} never copied, which `reverse` saves",
+        )
+        for partition, end in sorted(ends.items())
+        if (lost := end - cuts.get(partition, 0)) > 0
+    ]
+    for group_id, group in sorted((yield from at(TARGET, group_progress)).items()):
+        if group.has_members and group.offsets.keys() & cuts.keys():
+            detail = "it has members here, so it does not get the other cluster's offsets: stop its consumers"
+            findings.append(MoveFinding(ItemKind.GROUP, group_id, MoveOutcome.REPEATS, detail))
+        elif any(offset > cuts.get(partition, offset) for partition, offset in group.offsets.items()):
+            findings.append(
+                MoveFinding(ItemKind.GROUP, group_id, FOLLOWS, "it is moved back to the cut first")
+            )
+    return findings
+
+
+def _acl_findings(acls: AclHandover) -> Iterator[MoveFinding]:
+    for acl in acls.shared:
+        yield MoveFinding(ItemKind.ACL, str(acl), FOLLOWS)
+    for acl in acls.revoked:
+        yield MoveFinding(ItemKind.ACL, str(acl), MoveOutcome.REMOVED, "the other cluster does not have it")
+    for acl in acls.denials:
+        detail = "the other cluster does not have this denial. Unless you remove it here, a failback brings it back"
+        yield MoveFinding(ItemKind.ACL, str(acl), STAYS, detail)
