@@ -22,7 +22,7 @@ help:
 	@echo "make fast          compile the hot modules of this checkout; needs a C compiler"
 	@echo "make fast-sim      also compile the hot modules of the simulator, for long sweeps"
 	@echo "make docs          build the manual as a site with search, in build/site"
-	@echo "make bench         Rafka and Apache Kafka side by side, where the load generator is (PEERS=folder)"
+	@echo "make bench         Rafka and Apache Kafka side by side; needs a JDK, Maven and Go (BENCH=--help lists options)"
 	@echo "make sim           simulate some hundred seeds that the newest commit chooses (SEEDS=300)"
 	@echo "make sim-nodes     simulate such seeds on clusters of three nodes"
 	@echo "make check         lint, and the tests nearest to the files that differ from HEAD (or from SINCE=commit)"
@@ -207,11 +207,10 @@ test-python: setup
 	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q -p tests.brief -m 'not (slow or $(SEPARATE))' \
 		$(TESTS)
 
-# The load generator and the other broker are no part of this project: PEERS says where they are.
-PEERS ?= ../shared/peers
+# The script runs the compiler itself, because it also works without one. PEERS is accepted and has no effect.
 BENCH ?=
-bench: fast
-	$(BIN)/python bench/side_by_side --peers $(PEERS) $(BENCH)
+bench: setup
+	$(BIN)/python bench/side_by_side $(BENCH)
 
 # Every commit has seeds of its own; the command that is printed runs them again, anywhere.
 SEEDS ?= 300

@@ -1,6 +1,6 @@
 """Measures the write outage after a partition leader is killed, for Rafka and Apache Kafka.
 
-    python bench/failover.py [--kills 20] [--flush os|fsync] [--partitions 1] [--only rafka] [--peers DIR]
+    python bench/failover.py [--kills 20] [--flush os|fsync] [--partitions 1] [--only rafka]
 
 Each cluster has three combined broker and controller nodes on this machine, with default settings. An unmodified
 librdkafka writes a record every 5 ms to one partition with three replicas, `acks=all` and at least two in sync. The
@@ -25,9 +25,10 @@ from bisect import bisect
 from itertools import pairwise
 from pathlib import Path
 
+from apache_kafka import Kafka, accept_peers_option
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from peers import ROOT, Kafka, Nodes, cpu_seconds
+from peers import Nodes, cpu_seconds
 from start import rss_mib
 
 TOPIC = "orders"
@@ -54,7 +55,7 @@ def main() -> int:
     parser.add_argument("--flush", choices=["os", "fsync"], default="os")
     parser.add_argument("--partitions", type=int, default=0)
     parser.add_argument("--only", choices=["rafka", "kafka"])
-    parser.add_argument("--peers", type=Path, default=ROOT.parent / "shared" / "peers")
+    accept_peers_option(parser)
     args = parser.parse_args()
     args.brokers = 3
     lost = 0
@@ -62,7 +63,7 @@ def main() -> int:
         if args.only not in (None, name):
             continue
         with tempfile.TemporaryDirectory(prefix="rafka-failover-") as temp:
-            started = Nodes(Path(temp), args) if name == "rafka" else Kafka(args.peers, args.flush, 3)
+            started = Nodes(Path(temp), args) if name == "rafka" else Kafka(Path(temp), args.flush, 3)
             cluster = Cluster(started.bootstrap, [int(pid) for pid in started.pids.split(",")])
             try:
                 lost += measure(name, cluster, args)

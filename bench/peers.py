@@ -1,12 +1,10 @@
-"""Starts the brokers that benchmarks compare, on loopback with fresh data. Each has `bootstrap`, `pids` and `stop`."""
+"""Starts Rafka for a benchmark, on loopback with fresh data. Each class has `bootstrap`, `pids` and `stop`."""
 
 import argparse
 import ctypes
 import json
 import os
-import random
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -24,11 +22,16 @@ def cpu_seconds(pid: int | str) -> float:
     return time.clock_gettime(clock.value)
 
 
+def environment_for(build: str | None) -> dict[str, str]:
+    """Return the environment in which Rafka runs the "pure" or the "compiled" build. None: that of this process."""
+    return os.environ | ({} if build is None else {"RAFKA_PURE": "1" if build == "pure" else "0"})
+
+
 class Rafka:
-    """One broker. It runs the same build as this process, unless is_pure."""
+    """One broker. By default it runs the same build as this process."""
 
     def __init__(
-        self, temp: Path, flush: str, driver: str, settings: Sequence[str] = (), *, is_pure: bool = False
+        self, temp: Path, flush: str, driver: str, settings: Sequence[str] = (), *, build: str | None = None
     ) -> None:
         ready = temp / "ready"
         command = [
@@ -52,7 +55,7 @@ class Rafka:
             "warning",
         ]
         command += [word for one in settings for word in ("--set", one)]
-        environment = os.environ | {"RAFKA_PURE": "1"} if is_pure else None
+        environment = environment_for(build)
         self.process = subprocess.Popen(command, cwd=ROOT, env=environment, stdout=subprocess.DEVNULL)
         deadline = time.monotonic() + 30
         while not ready.exists():
@@ -70,7 +73,10 @@ class Rafka:
 class Nodes:
     """Several nodes of Rafka, as `rafka cluster` starts them."""
 
-    def __init__(self, temp: Path, args: argparse.Namespace, settings: Sequence[str] = ()) -> None:
+    def __init__(
+        self, temp: Path, args: argparse.Namespace, settings: Sequence[str] = (), *, build: str | None = None
+    ) -> None:
+        self.environment = environment_for(build)
         self.directory = temp / "cluster"
         words = ["--nodes", str(args.brokers), "--port", "0", "--set", f"flush={args.flush}"]
         words += [word for one in settings for word in ("--set", one)]
@@ -80,42 +86,9 @@ class Nodes:
 
     def rafka(self, *words: str) -> str:
         command = [sys.executable, "-m", "rafka", "cluster", *words, "--data-dir", str(self.directory)]
-        return subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True).stdout
+        return subprocess.run(
+            command, cwd=ROOT, env=self.environment, check=True, capture_output=True, text=True
+        ).stdout
 
     def stop(self) -> None:
         self.rafka("down")
-
-
-class Kafka:
-    def __init__(self, peers: Path, flush: str, brokers: int, settings: Sequence[str] = ()) -> None:
-        self.peers = peers
-        port = free_ports(2 if brokers == 1 else 10 * brokers)
-        self.name = f"kafka-bench-{port}"
-        command = [str(peers / "kafka-start"), "--port", str(port), "--name", self.name]
-        command += ["--brokers", str(brokers), *(word for one in settings for word in ("--set", one))]
-        if flush == "fsync":
-            command += ["--set", "log.flush.interval.messages=1"]
-        done = subprocess.run(command, check=False, capture_output=True, text=True)
-        if done.returncode:
-            self.stop()
-            raise RuntimeError(f"Kafka did not start: {done.stderr.strip()}")
-        facts = dict(word.split("=", 1) for word in done.stdout.split() if "=" in word)
-        self.bootstrap, self.pids = facts["bootstrap"], facts["pids"]
-
-    def stop(self) -> None:
-        subprocess.run(
-            [str(self.peers / "kafka-stop"), "--name", self.name, "--wipe"], check=False, capture_output=True
-        )
-
-
-def free_ports(count: int) -> int:
-    """Find a port after which `count - 1` more are free. Outgoing connections would take those from 32768 up."""
-    while True:
-        first = random.randrange(10_000, 32_768 - count)
-        try:
-            for port in range(first, first + count):
-                with socket.socket() as probe:
-                    probe.bind(("127.0.0.1", port))
-        except OSError:
-            continue
-        return first

@@ -11,7 +11,6 @@ The first start of a checkout also writes the cache of bytecode (rafka/cli/impor
 """
 
 import argparse
-import os
 import shlex
 import signal
 import socket
@@ -22,7 +21,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from peers import cpu_seconds
+from peers import cpu_seconds, environment_for
 
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.metadata_response import MetadataResponse
@@ -63,7 +62,9 @@ def main() -> None:
             print(f"{kind:6}{name[:1]:>2}{ready:10.0f}{acked:10.0f}{cpu:8.0f}{rss:9.1f}")
 
 
-def start(temp: Path, driver: str, settings: list[str]) -> tuple[float, float, float, float]:
+def start(
+    temp: Path, driver: str, settings: list[str], build: str | None = None
+) -> tuple[float, float, float, float]:
     """Start a broker and stop it; return ms to ready, ms to acknowledged, CPU ms by then, and MiB when idle."""
     ready = temp / "ready"
     words = [
@@ -78,7 +79,7 @@ def start(temp: Path, driver: str, settings: list[str]) -> tuple[float, float, f
     ]
     words += ["--ready-file", str(ready), "--driver", driver, "--log-level", "warning"]
     words += [word for setting in settings for word in ("--set", setting)]
-    variables = os.environ | {"PYTHONDONTWRITEBYTECODE": ""}
+    variables = environment_for(build) | {"PYTHONDONTWRITEBYTECODE": ""}
     begin = time.perf_counter()
     process = subprocess.Popen(
         ["sh", "-c", f"exec {shlex.join(words)}"], cwd=ROOT, env=variables, stdout=subprocess.DEVNULL

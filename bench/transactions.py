@@ -1,10 +1,10 @@
 """Transactions a second and broker CPU, of Rafka and Apache Kafka side by side; and the memory of idle ids.
 
-    python bench/transactions.py [--peers DIR] [--flush os|fsync] [--producers 16] [--only rafka]
+    python bench/transactions.py [--flush os|fsync] [--producers 16] [--only rafka]
     python bench/transactions.py --idle-ids 10000
 
-The load is Kafka's Java producer with its default settings, and records of 100 bytes. The brokers are those of
-peers.py. Both are warmed up, rounds alternate between them, and the best round counts. Needs Linux, a JDK and Maven.
+The load is Kafka's Java producer with its default settings, and records of 100 bytes. Both brokers are warmed
+up, rounds alternate between them, and the best round counts. Needs Linux, a JDK and Maven.
 """
 
 import argparse
@@ -16,7 +16,8 @@ import time
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from peers import ROOT, Kafka, Rafka, cpu_seconds
+from apache_kafka import Kafka, accept_peers_option
+from peers import ROOT, Rafka, cpu_seconds
 
 sys.path.insert(0, str(ROOT))
 from tests.clients.support import create
@@ -95,7 +96,7 @@ def main():
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--peers", type=Path, default=ROOT.parent / "shared" / "peers")
+    accept_peers_option(parser)
     parser.add_argument("--flush", choices=["os", "fsync"], default="os")
     parser.add_argument("--producers", type=int, default=16)
     parser.add_argument("--rounds", type=int, default=2)
@@ -111,7 +112,7 @@ def main():
             idle_ids(brokers["rafka"], args.idle_ids)
             return
         if not args.only:
-            brokers["kafka"] = Kafka(args.peers, args.flush, 1)
+            brokers["kafka"] = Kafka(Path(temp), args.flush, 1)
             stack.callback(brokers["kafka"].stop)
         compare({name: JavaLoad(broker, args.producers, stack) for name, broker in brokers.items()}, args)
 

@@ -1,14 +1,16 @@
 """Rafka beside Apache Kafka and other servers under the same loads: Markdown tables of ratios and goals.
 
-    make bench                                      # every row, in about half an hour
-    make bench BENCH="--rows 'app-*' --rounds 1"
+    make bench                                          # every row, in about 40 minutes
+    make bench BENCH="--rows 'app-*' --no-compiled"     # the applications on the pure build, in about 11 minutes
     make bench BENCH="--rows 'small-*,fsync' --redis 127.0.0.1:6379@PID --nats 127.0.0.1:4222@PID"
 
-The loads of applications come first, then the cost of fsync with three replicas, then raw requests. Rafka, Kafka and
-a bare C server are started on loopback. Rounds alternate between the servers, so that noise falls on all. A server
-given by address takes part in the rows for one node that it can serve; its pids are needed only for its CPU time.
-Progress goes to standard error. Each round is saved at once, and Ctrl-C prints the tables as far as they are.
-Needs Linux, a C compiler, Go, a JDK and Maven.
+The loads of applications come first, then the cost of fsync with three replicas, then raw requests. Kafka, the pure
+build of Rafka, the compiled build and a bare C server are started on loopback. Rounds alternate between the servers,
+so that noise falls on all. A server given by address takes part in the rows for one node that it can serve; its pids
+are needed only for its CPU time. Progress goes to standard error. Each round is saved at once, and Ctrl-C prints the
+tables as far as they are. The applications' results are also drawn as a chart.
+
+Needs Linux, a JDK, Maven and Go. Without a C compiler, the compiled build and the C server are left out.
 """
 
 import argparse
@@ -27,14 +29,18 @@ from functools import partial
 from itertools import product
 from pathlib import Path
 
-sys.path.insert(1, str(Path(__file__).resolve().parent.parent))
+sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
+sys.path.insert(1, str(Path(__file__).resolve().parents[2]))
 
-import report
-from loads import Loads, Sample
+from apache_kafka import accept_peers_option
 from peers import ROOT
-from rows import APPLICATIONS, FSYNC_COSTS, ROWS, Row
-from servers import Launcher, Server, by_address
 from start import start
+
+from bench.side_by_side import chart, machine, report
+from bench.side_by_side.loads import Loads
+from bench.side_by_side.results import KAFKA, Results, Sample, Server
+from bench.side_by_side.rows import APPLICATIONS, FSYNC_COSTS, ROWS, Row, at_rate
+from bench.side_by_side.servers import Launcher, by_address
 
 NAMES = [*(row.name for row in (*APPLICATIONS, *FSYNC_COSTS, *ROWS)), "start"]
 
@@ -65,12 +71,6 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument(
-        "--peers",
-        type=Path,
-        default=ROOT.parent / "shared" / "peers",
-        help="the folder of kafka-start and load/kload",
-    )
     parser.add_argument("--rows", default="*", help=f"comma-separated patterns for: {', '.join(NAMES)}")
     for name, kind, text in (
         ("rounds", int, "of each row and server"),
@@ -79,10 +79,21 @@ def arguments() -> argparse.Namespace:
     ):
         defaults = f"{getattr(APPLICATION_TIMING, name)} for applications, {getattr(RAW_TIMING, name)} for raw requests"
         parser.add_argument(f"--{name}", type=kind, help=f"{text}; by default {defaults}")
+    parser.add_argument(
+        "--rate", type=int, help="records a second for all applications, instead of each row's own"
+    )
     parser.add_argument("--driver", default="auto")
     parser.add_argument("--no-kafka", action="store_true", help="do not start Apache Kafka")
+    builds = parser.add_mutually_exclusive_group()
+    builds.add_argument("--no-pure", action="store_true", help="do not measure the pure build")
+    builds.add_argument(
+        "--no-compiled", action="store_true", help="do not compile or measure the compiled build"
+    )
     parser.add_argument(
-        "--no-pure", action="store_true", help="do not start the pure build beside the compiled"
+        "--chart",
+        type=Path,
+        default=ROOT / "build" / "bench.svg",
+        help="draw the applications' results in this SVG file; by default build/bench.svg",
     )
     parser.add_argument("--markdown", type=Path, help="write the tables to this file too, after every round")
     parser.add_argument(
@@ -100,56 +111,88 @@ def arguments() -> argparse.Namespace:
             default=[],
             metavar="[NAME=]HOST:PORT[@PID]",
         )
+    accept_peers_option(parser)
     args = parser.parse_args()
+    for name in ("rounds", "seconds", "rate"):
+        if (value := getattr(args, name)) is not None and value <= 0:
+            parser.error(f"--{name} must be positive")
     patterns = args.rows.split(",")
     for pattern in patterns:
         if not any(fnmatch(name, pattern) for name in NAMES):
             parser.error(f"no row matches {pattern}; the rows are {', '.join(NAMES)}")
     args.rows = [name for name in NAMES if any(fnmatch(name, pattern) for pattern in patterns)]
-    if not (args.peers / "load" / "kload").exists():
-        parser.error(f"no load generator in {args.peers}: name its folder with PEERS=… or --peers")
+    needs_java = not args.no_kafka or any(name.startswith("transactions") for name in args.rows)
+    if missing := machine.missing_tools(needs_java):
+        parser.exit(
+            2, f"The benchmark needs {' and '.join(missing)}. Install what is missing, and add it to PATH.\n"
+        )
     return args
+
+
+def available_builds(args: argparse.Namespace) -> list[str]:
+    """Return the builds to measure. The pure build comes first, because it is the one that is installed by default."""
+    builds = [] if args.no_pure else ["pure"]
+    if args.no_compiled:
+        return builds
+    if machine.compile_rafka():
+        return [*builds, "compiled"]
+    problem = "The compiled build cannot be made: it needs a C compiler and Python's headers."
+    if not builds:
+        sys.exit(f"{problem} Leave out --no-pure to measure the pure build.")
+    print(f"{problem} Only the pure build is measured.", file=sys.stderr)
+    return builds
 
 
 class Comparison:
     """The results so far. A server that fails a row is left out of that row, and the run goes on."""
 
-    def __init__(self, args: argparse.Namespace, temp: Path) -> None:
-        self.args, self.temp = args, temp
+    def __init__(self, args: argparse.Namespace, builds: list[str], temp: Path) -> None:
+        self.args, self.builds, self.temp = args, builds, temp
         self.of_applications, self.of_raw = APPLICATION_TIMING.given(args), RAW_TIMING.given(args)
-        self.conditions = report.conditions()
-        self.results: report.Results = {}
-        self.start_and_memory: tuple[float, float] | None = None
+        self.conditions = machine.conditions()
+        self.results: Results = {}
+        self.start_and_memory: dict[str, tuple[float, float]] = {}
         self.failures: dict[tuple[Row, Server], str] = {}
         self.unstarted: list[str] = []
         self.began = time.monotonic()
 
     def run(self) -> None:
-        self.args.results.parent.mkdir(parents=True, exist_ok=True)
+        for path in filter(None, (self.args.results, self.args.chart, self.args.markdown)):
+            path.parent.mkdir(parents=True, exist_ok=True)
         self.save(conditions=self.conditions, arguments=sys.argv[1:])
-        subprocess.run(
-            ["go", "build", "-o", self.temp / "kload"], cwd=self.args.peers / "load" / "kload", check=True
-        )
-        self.compare(APPLICATIONS, Launcher.for_applications, self.of_applications)
-        self.compare(FSYNC_COSTS, Launcher.for_fsync_costs, self.of_applications)
+        if subprocess.run(
+            ["go", "build", "-o", self.temp / "load"], cwd=ROOT / "bench" / "load", check=False
+        ).returncode:
+            sys.exit("The load generator cannot be built. It needs Go 1.26 or later, and downloads franz-go.")
+        for nodes in (1, 3):
+            self.compare(APPLICATIONS, nodes, Launcher.for_applications, self.of_applications)
+        self.compare(FSYNC_COSTS, 3, Launcher.for_fsync_costs, self.of_applications)
         if "start" in self.args.rows:
-            start_ms, idle_mib = self.start_and_memory = start_and_memory(self.temp, self.args.driver)
-            self.save(row="start", start_ms=start_ms, idle_mib=idle_mib)
-        self.compare([row for row in ROWS if row.nodes == 1], Launcher.for_one_node, self.of_raw)
-        self.compare([row for row in ROWS if row.nodes == 3], Launcher.for_three_nodes, self.of_raw)
+            for build in self.builds:
+                start_ms, idle_mib = start_and_memory(self.temp, self.args.driver, build)
+                self.start_and_memory[build] = start_ms, idle_mib
+                self.save(row="start", build=build, start_ms=start_ms, idle_mib=idle_mib)
+        for nodes in (1, 3):
+            self.compare(ROWS, nodes, Launcher.for_raw_requests, self.of_raw)
 
-    def compare(self, rows: list[Row], launch: Callable[[Launcher], list[Server]], timing: Timing) -> None:
-        """Measure the selected ones of some rows on servers of their own."""
-        rows = [row for row in rows if row.name in self.args.rows]
+    def compare(
+        self, rows: list[Row], nodes: int, launch: Callable[[Launcher, int], list[Server]], timing: Timing
+    ) -> None:
+        """Measure the selected rows that have this many nodes, on servers of their own."""
+        rows = [row for row in rows if row.name in self.args.rows and row.nodes == nodes]
+        if self.args.rate:
+            rows = [at_rate(row, self.args.rate) if row.kind == "application" else row for row in rows]
         if not rows:
             return
         with ExitStack() as stack:
             try:
-                running = launch(Launcher(self.args, self.temp, stack))
+                running = launch(Launcher(self.args, self.builds, self.temp, stack), nodes)
             except (RuntimeError, subprocess.CalledProcessError) as error:
                 self.unstarted.append(f"{', '.join(row.name for row in rows)}: {error}")
                 return
-            loads = [Loads(one, self.temp / "kload", self.temp, stack, timing.seconds) for one in running]
+            loads = [
+                Loads(server, self.temp / "load", self.temp, stack, timing.seconds) for server in running
+            ]
             # Transactions run other code, which gets a warm-up of its own.
             for are_transactions in (False, True):
                 part = [row for row in rows if (row.kind == "transactions") == are_transactions]
@@ -159,7 +202,7 @@ class Comparison:
     def warm_up(self, rows: list[Row], all_loads: list[Loads], kafka_seconds: float) -> None:
         for loads, row in product(all_loads, rows):
             seconds = kafka_seconds / len(rows)
-            if loads.server.name != "Kafka":  # the Java client of transactions needs a warm-up too
+            if loads.server.name != KAFKA:  # the Java client of transactions needs a warm-up too
                 seconds = {"transactions": seconds / 2, "application": 0}.get(row.kind, min(seconds, 0.5))
             if row.kind != "application":  # the first run creates the topic
                 seconds = max(seconds, 0.1)
@@ -183,6 +226,8 @@ class Comparison:
             return call()
         except Exception as error:
             self.failures[row, loads.server] = repr(error)
+            # The rounds that succeeded would make the server look better than it was.
+            self.results.setdefault(row, {})[loads.server] = []
             self.save(row=row.name, server=loads.server.name, error=repr(error))
             self.progress(row, loads, repr(error))
             return None
@@ -200,32 +245,49 @@ class Comparison:
 
     def tables(self) -> str:
         lines, timing, raw = [self.conditions], self.of_applications, self.of_raw
-        if found := self.results_of(APPLICATIONS):
+        if results := self.results_of(APPLICATIONS):
             lines.append(
-                "\nApplications, from end to end. Ratios are to Kafka at its defaults, without fsync."
+                "\nApplications, from end to end. Rafka syncs before it acknowledges, and Kafka does not."
             )
             lines.append(f"Kafka is warmed up for {timing.warmup:g} s. Medians of {timing}.\n")
-            lines += report.applications(found)
-        if found := self.results_of(FSYNC_COSTS):
+            lines += report.summary(results)
+            if losses := list(report.losses(results)):
+                lines += ["\nWhere Rafka is worse than Kafka:\n", *losses]
+            lines.append(
+                "\nThe same rounds in detail. Ratios are to Kafka, and CPU times are in µs a record.\n"
+            )
+            lines += report.applications(results)
+        if results := self.results_of(FSYNC_COSTS):
             lines.append(f"\nThe cost of fsync with three replicas. Medians of {timing}.\n")
-            lines += report.fsync_costs(found)
-        if (found := self.results_of(ROWS)) or self.start_and_memory:
+            lines += report.fsync_costs(results)
+        if (results := self.results_of(ROWS)) or self.start_and_memory:
             lines.append("\nRaw requests, without fsync unless a row says so.")
             lines.append(f"Kafka is warmed up for {raw.warmup:g} s. Best of {raw}.\n")
-            lines += report.goals(found)
-            lines += report.start_rows(*self.start_and_memory) if self.start_and_memory else ()
-            lines += report.details(found) if found else ()
+            lines += report.goals(results)
+            for build, figures in self.start_and_memory.items():
+                lines += report.start_rows(build, *figures)
+            lines += report.details(results) if results else ()
         lines += [f"\n{server.name} failed {row.name}: {why}" for (row, server), why in self.failures.items()]
         return "\n".join(lines + [f"\nNo servers for {why}" for why in self.unstarted])
 
-    def results_of(self, rows: list[Row]) -> report.Results:
-        return {row: self.results[row] for row in rows if row in self.results}
+    def results_of(self, rows: list[Row]) -> Results:
+        measured = {row.name: row for row in self.results}  # --rate changes a row, but not its name
+        return {measured[row.name]: self.results[measured[row.name]] for row in rows if row.name in measured}
+
+    def draw_chart(self) -> None:
+        if results := self.results_of(APPLICATIONS):
+            caption = [
+                "Rafka syncs to disk before it acknowledges, and Kafka does not. Both validate every record.",
+                f"Medians of {self.of_applications}, on {machine.processor()} that the load generator shares.",
+            ]
+            self.args.chart.write_text(chart.draw(results, caption), "utf-8")
+            print(f"The chart is in {self.args.chart}", file=sys.stderr)
 
 
-def start_and_memory(temp: Path, driver: str) -> tuple[float, float]:
+def start_and_memory(temp: Path, driver: str, build: str) -> tuple[float, float]:
     os.sync()
     _, acknowledged, _, memory = zip(
-        *(start(Path(tempfile.mkdtemp(dir=temp)), driver, []) for _ in range(7)), strict=True
+        *(start(Path(tempfile.mkdtemp(dir=temp)), driver, [], build) for _ in range(7)), strict=True
     )
     return statistics.median(acknowledged), statistics.median(memory)
 
@@ -233,11 +295,12 @@ def start_and_memory(temp: Path, driver: str) -> tuple[float, float]:
 def main() -> int:
     args, is_complete = arguments(), False
     with tempfile.TemporaryDirectory(prefix="rafka-bench-") as name:
-        comparison = Comparison(args, Path(name))
+        comparison = Comparison(args, available_builds(args), Path(name))
         with suppress(KeyboardInterrupt):
             comparison.run()
             is_complete = not (comparison.failures or comparison.unstarted)
         print(comparison.tables(), flush=True)
+        comparison.draw_chart()
     return 0 if is_complete else 1
 
 

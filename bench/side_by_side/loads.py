@@ -2,17 +2,14 @@
 
 import json
 import os
-import select
 import subprocess
-import tempfile
 import time
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, field
 from pathlib import Path
 
-from rows import Row
-from servers import FLOOR_TOPIC, HERE, Server
-
+from bench.side_by_side.results import Sample, Server
+from bench.side_by_side.rows import Row
+from bench.side_by_side.servers import FLOOR_TOPIC, HERE
 from rafka.client import Admin, ClientError
 
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -21,30 +18,10 @@ MB_A_SECOND = 120
 WARM_UP_PART_S = 0.5
 LOAD_S_MAX = 120
 """How much longer than planned a load may take."""
-READING_S = 0.05
 
 
 class LoadError(Exception):
     """The load generator failed, or records were lost."""
-
-
-@dataclass
-class Sample:
-    """One round. figure: work a second, or a latency. user, kernel: µs a unit of work; 0 if unknown.
-
-    others: the share of the machine that neither the server nor the load used.
-    found: for an application, all that the load generator reported.
-    """
-
-    figure: float
-    user: float
-    kernel: float
-    others: float
-    found: dict = field(default_factory=dict)
-
-    @property
-    def cpu(self) -> float:
-        return self.user + self.kernel
 
 
 def cpu_seconds(pids: str) -> tuple[float, float]:
@@ -58,8 +35,8 @@ def cpu_seconds(pids: str) -> tuple[float, float]:
 class Loads:
     """The loads for one server. The method of each kind returns the figure and the amount of work."""
 
-    def __init__(self, server: Server, kload: Path, temp: Path, stack: ExitStack, seconds: float) -> None:
-        self.server, self.kload, self.stack, self.seconds = server, kload, stack, seconds
+    def __init__(self, server: Server, generator: Path, temp: Path, stack: ExitStack, seconds: float) -> None:
+        self.server, self.generator, self.stack, self.seconds = server, generator, stack, seconds
         self.streams = temp / "streams"
         self.topics: dict[tuple, str] = {}
         self.java = None
@@ -94,31 +71,29 @@ class Loads:
     def small(self, row: Row, seconds: float) -> tuple[float, float]:
         options = {"conns": row.connections, "inflight": row.in_flight, "secs": seconds}
         if self.server.protocol in ("redis", "nats"):
-            found = self._call(self.streams, protocol=self.server.protocol, **options)
+            report = self._call(self.streams, protocol=self.server.protocol, **options)
         else:
-            found = self._call(self.kload, "rawproduce", topic=self._topic(row), **options)
-        return found["requests"] / found["secs"], found["requests"]
+            report = self._call(self.generator, "produce", topic=self._topic(row), **options)
+        return report["requests"] / report["secs"], report["requests"]
 
     def produce(self, row: Row, seconds: float) -> tuple[float, float]:
         records = int(seconds * MB_A_SECOND * 1000 / row.nodes)
-        options = {"size": 1024, "batchrecs": row.records, "inflight": row.in_flight, "records": records}
-        found = self._call(self.kload, "rawproduce", topic=self._topic(row), **options)
-        return found["MB_per_s"], found["MB_per_s"] * found["secs"]
+        options = {"size": 1024, "batch_records": row.records, "inflight": row.in_flight, "records": records}
+        report = self._call(self.generator, "produce", topic=self._topic(row), **options)
+        return report["megabytes"] / report["secs"], report["megabytes"]
 
     def fetch(self, row: Row, seconds: float) -> tuple[float, float]:
         """Read a topic from its start, as often as time allows."""
         topic, megabytes, spent = self._topic(row), 0, 0
         while spent < seconds:
-            found = self._call(self.kload, "rawfetch", topic=topic, fetchmax=row.fetch_bytes)
-            megabytes, spent = megabytes + found["records"] * 1024 / 1e6, spent + found["secs"]
+            report = self._call(self.generator, "fetch", topic=topic, fetch_bytes=row.fetch_bytes)
+            megabytes, spent = megabytes + report["records"] * 1024 / 1e6, spent + report["secs"]
         return megabytes / spent, megabytes
 
     def latency(self, row: Row, seconds: float) -> tuple[float, float]:
-        found = self._call(self.kload, "e2e", rate=row.records, secs=seconds, linger="0s")
-        self.topics[found["topic"],] = found["topic"]
-        if found["missing"]:
-            raise LoadError(f"{found['missing']} records did not arrive")
-        return found["e2e_p99_ms"], found["records"] + 2 * row.records  # it warms up for two seconds
+        report = self._call(self.generator, "latency", rate=row.records, secs=seconds, linger="0s")
+        self.topics[report["topic"],] = report["topic"]
+        return report["p99_ms"], report["records"] + 2 * row.records  # it warms up for two seconds
 
     def transactions(self, row: Row, seconds: float) -> tuple[float, float]:
         from transactions import JavaLoad
@@ -132,50 +107,31 @@ class Loads:
     def _application(self, row: Row, seconds: float) -> Sample:
         """Run a load on a new topic. Its figure is the median latency.
 
-        The load generator creates the topic, forms the group and warms up for two seconds before it measures. It
-        reports only the sum of the server's CPU time, so readings from the same period divide that.
+        The load generator creates the topic, forms the group and warms up for two seconds before it measures, so
+        only the load generator can read the CPU times at the right moment.
         """
-        flags = self._flags(
+        report = self._call(
+            self.generator,
+            "application",
             pids=self.server.pids,
-            rf=row.nodes,
+            replicas=row.nodes,
             partitions=row.partitions,
             conns=row.connections,
             rate=row.records,
             size=row.value_bytes,
             compression=row.codec,
-            random=row.codec == "none",
             secs=seconds,
         )
-        found, readings = self._watch([self.kload, "app", *flags], seconds)
-        if found["missing"]:
-            raise LoadError(f"{found['missing']} records did not arrive")
-        last = readings[-1]
-        first = min(readings, key=lambda one: abs(last[0] - one[0] - found["secs"]))
-        _, user, kernel = (end - start for start, end in zip(first, last, strict=True))
-        scale = found.get("server_cpu_s_per_Mrec", 0) / (user + kernel or 1)
-        others = max(0, found.get("others_cpu_s", 0)) / found["secs"] / os.cpu_count()
-        return Sample(found["e2e_p50_ms"], user * scale, kernel * scale, others, found)
-
-    def _watch(self, command: list, seconds: float) -> tuple[dict, list[tuple[float, float, float]]]:
-        """Return a load's report, and readings of the time and the server's CPU time until it came."""
-        readings, until = [], time.monotonic() + seconds + LOAD_S_MAX
-        with (
-            tempfile.TemporaryFile("w+") as errors,
-            subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors) as load,
-        ):
-            try:
-                has_reported = False
-                while not has_reported and time.monotonic() < until:
-                    has_reported = bool(select.select([load.stdout], [], [], READING_S)[0])
-                    readings.append((time.monotonic(), *cpu_seconds(self.server.pids)))
-                report = load.communicate(timeout=LOAD_S_MAX)[0] if has_reported else b""
-            finally:
-                load.kill()
-            errors.seek(0)
-            trouble = errors.read().strip()
-        if not report or "create topic" in trouble:
-            raise LoadError(trouble or "the load did not end")
-        return json.loads(report), readings
+        records = report["records"]
+        return Sample(
+            report["median_ms"],
+            user=1e6 * report["broker_user_s"] / records,
+            kernel=1e6 * report["broker_kernel_s"] / records,
+            others=report["other_cpu_s"] / report["secs"] / os.cpu_count(),
+            p99_ms=report["p99_ms"],
+            records_per_s=records / report["secs"],
+            client_cpu=1e6 * report["client_cpu_s"] / records,
+        )
 
     def _topic(self, row: Row) -> str:
         """Return the topic of a row. Its first use, in the warm-up, creates it and fills it for a fetch."""
@@ -185,7 +141,7 @@ class Loads:
         if key not in self.topics:
             config = "flush.messages=1" if row.is_synced else ""
             self.topics[key] = self._call(
-                self.kload, "rawproduce", records=1, rf=row.nodes, topic_config=config
+                self.generator, "produce", records=1, replicas=row.nodes, topic_config=config
             )["topic"]
             if row.kind == "fetch":
                 self.produce(row, self.seconds)
@@ -196,16 +152,20 @@ class Loads:
             for topic in self.topics.values():
                 admin.delete_topic(topic)
 
-    def _flags(self, **options) -> list[str]:
-        options["bootstrap"] = self.server.bootstrap
-        return [f"-{name.replace('_', '-')}={value}" for name, value in options.items()]
-
     def _call(self, *command, **options) -> dict:
-        words = [*command, *self._flags(**options)]
-        done = subprocess.run(words, capture_output=True, text=True, check=False, timeout=LOAD_S_MAX)
-        if done.returncode or "create topic" in done.stderr:
+        """Run a load generator, and return its report."""
+        options["bootstrap"] = self.server.bootstrap
+        flags = [f"-{name.replace('_', '-')}={value}" for name, value in options.items()]
+        timeout_s = options.get("secs", 0) + LOAD_S_MAX
+        done = subprocess.run(
+            [*command, *flags], capture_output=True, text=True, check=False, timeout=timeout_s
+        )
+        if done.returncode:
             raise LoadError(done.stderr.strip())
-        return json.loads(done.stdout)
+        report = json.loads(done.stdout)
+        if report.get("missing"):
+            raise LoadError(f"{report['missing']} records did not arrive")
+        return report
 
     def _clocks(self) -> tuple[float, ...]:
         """Return the server's user and kernel time, the machine's busy time without the load's, and the time."""

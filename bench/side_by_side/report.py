@@ -1,29 +1,32 @@
 """Formats the results as Markdown."""
 
-import os
-import platform
-import subprocess
-import sys
-import sysconfig
 from collections.abc import Iterator
-from pathlib import Path
 from statistics import median
 
-from loads import Sample
-from peers import ROOT
-from rows import (
+from bench.side_by_side.results import (
+    KAFKA,
+    Figures,
+    Results,
+    Sample,
+    Server,
+    falls_behind,
+    figures,
+    kafka_figures,
+    server_names,
+    share_of_rate,
+    with_default_durability,
+)
+from bench.side_by_side.rows import (
     APPLICATION_GOALS,
     FSYNC_COST_GOAL,
     IDLE_MIB_GOAL,
-    KEEPS_UP_GOAL,
     START_MS_GOAL,
     SYNCED_REDIS_GOAL,
     Row,
 )
-from servers import Server
 
-Results = dict[Row, dict[Server, list[Sample]]]
-CIRCUMSTANCES = "user + system", "rate", "other load"
+FIGURE_NAMES = "median", "99th percentile", "CPU time"
+CIRCUMSTANCES = "user + system", "load generator", "rate", "other load"
 UNITS = {
     "small": "requests/s",
     "produce": "MB/s",
@@ -33,110 +36,146 @@ UNITS = {
 }
 
 
-def conditions() -> str:
-    version = subprocess.check_output(
-        [sys.executable, "-m", "rafka", "--version"], cwd=ROOT, text=True, stderr=subprocess.STDOUT
-    )
-    version = ", ".join(version.splitlines())
-    is_optimised = "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "")
-    build = f"configured {'with' if is_optimised else 'without'} `--enable-optimizations`"
-    if sys.base_prefix == "/usr":  # distributions optimise by rules of their own
-        build = f"as packaged by {platform.freedesktop_os_release()['PRETTY_NAME']}"
-    lines = Path("/proc/cpuinfo").read_text().splitlines()
-    cpu = next(
-        (line.partition(": ")[2] for line in lines if line.startswith("model name")), platform.machine()
-    )
-    return (
-        f"{version} on {platform.python_implementation()} {platform.python_version()}, {build}.\n"
-        f"{os.cpu_count()} cores ({cpu}), shared with the load; Linux {platform.release().partition('-')[0]}; "
-        f"load average {os.getloadavg()[0]:.1f} before the run.\n"
-        "Rafka validates every record, as Kafka does. Other load is the share of the machine that neither the server\n"
-        "nor its clients used; it includes the kernel's threads for the disk."
-    )
+def summary(results: Results) -> Iterator[str]:
+    """Yield a table with a line for each application and a column for each broker."""
+    results = with_default_durability(results)
+    names = server_names(results)
+    yield "Each cell is the median in ms / the 99th percentile in ms / the broker's CPU time in µs a record."
+    yield "A figure in bold is worse than Kafka's.\n"
+    yield line("load", *names)
+    yield "|---" * (1 + len(names)) + "|"
+    for row, by_server in results.items():
+        kafka = kafka_figures(by_server)
+        cells = {server.name: summary_cell(row, samples, kafka) for server, samples in by_server.items()}
+        yield line(row.title, *(cells.get(name, "") for name in names))
+
+
+def summary_cell(row: Row, samples: list[Sample], kafka: Figures | None) -> str:
+    if not samples:
+        return "**failed**"
+    measured = figures(samples)
+    parts = []
+    for ours, theirs in zip(measured, kafka or measured, strict=True):
+        text = number(ours) if ours else "unknown"
+        parts.append(f"**{text}**" if ours > theirs else text)
+    return " / ".join(parts) + (", **falls behind**" if falls_behind(row, samples) else "")
+
+
+def losses(results: Results) -> Iterator[str]:
+    """Yield an item of a list for each application that a build of Rafka runs worse than Kafka."""
+    for row, by_server in with_default_durability(results).items():
+        kafka = kafka_figures(by_server)
+        for server, samples in by_server.items():
+            if server.build and kafka and (shortfalls := shortfalls_of(row, samples, kafka)):
+                yield f"- {server.name}, with {row.title}: {'; '.join(shortfalls)}"
+
+
+def shortfalls_of(row: Row, samples: list[Sample], kafka: Figures) -> list[str]:
+    if not samples:
+        return ["failed"]
+    shortfalls = [
+        f"{name} {ours / theirs:.2f} times Kafka's"
+        for name, ours, theirs in zip(FIGURE_NAMES, figures(samples), kafka, strict=True)
+        if ours > theirs > 0
+    ]
+    if falls_behind(row, samples):
+        shortfalls.append(f"falls behind, at {share_of_rate(row, samples):.0%} of the rate")
+    return shortfalls
 
 
 def applications(results: Results) -> Iterator[str]:
     yield line(
         "load", "broker", "median ms", "ratio", "p99 ms", "ratio", "CPU µs a record", "ratio", *CIRCUMSTANCES
     )
-    yield "|---|---|--:|---|--:|---|--:|---|--:|---|--:|"
-    for row, by_server in results.items():
-        kafka = next((figures(one) for server, one in by_server.items() if server.name == "Kafka"), [0] * 3)
+    yield "|---|---|--:|---|--:|---|--:|---|--:|--:|---|--:|"
+    for row, by_server in without_failures(results).items():
+        kafka = kafka_figures(by_server) or Figures(0, 0, 0)
         for index, (server, samples) in enumerate(by_server.items()):
             cells, limits = [], APPLICATION_GOALS.get(server.name, [None] * 3)
             for ours, theirs, goal in zip(figures(samples), kafka, limits, strict=True):
-                is_compared = ours and theirs and server.name != "Kafka"
+                is_compared = ours and theirs and server.name != KAFKA
                 cells += number(ours), beside(ours / theirs, goal) if is_compared else ""
             yield line("" if index else row.title, server.name, *cells, *circumstances(row, samples))
 
 
 def fsync_costs(results: Results) -> Iterator[str]:
     yield line("load", "nodes", "median ms", "ratio", "p99 ms", "CPU µs a record", *CIRCUMSTANCES)
-    yield "|---|---|--:|---|--:|--:|--:|---|--:|"
-    for row, by_server in results.items():
-        unsynced = next((figures(one)[0] for server, one in by_server.items() if not server.is_synced), 0)
+    yield "|---|---|--:|---|--:|--:|--:|--:|---|--:|"
+    for row, by_server in without_failures(results).items():
+        unsynced_ms = {
+            server.build: figures(samples).median_ms
+            for server, samples in by_server.items()
+            if not server.is_synced
+        }
         for index, (server, samples) in enumerate(by_server.items()):
-            middle, *rest = figures(samples)
-            ratio = beside(middle / unsynced, FSYNC_COST_GOAL) if server.is_synced and unsynced else ""
-            cells = number(middle), ratio, *map(number, rest), *circumstances(row, samples)
+            median_ms, *rest = figures(samples)
+            ratio = ""
+            if server.is_synced and server.build in unsynced_ms:
+                ratio = beside(median_ms / unsynced_ms[server.build], FSYNC_COST_GOAL)
+            cells = number(median_ms), ratio, *map(number, rest), *circumstances(row, samples)
             yield line("" if index else row.title, server.name, *cells)
 
 
-def figures(samples: list[Sample]) -> list[float]:
-    """Return an application's median latency, 99th percentile and CPU time, each the median of the rounds."""
-    rounds = [(one.figure, one.found["e2e_p99_ms"], one.cpu) for one in samples]
-    return [median(column) for column in zip(*rounds, strict=True)]
-
-
-def circumstances(row: Row, samples: list[Sample]) -> tuple[str, str, str]:
-    """Return the cells for the parts of an application's CPU time, the rate that it reached, and other load."""
-    rounds = [(one.user, one.kernel, one.found["records_per_s"] / row.records, one.others) for one in samples]
-    user, kernel, rate, others = (median(column) for column in zip(*rounds, strict=True))
-    verdict = "keeps up" if rate >= KEEPS_UP_GOAL else "**falls behind**"
-    return f"{number(user)} + {number(kernel)}", f"{rate:.0%}: {verdict}", f"{others:.0%}"
+def circumstances(row: Row, samples: list[Sample]) -> tuple[str, ...]:
+    """Return an application's cells for the columns CIRCUMSTANCES."""
+    rounds = [(sample.user, sample.kernel, sample.client_cpu, sample.others) for sample in samples]
+    user, kernel, client, others = (median(column) for column in zip(*rounds, strict=True))
+    verdict = "**falls behind**" if falls_behind(row, samples) else "keeps up"
+    rate = f"{share_of_rate(row, samples):.0%}: {verdict}"
+    return f"{number(user)} + {number(kernel)}", number(client), rate, f"{others:.0%}"
 
 
 def goals(results: Results) -> Iterator[str]:
-    yield "| load | unit | Rafka | Kafka | ratio | goal | CPU ratio | goal |\n|---|---|--:|--:|--:|---|--:|---|"
-    for row, by_server in results.items():
-        found = {server.name: best(row, samples) for server, samples in by_server.items()}
-        ours, kafka = found.get("Rafka"), found.get("Kafka")
-        if ours is None:
-            continue
-        cells = [""] * 5
-        if kafka is not None:
-            cells[:3] = (
-                number(kafka.figure),
-                *judged(ours.figure / kafka.figure, row.goal, row.kind == "latency"),
-            )
-            if row.cpu_goal and kafka.cpu:
-                cells[3:] = judged(ours.cpu / kafka.cpu, row.cpu_goal, True)
-        yield line(row.title, UNITS[row.kind], number(ours.figure), *cells)
-        for server in by_server:
-            if row.is_synced and server.protocol == "redis":
-                verdict = judged(ours.figure / found[server.name].figure, SYNCED_REDIS_GOAL, False)
-                yield line(f"the same, against {server.name}", "", "", "", *verdict, "", "")
+    yield line("load", "build", "unit", "Rafka", "Kafka", "ratio", "goal", "CPU ratio", "goal")
+    yield "|---|---|---|--:|--:|--:|---|--:|---|"
+    for row, by_server in without_failures(results).items():
+        best_rounds = {server: best(row, samples) for server, samples in by_server.items()}
+        for server in best_rounds:
+            if server.build:
+                yield from goals_of_build(row, server, best_rounds)
 
 
-def start_rows(start_ms: float, idle_mib: float) -> Iterator[str]:
+def goals_of_build(row: Row, rafka: Server, best_rounds: dict[Server, Sample]) -> Iterator[str]:
+    ours = best_rounds[rafka]
+    kafka = next((sample for server, sample in best_rounds.items() if server.name == KAFKA), None)
+    cells = [""] * 5
+    if kafka is not None:
+        cells[:3] = number(kafka.figure), *judged(ours.figure / kafka.figure, row.goal, row.kind == "latency")
+        if row.cpu_goal and kafka.cpu:
+            cells[3:] = judged(ours.cpu / kafka.cpu, row.cpu_goal, True)
+    yield line(row.title, rafka.build, UNITS[row.kind], number(ours.figure), *cells)
+    for server, theirs in best_rounds.items():
+        if row.is_synced and server.protocol == "redis":
+            verdict = judged(ours.figure / theirs.figure, SYNCED_REDIS_GOAL, False)
+            yield line(f"the same, against {server.name}", rafka.build, "", "", "", *verdict, "", "")
+
+
+def start_rows(build: str, start_ms: float, idle_mib: float) -> Iterator[str]:
     for title, unit, figure, goal in (
         ("start to the first acknowledged record", "ms", start_ms, START_MS_GOAL),
         ("idle memory", "MiB", idle_mib, IDLE_MIB_GOAL),
     ):
-        yield line(title, unit, number(figure), "", "", judged(figure, goal, True)[1], "", "")
+        yield line(title, build, unit, number(figure), "", "", judged(figure, goal, True)[1], "", "")
 
 
 def details(results: Results) -> Iterator[str]:
     yield "\nCPU is the server's, in µs for a request, MB, record or commit.\n"
     yield "| load | server | best round | worst round | user CPU | kernel CPU | other load |"
     yield "|---|---|--:|--:|--:|--:|--:|"
-    for row, by_server in results.items():
+    for row, by_server in without_failures(results).items():
         for index, (server, samples) in enumerate(by_server.items()):
             top = best(row, samples)
             worst = max(samples, key=lambda one: abs(one.figure - top.figure))
             cpu = [number(top.user), number(top.kernel), f"{top.others:.0%}"] if server.pids else [""] * 3
             title = "" if index else f"{row.title}, {UNITS[row.kind]}"
             yield line(title, server.name, number(top.figure), number(worst.figure), *cpu)
+
+
+def without_failures(results: Results) -> Results:
+    return {
+        row: {server: samples for server, samples in by_server.items() if samples}
+        for row, by_server in results.items()
+    }
 
 
 def best(row: Row, samples: list[Sample]) -> Sample:

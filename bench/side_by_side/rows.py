@@ -1,6 +1,6 @@
 """The loads of the table and their goals, which are ratios of Rafka's figure to Apache Kafka's."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 
 @dataclass(frozen=True)
@@ -26,30 +26,44 @@ class Row:
     codec: str = "none"
 
 
-def application(name: str, title: str, partitions: int, rate: int = 10_000, **more) -> Row:
+def application(name: str, partitions: int, rate: int = 10_000, **more) -> Row:
     """Four idempotent producers send keyed records at a fixed rate, while a group of two follows and commits."""
-    return Row(name, title, "application", connections=4, records=rate, partitions=partitions, **more)
+    return at_rate(Row(name, "", "application", connections=4, partitions=partitions, **more), rate)
+
+
+def at_rate(row: Row, rate: int) -> Row:
+    """Return an application's row with this many records a second, and with a title that says so."""
+    parts = [
+        f"{row.partitions:,} partition{'s' if row.partitions > 1 else ''}",
+        f"{rate:,} records/s of {row.value_bytes:,} bytes",
+    ]
+    if row.codec != "none":
+        parts.append(row.codec)
+    if row.nodes > 1:
+        parts.append(f"{row.nodes} replicas")
+    return replace(row, title=", ".join(parts), records=rate)
 
 
 APPLICATIONS = [
-    application("app-1p", "1 partition, 10,000 a second", 1),
-    application("app-16p", "16 partitions", 16),
-    application("app-100p", "100 partitions", 100),
-    application("app-1000p", "1,000 partitions", 1000),
-    application("app-busy", "16 partitions, 100,000 of 200 bytes", 16, 100_000, value_bytes=200),
-    application(
-        "app-zstd", "16 partitions, 50,000 of 200 bytes, zstd", 16, 50_000, value_bytes=200, codec="zstd"
-    ),
+    application("app-1p", 1),
+    application("app-16p", 16),
+    application("app-100p", 100),
+    application("app-1000p", 1000),
+    application("app-busy", 16, 100_000, value_bytes=200),
+    application("app-zstd", 16, 50_000, value_bytes=200, codec="zstd"),
+    application("app-replicated", 16, 2000, nodes=3),
 ]
-APPLICATION_GOALS = {"compiled, fsync": (1.1, 0.8, 0.5), "compiled, flush=os": (None, None, 0.35)}
+APPLICATION_GOALS = {
+    "Rafka, pure": (None, None, 1),
+    "Rafka, compiled": (1.1, 0.8, 0.5),
+    "Rafka, compiled, flush=os": (None, None, 0.35),
+}
 """The most for the median, the 99th percentile and the CPU time. Kafka does not sync."""
 KEEPS_UP_GOAL = 0.95
 """The least share of the offered rate, counting the time until the last record has arrived."""
 
 # At a higher rate, three nodes and the load would compete for two cores.
-FSYNC_COSTS = [
-    application(f"fsync-cost-{n}p", f"{n} partitions, 1,000 a second", n, 1000, nodes=3) for n in (16, 100)
-]
+FSYNC_COSTS = [application(f"fsync-cost-{n}p", n, 1000, nodes=3) for n in (16, 100)]
 FSYNC_COST_GOAL = 1.33
 """The most for the median with fsync, against that with flush=os."""
 

@@ -8,10 +8,11 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from peers import Kafka, Nodes, Rafka
-from rows import Row
+from apache_kafka import Kafka
+from peers import Nodes, Rafka
 
-from rafka.compiled import FINDER
+from bench.side_by_side.machine import has_c_compiler
+from bench.side_by_side.results import KAFKA, Server
 from rafka.core.api.metadata_response import (
     MetadataResponse,
     MetadataResponseBroker,
@@ -25,26 +26,6 @@ HERE = Path(__file__).parent
 FLOOR_TOPIC = "floor"
 AS_KAFKA = ("record.validation=full",)
 """Kafka reads every record that it accepts."""
-
-
-@dataclass(frozen=True)
-class Server:
-    """protocol: kafka, floor, redis or nats. pids: comma-separated, or "" if its CPU time is unknown.
-
-    is_synced: whether it syncs before each response; a row can also ask a Kafka broker for that, by its topic.
-    """
-
-    name: str
-    protocol: str
-    bootstrap: str
-    pids: str
-    is_synced: bool = False
-
-    def serves(self, row: Row) -> bool:
-        if self.protocol == "kafka":
-            return row.kind != "transactions" or self.pids.isdigit()
-        kinds = ("small", "produce") if self.protocol == "floor" else ("small",)
-        return row.kind in kinds and row.is_synced == self.is_synced
 
 
 def by_address(protocol: str, text: str) -> Server:
@@ -72,45 +53,52 @@ class Launcher:
     """Starts the servers of one table, which `stack` stops."""
 
     args: argparse.Namespace
+    builds: list[str]
     temp: Path
     stack: ExitStack
 
-    def for_applications(self) -> list[Server]:
-        """Kafka, this process's build with and without fsync, and the pure build."""
-        variants = [(FINDER.build, "fsync"), (FINDER.build, "os")]
-        if FINDER.build != "pure" and not self.args.no_pure:
-            variants.append(("pure", "fsync"))
-        return [*self._kafka(1), *(self._variant(1, *one) for one in variants), *self.args.others]
+    def for_applications(self, nodes: int) -> list[Server]:
+        """Kafka and each build with their default durability. One compiled node also runs without fsync."""
+        servers = [*self._kafka(nodes), *(self._rafka(nodes, build, "fsync") for build in self.builds)]
+        if nodes > 1:
+            return servers
+        if "compiled" in self.builds:
+            servers.append(self._rafka(1, "compiled", "os"))
+        return [*servers, *self.args.others]
 
-    def for_fsync_costs(self) -> list[Server]:
-        return [self._variant(3, FINDER.build, flush) for flush in ("fsync", "os")]
+    def for_fsync_costs(self, nodes: int) -> list[Server]:
+        return [self._rafka(nodes, build, flush) for build in self.builds for flush in ("fsync", "os")]
 
-    def for_one_node(self) -> list[Server]:
-        subprocess.run(["cc", "-O2", "-o", self.temp / "floor", HERE / "floor.c"], check=True)
-        floors = [floor(self.temp, is_synced, self.stack) for is_synced in (False, True)]
-        return [self._rafka("Rafka", 1, FINDER.build, "os"), *self._kafka(1), *self.args.others, *floors]
+    def for_raw_requests(self, nodes: int) -> list[Server]:
+        servers = [*(self._rafka(nodes, build, "os") for build in self.builds), *self._kafka(nodes)]
+        return servers if nodes > 1 else [*servers, *self.args.others, *self._floors()]
 
-    def for_three_nodes(self) -> list[Server]:
-        return [self._rafka("Rafka", 3, FINDER.build, "os"), *self._kafka(3)]
-
-    def _variant(self, nodes: int, build: str, flush: str) -> Server:
-        return self._rafka(f"{build}, {'fsync' if flush == 'fsync' else 'flush=os'}", nodes, build, flush)
-
-    def _rafka(self, name: str, nodes: int, build: str, flush: str) -> Server:
-        place = Path(self.stack.enter_context(tempfile.TemporaryDirectory(dir=self.temp)))
+    def _rafka(self, nodes: int, build: str, flush: str) -> Server:
         if nodes == 1:
-            rafka = Rafka(place, flush, self.args.driver, AS_KAFKA, is_pure=build == "pure")
+            rafka = Rafka(self._directory(), flush, self.args.driver, AS_KAFKA, build=build)
         else:
-            rafka = Nodes(place, argparse.Namespace(brokers=nodes, flush=flush), AS_KAFKA)
+            rafka = Nodes(
+                self._directory(), argparse.Namespace(brokers=nodes, flush=flush), AS_KAFKA, build=build
+            )
         self.stack.callback(rafka.stop)
-        return Server(name, "kafka", rafka.bootstrap, rafka.pids, flush == "fsync")
+        name = f"Rafka, {build}" if flush == "fsync" else f"Rafka, {build}, flush=os"
+        return Server(name, "kafka", rafka.bootstrap, rafka.pids, flush == "fsync", build)
 
     def _kafka(self, nodes: int) -> list[Server]:
         if self.args.no_kafka:
             return []
-        kafka = Kafka(self.args.peers, "os", nodes)
+        kafka = Kafka(self._directory(), "os", nodes)
         self.stack.callback(kafka.stop)
-        return [Server("Kafka", "kafka", kafka.bootstrap, kafka.pids)]
+        return [Server(KAFKA, "kafka", kafka.bootstrap, kafka.pids)]
+
+    def _floors(self) -> list[Server]:
+        if not has_c_compiler():
+            return []
+        subprocess.run(["cc", "-O2", "-o", self.temp / "floor", HERE / "floor.c"], check=True)
+        return [floor(self.temp, is_synced, self.stack) for is_synced in (False, True)]
+
+    def _directory(self) -> Path:
+        return Path(self.stack.enter_context(tempfile.TemporaryDirectory(dir=self.temp)))
 
 
 def floor(temp: Path, is_synced: bool, stack: ExitStack) -> Server:

@@ -1,8 +1,8 @@
 """Reads tiered topics from a directory, on Rafka and on Apache Kafka with its LocalTieredStorage plug-in, in turns.
 
-    python bench/tiering/cold_reads.py [--mib 1000] [--partitions 1 16 100] [--rounds 3] [--peers DIR | --no-kafka]
+    python bench/tiering/cold_reads.py [--mib 1000] [--partitions 1 16 100] [--rounds 3] [--no-kafka]
 
-Kafka needs the jar kafka-storage with the classifier test-fixtures among its libraries. Each topic has `--mib` of
+Kafka needs a JDK, and Maven to download the broker and the plug-in. Each topic has `--mib` of
 records of 10 kB that have left the broker's log, and one librdkafka consumer reads all its partitions. The objects are
 in the page cache. The first round only warms the brokers up; the figures are the medians of the others.
 """
@@ -21,7 +21,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
-from peers import ROOT, Kafka, Rafka, cpu_seconds
+from apache_kafka import Kafka, accept_peers_option
+from peers import Rafka, cpu_seconds
 
 from rafka.cli.network.connection import BrokerConnection
 from rafka.client.offsets import TopicPartition as Place
@@ -113,7 +114,7 @@ def main() -> None:
     parser.add_argument("--mib", type=int, default=1000)
     parser.add_argument("--partitions", type=int, nargs="+", default=[1, 16, 100])
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--peers", type=Path, default=ROOT.parent / "shared" / "peers")
+    accept_peers_option(parser)
     parser.add_argument("--no-kafka", action="store_true")
     options = parser.parse_args()
     with ExitStack() as stack:
@@ -123,7 +124,8 @@ def main() -> None:
         stack.callback(rafka.stop)
         brokers: dict[str, Rafka | Kafka] = {f"Rafka, {FINDER.build}": rafka}
         if not options.no_kafka:
-            brokers["Kafka"] = Kafka(options.peers, "os", 1, (*BOTH, *KAFKA, f"rsm.config.dir={scratch}"))
+            settings = (*BOTH, *KAFKA, f"rsm.config.dir={scratch}")
+            brokers["Kafka"] = Kafka(scratch, "os", 1, settings, plugins=["tiered_storage"])
             stack.callback(brokers["Kafka"].stop)
         for partitions in options.partitions:
             load = f"cold-{partitions}", partitions, options.mib * MIB // RECORD_BYTES // partitions

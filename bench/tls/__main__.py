@@ -1,9 +1,9 @@
 """Requests a second and broker CPU over TLS, of Rafka and Apache Kafka side by side.
 
-    python bench/tls [--peers DIR] [--seconds 1] [--rounds 2] [--warmup 20] [--only rafka]
+    python bench/tls [--seconds 1] [--rounds 2] [--warmup 20] [--only rafka]
 
 Both brokers have the same certificate and leave flushing to the system. load.go repeats one request; the end
-offset proves that every produce was stored. Rounds alternate, and the best counts. Needs Linux, Go and a JDK.
+offset proves that every produce was stored. Rounds alternate, and the best counts. Needs Linux, Go, a JDK and Maven.
 """
 
 import argparse
@@ -18,9 +18,10 @@ from typing import NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+from apache_kafka import Kafka, accept_peers_option
 from confluent_kafka import Consumer, Producer, TopicPartition
 from kafka.record.default_records import DefaultRecordBatchBuilder
-from peers import ROOT, Kafka, Rafka
+from peers import Rafka
 from transactions import usage
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
@@ -127,7 +128,7 @@ def main():
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--peers", type=Path, default=ROOT.parent / "shared" / "peers")
+    accept_peers_option(parser)
     parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--seconds", type=float, default=1, help="of a round")
     parser.add_argument(
@@ -142,7 +143,7 @@ def main():
         settings.append("listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT")
         targets = [Target(Rafka(Path(temp), "os", "auto", settings), program, files.ca, stack)]
         if not args.only:
-            targets.append(Target(Kafka(args.peers, "os", 1, settings), program, files.ca, stack))
+            targets.append(Target(Kafka(Path(temp), "os", 1, settings), program, files.ca, stack))
         compare(targets, args)
 
 

@@ -1,6 +1,7 @@
-"""Apache Kafka itself, one broker that is its own controller, on a directory of the test's."""
+"""Runs Apache Kafka itself, for tests and benchmarks."""
 
 import contextlib
+import os
 import signal
 import socket
 import subprocess
@@ -15,6 +16,7 @@ from tests.jvm.support import FLAGS, LOGGING, archived, jars, run
 
 CLUSTER = "cmFma2FfdGVzdHNfMDAwMQ"
 ARCHIVE = "classes.jsa"
+OUTPUT = "log_output"
 PROPERTIES = """
 process.roles=broker,controller
 node.id=1
@@ -33,7 +35,7 @@ log.cleaner.enable=false
 def kafka(
     directory: Path, ports: Sequence[int] = (), settings: str = "", options: Sequence[str] = ()
 ) -> Iterator[str]:
-    """Run Apache Kafka on directory/data until the block ends; its address. The data stays for the next run.
+    """Run one node on directory/data until the block ends; its address. The data stays for the next run.
 
     ports: the broker's and the controller's; unset: free ones.
     settings: further lines of its file, which win over those here. options: for Java.
@@ -42,23 +44,15 @@ def kafka(
     data = directory / "data"
     properties = directory / "server.properties"
     properties.write_text(PROPERTIES.format(port=port, controller=controller, data=data) + settings)
-    java, archive = (
-        ["java", *FLAGS, *options, LOGGING, "-cp", f"{jars('server')}/*"],
-        jars("server") / ARCHIVE,
-    )
     if not data.exists():
         votes = "--no-initial-controllers" if "process.roles=broker\n" in settings else "--standalone"
-        words = ["format", "-t", CLUSTER, "-c", str(properties), votes]
-        done = run([*java, f"-XX:SharedArchiveFile={archive}", "kafka.tools.StorageTool", *words])
-        assert done.returncode == 0, done.stdout + done.stderr
-    log_output = directory / "log_output"
-    with archived(archive) as option, log_output.open("wb") as output:
-        command = [*java, option, "kafka.Kafka", str(properties)]
-        process = subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT)
+        format_storage(properties, [votes], options)
+    with archived(jars("server") / ARCHIVE) as option:
+        process = start_node(properties, [*FLAGS, *options, option])
         try:
             address = f"127.0.0.1:{port}"
             until(lambda: serves(address) or process.poll() is not None, "Kafka serves, or has given up", 180)
-            assert process.poll() is None, log_output.read_text()
+            assert process.poll() is None, (directory / OUTPUT).read_text()
             yield address
             process.send_signal(signal.SIGTERM)
             process.wait(180)
@@ -67,11 +61,40 @@ def kafka(
             process.wait()
 
 
-def serves(address: str) -> bool:
-    """Whether a server listens there and knows of a broker."""
+def format_storage(properties: Path, arguments: Sequence[str], options: Sequence[str] = ()) -> None:
+    """Prepare a node's data directory. arguments: for Kafka's storage tool. options: for Java."""
+    archive = f"-XX:SharedArchiveFile={jars('server') / ARCHIVE}"
+    java = ["java", *FLAGS, *options, LOGGING, "-cp", f"{jars('server')}/*", archive]
+    done = run([*java, "kafka.tools.StorageTool", "format", "-t", CLUSTER, "-c", str(properties), *arguments])
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def start_node(
+    properties: Path, options: Sequence[str], plugins: Sequence[str] = ()
+) -> subprocess.Popen[bytes]:
+    """Start a node without waiting for it. Its output goes to the file OUTPUT, beside its properties.
+
+    options: for Java. plugins: further kinds of `jars` for the class path.
+    """
+    class_path = os.pathsep.join(f"{jars(kind)}/*" for kind in ("server", *plugins))
+    command = ["java", *options, LOGGING, "-cp", class_path, "kafka.Kafka", str(properties)]
+    with properties.with_name(OUTPUT).open("wb") as output:
+        return subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT)
+
+
+def listens(address: str) -> bool:
+    """Whether a server accepts connections there."""
     host, port = address.rsplit(":", 1)
     try:
         socket.create_connection((host, int(port)), 1).close()
-        return bool(admin_of(address).list_topics(timeout=5).brokers)
-    except (OSError, KafkaException):
+    except OSError:
+        return False
+    return True
+
+
+def serves(address: str) -> bool:
+    """Whether a server listens there and knows of a broker."""
+    try:
+        return listens(address) and bool(admin_of(address).list_topics(timeout=5).brokers)
+    except KafkaException:
         return False

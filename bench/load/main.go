@@ -1,0 +1,87 @@
+// The load generator of `make bench`. It works with any Kafka-compatible broker, runs one load, and prints the
+// result as one line of JSON. It reads CPU times from /proc, so it needs Linux.
+package main
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"strings"
+	"time"
+)
+
+const usage = `usage: load COMMAND -bootstrap HOST:PORT [flags]
+
+  application   idempotent producers send keyed records at a fixed rate, and a consumer group reads them
+  latency       one producer sends records at a fixed rate, and one consumer reads them
+  produce       a minimal client repeats one Produce request as fast as the broker answers
+  fetch         a minimal client reads the first partition of -topic from its start to its end
+
+`
+
+var (
+	bootstrap   = flag.String("bootstrap", "", "comma-separated addresses of brokers")
+	brokerPids  = flag.String("pids", "", "comma-separated process ids of the brokers, to measure their CPU time")
+	topic       = flag.String("topic", "", "an existing topic; by default a new topic is created")
+	partitions  = flag.Int("partitions", 1, "partitions of the new topic")
+	replicas    = flag.Int("replicas", 1, "replication factor of the new topic")
+	topicConfig = flag.String("topic-config", "", "comma-separated NAME=VALUE settings of the new topic")
+	valueBytes  = flag.Int("size", 100, "bytes in a record's value")
+	seconds     = flag.Float64("secs", 10, "duration of the measurement")
+	connections = flag.Int("conns", 1, "application: producers; produce: connections")
+
+	rate        = flag.Int("rate", 1000, "application, latency: records a second, of all producers together")
+	linger      = flag.Duration("linger", 5*time.Millisecond, "application, latency: the producers' linger time")
+	compression = flag.String("compression", "none", "application, latency: none, gzip, snappy, lz4 or zstd")
+	members     = flag.Int("members", 2, "application: members of the consumer group")
+
+	recordLimit  = flag.Int64("records", 0, "produce: stop after this many records instead of after -secs")
+	batchRecords = flag.Int("batch-records", 1, "produce: records in a request")
+	inFlight     = flag.Int("inflight", 1, "produce: requests in flight on each connection")
+	fetchBytes   = flag.Int("fetch-bytes", 1<<20, "fetch: the most bytes in a response")
+)
+
+var commands = map[string]func() report{
+	"application": runApplication,
+	"latency":     runLatency,
+	"produce":     runProduce,
+	"fetch":       runFetch,
+}
+
+func main() {
+	log.SetFlags(0)
+	flag.Usage = func() {
+		fmt.Fprint(os.Stderr, usage)
+		flag.PrintDefaults()
+		os.Exit(2)
+	}
+	if len(os.Args) < 2 || commands[os.Args[1]] == nil {
+		flag.Usage()
+	}
+	check(flag.CommandLine.Parse(os.Args[2:]))
+	if *bootstrap == "" {
+		log.Fatal("name a broker with -bootstrap HOST:PORT")
+	}
+	if min(*connections, *rate, *members, *batchRecords, *inFlight) < 1 || *seconds <= 0 {
+		log.Fatal("-conns, -rate, -members, -batch-records, -inflight and -secs must be positive")
+	}
+	check(json.NewEncoder(os.Stdout).Encode(commands[os.Args[1]]()))
+}
+
+func bootstrapAddresses() []string {
+	return strings.Split(*bootstrap, ",")
+}
+
+// check ends the program on any error, because a disturbed load measures nothing.
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
