@@ -81,7 +81,9 @@ def test_a_backup_in_its_own_store_is_restored_without_the_live_store(tmp_path, 
     assert costs["sum"]["total"] == pytest.approx(
         sum(row["total"] for row in (*costs["topics"], costs["backup"]))
     )
-    assert costs["backup"]["requests"] == pytest.approx(730 * 3600 * 10 / 1000)
+    # A point takes one upload, and a second one if the broker has written to its own topics between the samples.
+    cost_of_points = 730 * 3600 * 10 / 1000
+    assert costs["backup"]["requests"] in (pytest.approx(cost_of_points), pytest.approx(2 * cost_of_points))
     origin.kill()
     assert [path.name for path in vault.iterdir()] == ["backups"]
     assert not (live / "backups").exists()
