@@ -188,8 +188,13 @@ class Producers:
 
     def durable(self, offset: int) -> dict[int, ProducerStateEntry]:
         """Return the state that the batches below `offset` account for."""
+        # Batches that are not written yet have displaced older ones, which the undo entries still have.
+        earlier_states = self.states()
+        for base_offset, producer, previous in reversed(self._undo):
+            if base_offset >= offset and previous is not None:
+                earlier_states[producer] = previous
         states = {}
-        for producer, (epoch, batches, wall_ms) in self._states.items():
+        for producer, (epoch, batches, wall_ms) in earlier_states.items():
             kept = tuple(batch for batch in batches if batch[2] < offset)
             if kept or not batches:
                 states[producer] = (epoch, kept, wall_ms)

@@ -402,6 +402,14 @@ def test_old_producers_are_forgotten_while_others_write() -> None:
     assert producers.check(produced(0, 1, producer=2)) is None
 
 
+def test_a_snapshot_has_the_batches_that_unwritten_ones_have_displaced() -> None:
+    producers = Producers()
+    for sequence in range(9):
+        producers.update(produced(0, sequence), sequence, 50)
+    producers.mark_written(5)
+    assert producers.durable(5) == {7: (0, tuple((number, number, number) for number in range(5)), 50)}
+
+
 def test_a_refused_producer_resumes_at_the_refused_batch() -> None:
     producers = Producers()
     producers.refused(produced(1, 4), 50)
