@@ -11,9 +11,9 @@ from rafka.core.coordinator.group.streams import reconciliation
 from rafka.core.coordinator.group.streams.group import StreamsGroup
 from rafka.core.coordinator.group.streams.manager import StreamsGroupManager
 from rafka.core.coordinator.group.streams.reconciliation import MemberTasks
-from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId
+from rafka.core.coordinator.group.streams.tasks import ACTIVE, STANDBY, TaskId
 from rafka.core.errors import ErrorCode
-from rafka.sim.zoo.registry import Plant, family
+from rafka.sim.zoo.registry import NO_OTHER_CLIENTS, Plant, family
 
 BUGS, bug = family("streams groups", "streams")
 
@@ -33,7 +33,15 @@ def _silence_revokes(plant: Plant) -> None:
     plant.patch(reconciliation, "still_runs", still_runs)
 
 
-@bug("SG02", "KIP-1071", "a task counts as a standby before its member has demoted it", "SG1")
+@bug(
+    "SG02",
+    "KIP-1071",
+    "a task counts as a standby before its member has demoted it",
+    "SG1",
+    profile="calm",
+    stream_threads=3,
+    **NO_OTHER_CLIENTS,
+)
 def _demotes_early(plant: Plant) -> None:
     def held(original: Any, tasks: MemberTasks) -> Any:
         return _wrong_result(plant, original(tasks), {**tasks.revoking, **tasks.assigned})
@@ -68,3 +76,22 @@ def _any_older_epoch(plant: Plant) -> None:
 )
 def _no_sessions_after_load(plant: Plant) -> None:
     plant.patch(StreamsGroupManager, "resume", lambda *_: plant.hit())
+
+
+@bug(
+    "SG06",
+    "KIP-1071",
+    "an active task moves to another process before it is revoked",
+    "SG1",
+    profile="calm",
+    stream_threads=4,
+    **NO_OTHER_CLIENTS,
+)
+def _moves_early(plant: Plant) -> None:
+    def is_blocked(original: Any, group: StreamsGroup, member_id: str, task: TaskId, role: int) -> Any:
+        # A standby waits only for the members of its own process.
+        return _wrong_result(
+            plant, original(group, member_id, task, role), original(group, member_id, task, STANDBY)
+        )
+
+    plant.patch(StreamsGroup, "is_blocked", is_blocked)
