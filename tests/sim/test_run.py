@@ -6,6 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import attrs
 import pytest
 
 from rafka.core.effects import Sync, SyncDir, Write
@@ -196,11 +197,16 @@ def first_violation(mutant, profile, seeds):
 
 
 @pytest.mark.parametrize(
-    ("mutant", "names"),
-    [(NeverSyncs, ("LO1",)), (NeverSyncsNames, ("LO1",)), (CutsShort, ("LO", "LV"))],
+    ("mutant", "knobs", "names"),
+    # With a journal, a short write shows only as a reader that never finishes, which takes minutes to simulate.
+    [
+        (NeverSyncs, {}, ("LO1",)),
+        (NeverSyncsNames, {}, ("LO1",)),
+        (CutsShort, {"journal_bytes": 0, "flush_os": False}, ("LO1", "LO3")),
+    ],
 )
-def test_a_broker_that_breaks_a_promise_is_found_out(mutant, names) -> None:
-    violation = first_violation(mutant, DEFAULT, range(1, 12))
+def test_a_broker_that_breaks_a_promise_is_found_out(mutant, knobs, names) -> None:
+    violation = first_violation(mutant, attrs.evolve(DEFAULT, knobs=knobs), range(1, 12))
     assert violation.startswith(names), violation
 
 
