@@ -37,6 +37,8 @@ class Profile:
     """The knobs (parameters of a run) that are fixed instead of drawn from the seed."""
     is_plain: bool = False
     """Whether knobs are at their defaults instead of drawn."""
+    may_scrub: bool = False
+    """Whether half of the seeds draw a scrub that is frequent enough to run."""
 
 
 def swarm(*groups: str, without: tuple[str, ...] = ()) -> dict[str, int]:
@@ -56,7 +58,12 @@ FAULT_PROFILES: Mapping[str, Profile] = {
     "default": Profile("default", SURVIVABLE),
     "network": Profile("network", swarm("net", "client", "part"), flush_os=0.0),
     "sound-disks": Profile("sound-disks", swarm(*ALL, without=FAILING + DAMAGING + LYING + REPLACING)),
-    "storage": Profile("storage", swarm("proc", "loss", "disk", "node", without=LYING)),
+    "storage": Profile(
+        "storage",
+        swarm("proc", "loss", "disk", "node", without=LYING),
+        knobs={"awaits_reopening": True},
+        may_scrub=True,
+    ),
     "beyond-budget": Profile("beyond-budget", swarm(*ALL), knobs={"is_beyond": True}),
     "operator": Profile(
         "operator",

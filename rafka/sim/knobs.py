@@ -10,6 +10,7 @@ from typing import Any
 
 import attrs
 
+from rafka.core.config.scrub import LOG_INTERVAL, STORE_INTERVAL
 from rafka.core.record.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD
 from rafka.core.shape import value
 from rafka.sim.random_streams import RandomStream
@@ -136,6 +137,10 @@ class Knobs:
     """The size of a file of the write-ahead journal; 0: none."""
     restarts_at_end: bool = True
     """Whether a cluster's nodes restart after the verification and are verified again. A single node always does."""
+    scrub_ms: int = 0
+    """The interval between passes of the scrub; 0: the broker's default of days. Only `storage` draws it."""
+    awaits_reopening: bool = False
+    """Whether a single broker must reopen its failed logs by itself when the faults end; never drawn."""
     copy_backoff_ms: int = 1000
     """A follower's backoff after an error; never drawn."""
     trims: bool = False
@@ -158,7 +163,7 @@ class Knobs:
 
     def settings(self) -> dict[str, str]:
         """Return the broker's settings, without those of workloads."""
-        return {
+        settings = {
             "flush": "os" if self.flush_os else "fsync",
             "listeners": "PLAINTEXT://127.0.0.1:9092",
             "log.index.interval.bytes": str(self.index_interval_bytes),
@@ -179,7 +184,12 @@ class Knobs:
             "log.cleaner.backoff.ms": str(self.cleaner_backoff_ms),
             "offsets.retention.minutes": str(self.offsets_retention_minutes),
             "offsets.retention.check.interval.ms": str(self.offsets_check_ms),
-        } | ({JOURNAL_BYTES: str(self.journal_bytes)} if self.journal_bytes else {})
+        }
+        if self.journal_bytes:
+            settings[JOURNAL_BYTES] = str(self.journal_bytes)
+        if self.scrub_ms:
+            settings |= dict.fromkeys((LOG_INTERVAL, STORE_INTERVAL), str(self.scrub_ms))
+        return settings
 
     def beyond(self) -> dict[str, str]:
         """Return settings outside their valid ranges, which expose more bugs in less time."""
@@ -201,7 +211,9 @@ class Knobs:
         return self.deletes_records or self.retention_ms >= 0 or self.retention_bytes >= 0
 
 
-def drawn(chance: RandomStream, *, flush_os: float = 0.15, is_cluster: bool = False) -> Knobs:
+def drawn(
+    chance: RandomStream, *, flush_os: float = 0.15, may_scrub: bool = True, is_cluster: bool = False
+) -> Knobs:
     """Draw the knobs of a seed. `flush_os` is the share of runs that acknowledge unsynced writes."""
     one_of = chance.one_of
     return Knobs(
@@ -253,6 +265,7 @@ def drawn(chance: RandomStream, *, flush_os: float = 0.15, is_cluster: bool = Fa
         replacement_ms=one_of(-1, -1, 400),
         journal_bytes=one_of(0, 600, 4000, 4000, 30_000, 1 << 20),
         restarts_at_end=chance.happens(CLUSTER_RESTART_SHARE) or not is_cluster,
+        scrub_ms=one_of(0, 0, 200, 1000) if may_scrub else 0,
     )
 
 

@@ -131,7 +131,9 @@ def knobs_of(profile: Profile, chance: RandomStream) -> Knobs:
     is_cluster = profile.knobs.get("nodes", 1) != 1
     knobs = Knobs()
     if not profile.is_plain:
-        knobs = drawn_knobs(chance, flush_os=profile.flush_os, is_cluster=is_cluster)
+        knobs = drawn_knobs(
+            chance, flush_os=profile.flush_os, may_scrub=profile.may_scrub, is_cluster=is_cluster
+        )
     unknown = sorted(profile.knobs.keys() - knob_defaults().keys())
     if unknown:
         raise ProfileError(knob_error(unknown[0], None))
@@ -186,6 +188,7 @@ def _read(name: str, table: Mapping[str, object]) -> Profile:
         float(flush_os),
         {**base.knobs, **knobs},
         base.is_plain,
+        base.may_scrub,
     )
 
 

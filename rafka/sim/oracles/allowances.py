@@ -78,7 +78,7 @@ LYING_DISK: Final = _define(
 DAMAGED_LOG: Final = _define(
     "damaged-log",
     "A single broker may lose any record of a partition once a fault has corrupted the journal, the metadata log, "
-    "or a file of that partition other than an index.",
+    "or a file of that partition other than an index, but it may not cut off batches below the recorded durable end.",
     f"{_COMPACTION} {_RECORDS} LO5",
     loss="damage",
 )
@@ -104,7 +104,9 @@ STUCK_AFTER_DAMAGE: Final = _define(
 
 RESTART_AFTER_DISK_FAULT: Final = _define(
     "restart-after-disk-fault",
-    "After a disk fault a broker may fail to start or keep a log offline, and the run then restarts it.",
+    "After a disk fault a broker may fail to start or keep a log offline, and the run then restarts it. With the knob "
+    "`awaits_reopening`, a single broker must first reopen its sound logs by itself, unless its metadata log "
+    "has failed.",
     "LV",
     is_temporary=True,
 )

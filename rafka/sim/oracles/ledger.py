@@ -18,8 +18,8 @@ counter that orders the commits and fetches of offsets.
 
 An allowance (`allowances.py`) is a named reason for which a check is skipped or a loss is excused. A loss without
 one is a bug. With flush=os, the records that a power loss removed are excused, as found on the disk at that moment.
-After a fault has corrupted a file other than an index, any loss in its partition is excused. Serving a record that
-was never sent is never excused.
+After a fault has corrupted a file other than an index, any loss in its partition is excused, unless the broker itself
+cuts off synced records (`memory_audit.py`). Serving a record that was never sent is never excused.
 
 Each method whose name begins with `may_` counts the allowance that makes it return True. Call it only where its
 answer decides whether a check is made.
@@ -48,6 +48,7 @@ from rafka.sim.oracles.allowances import (
     AllowanceUses,
 )
 from rafka.sim.oracles.journals import JournalReader, is_journal_file
+from rafka.sim.oracles.recorded_ends import RecordedEnds
 from rafka.sim.world.disk import SimDisk
 
 ASKED, UNTOLD = "asked", "untold"
@@ -161,6 +162,8 @@ class Ledger:
     allowances: AllowanceUses = attrs.field(factory=AllowanceUses)
     grown: dict[str, int] = attrs.field(factory=dict)
     """The acknowledged partition count of each expanded topic."""
+    recorded_ends: RecordedEnds | None = None
+    """What the disk had on record at the last crash, until the next start has been checked against it."""
     _books: dict[str, PartitionLedger] = attrs.field(factory=dict)
     """The ledger of each partition (its "book"), by key."""
     _held: dict[tuple[str, str], tuple[int, frozenset[str]]] = attrs.field(factory=dict)
@@ -403,6 +406,7 @@ class Ledger:
     def crashed(self, how: str) -> None:
         """Check the disk after a crash, before the broker restarts. `how` is "kill" or "power"."""
         self._journal = JournalReader(self.disk, durable=True)
+        self.recorded_ends = RecordedEnds(self.disk)
         for book in self._books.values():
             if not book.at:
                 continue

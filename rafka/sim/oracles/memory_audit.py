@@ -4,7 +4,7 @@
     LO7   after a start: no log starts below a log start offset that a client has seen
     GR1   after a start: no group has an older generation, and static members keep their member ids
     MD1   after a start: acknowledged partitions exist
-    LO9   a log with damage in the middle is not opened as if it ended there
+    LO9   a log with damage in the middle is not opened as if it ended there, and synced batches are not cut off as torn
     LV    every group member and pending member id has a timer; no fetch stays parked once its data is available
 
 The ledger (`ledger.py`) knows what clients have seen, and which losses the faults excuse. A turn is one iteration
@@ -13,6 +13,7 @@ of the broker's event loop, and a parked request waits in the purgatory.
 
 from collections.abc import Sequence
 
+from rafka.core.log.formats.log_ends import LOG_ENDS
 from rafka.core.log.log import Log
 from rafka.core.log.producers import BATCHES_KEPT, BatchMetadata, Producers
 from rafka.core.log.segment import base_offset_of
@@ -36,6 +37,7 @@ def audit_start(node: Node, ledger: Ledger) -> None:
         key = log.directory
         if ledger.may_be_damaged(key):
             _check_not_truncated(log, ledger)
+            _check_not_taken_for_torn(log, ledger)
             continue
         book = ledger.book(key)
         if log.log_start_offset < book.log_start:
@@ -43,6 +45,7 @@ def audit_start(node: Node, ledger: Ledger) -> None:
                 "LO7", f"{key}: begins at {log.log_start_offset}, and was seen to begin at {book.log_start}"
             )
         _check_rebuilt_state(log, ledger)
+    ledger.recorded_ends = None
     _check_restored_groups(node, ledger)
     for topic, count in ledger.grown.items():
         if len(node.partitions.by_name(topic) or ()) < count and not ledger.may_lose_metadata():
@@ -76,6 +79,18 @@ def _check_not_truncated(log: Log, ledger: Ledger) -> None:
     if bases and log.log_end_offset < max(bases):
         raise Violation(
             "LO9", f"{log.directory}: ends at {log.log_end_offset}, and a segment begins at {max(bases)}"
+        )
+
+
+def _check_not_taken_for_torn(log: Log, ledger: Ledger) -> None:
+    """Check that opening a damaged log has not cut off batches that were on record as synced."""
+    if ledger.recorded_ends is None or LOG_ENDS in ledger.damaged:
+        return
+    synced_end = ledger.recorded_ends.synced_end_cut_from(log)
+    if synced_end is not None:
+        raise Violation(
+            "LO9",
+            f"{log.directory}: was cut at {log.log_end_offset}, although it was synced up to {synced_end}",
         )
 
 

@@ -52,6 +52,7 @@ SETTLE_EVENTS = 1_500_000
 """The limits of phase 3 in virtual time and in events, which detect livelocks."""
 READ_TIMEOUT_MS = 5_000
 RESTART_NS = 50 * MS
+REOPENING_POLL_MS = 1_000
 INDEX_DAMAGE_FACTOR = 50.0
 """Indexes are seldom read or written, so a run that damages nothing else does so at a higher rate."""
 SITE = "proc.boundary"
@@ -317,6 +318,8 @@ class Run:
         world = self.world
         host = world.hosts[0]
         host.disk_faults.heal()
+        if self.knobs.awaits_reopening:
+            self._await_reopened_logs(host)
         process = host.process
         if process is None:
             world.at(world.time_ns + 1, self.nemesis.start, host)
@@ -332,6 +335,17 @@ class Run:
             client.sleeps_until = 0
             if not client.is_done:
                 client.hang_up()
+
+    def _await_reopened_logs(self, host: Host) -> None:
+        """Let time pass until the broker has reopened the logs that I/O errors have taken offline."""
+        until = self.world.time_ns + SETTLE_MS * MS
+        while directories := _logs_to_reopen(host):
+            if self.world.time_ns > until:
+                raise Violation("LV", f"{directories} stay offline although the disk works again")
+            self.ledger.count("waits for a reopened log")
+            for client in self.world.clients:  # they would use up their retries meanwhile
+                client.sleeps_until = self.world.time_ns + REOPENING_POLL_MS * MS + 1
+            self.world.pass_time(REOPENING_POLL_MS)
 
     def _may_have_given_up(self) -> bool:
         """Return whether the broker may have logs that stay offline until a restart."""
@@ -419,6 +433,19 @@ def outcome_of(
 def violation_of(error: Exception, phase: str) -> str:
     """Return an exception as a violation."""
     return f"{type(error).__name__} in phase {phase}: {error}{_where(error)}"
+
+
+def _logs_to_reopen(host: Host) -> list[str]:
+    """Return the offline logs that a running single broker must bring back without a restart.
+
+    A corrupt log waits for an operator. And no log can return once the metadata log has failed, because each needs
+    a new leader epoch.
+    """
+    node = getattr(host.process and host.process.machine, "core", None)
+    if not isinstance(node, Node) or not host.is_up or node.quorum.partition.log.is_offline:
+        return []
+    logs = [partition.log for partition in node.partitions]
+    return [log.directory for log in logs if log.is_offline and (log.lacks_space or not log.is_damaged)]
 
 
 def _scaled(knobs: Knobs, clients: int | None) -> Knobs:
