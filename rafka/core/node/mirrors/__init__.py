@@ -24,7 +24,10 @@ keeps one `MirrorLink` for each mirror. The link owns everything in the middle c
     topics and ACLs ─────▶ TopicRounds ──────────────────────────────────────────▶ controller
     erasures ────────────▶ ErasureRounds ────────────────────────────────────────▶ controller
     consistent points ───▶ PointRounds ──────────────────────────────────────────▶ controller
+    group settings, ─────▶ EntityRounds ─────────────────────────────────────────▶ controller
+    users and quotas
     group offsets ───────▶ GroupRounds ──────────────────────────────────────────▶ group coordinators
+    share groups ────────▶ ShareGroupRounds ─────────────────────────────────────▶ group coordinators
 
 A fact is a finding about a partition that the controller records in the metadata, such as a divergence from the
 source. A round is one pass of periodic work. docs/mirrors.md is the manual.
