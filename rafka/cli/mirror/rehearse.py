@@ -8,9 +8,9 @@ the source is lost, `reverse` makes the old source follow them, and `promote` mo
 import click
 
 from rafka.cli.command import Command
-from rafka.cli.mirror.commands import find_source, with_name, with_topics
+from rafka.cli.mirror.commands import with_name, with_topics
 from rafka.cli.mirror.output import warn
-from rafka.cli.mirror.source import OtherCluster, clusters_of, with_source
+from rafka.cli.mirror.source import OtherCluster, clusters_of, find_source, with_source
 from rafka.cli.options import Seconds, with_broker
 from rafka.cli.terminal.output import show_json, show_table
 from rafka.client.mirrors.layout import layout_of

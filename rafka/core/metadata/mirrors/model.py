@@ -159,15 +159,9 @@ class Mirror:
             values[COPIES_MIRRORED] == "true" if values[COPIES_MIRRORED] else not self.prefix
         )
         self.copies_acls = values[COPIES_ACLS] == "true"
-        self.users = NameFilter(_compiled(values[COPIED_USERS]), _compiled(values["users.exclude"]))
-        # A mirror with a prefix, or a partial reversal, runs beside a mirror in the other direction. The two would copy
-        # removed users, quotas and group settings back.
-        is_one_way = not self.prefix and bool(self.topics.include)
-        self.copies_group_settings = (
-            is_one_way and values[COPIES_GROUP_SETTINGS] == "true" and bool(self.groups.include)
+        self.users = NameFilter(
+            _compiled(self.given.get(COPIED_USERS, "")), _compiled(self.given.get("users.exclude", ""))
         )
-        self.copies_users = is_one_way and bool(self.users.include)
-        self.copies_quotas = is_one_way and values[COPIES_QUOTAS] == "true"
         self.replication_factor = int(values["replication.factor"])
         self.bytes_per_second = int(values[RATE])
         self.fetch_bytes_max = int(values["fetch.max.bytes"])
@@ -179,6 +173,30 @@ class Mirror:
             for setting_name, transfer in TRANSFERS.items()
             if transfer.mirror is SettingFate.FOLLOWS and not self.excludes(setting_name)
         )
+
+    @property
+    def _is_one_way(self) -> bool:
+        """False for a mirror with a prefix, or a partial reversal, which runs beside a mirror in the other direction.
+
+        The two mirrors would copy removed users, quotas and group settings back.
+        """
+        return not self.prefix and bool(self.topics.include)
+
+    @property
+    def copies_group_settings(self) -> bool:
+        return (
+            self._is_one_way
+            and bool(self.groups.include)
+            and self.given.get(COPIES_GROUP_SETTINGS) != "false"
+        )
+
+    @property
+    def copies_users(self) -> bool:
+        return self._is_one_way and bool(self.users.include)
+
+    @property
+    def copies_quotas(self) -> bool:
+        return self._is_one_way and self.given.get(COPIES_QUOTAS) == "true"
 
     def excludes(self, setting_name: str) -> bool:
         """Return whether the operator has chosen to leave a topic setting behind, so that it is not reported."""
