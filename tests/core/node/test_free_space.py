@@ -110,7 +110,9 @@ def test_groups_transactions_restarts_and_deletions_work_while_producers_are_ref
     assert producer.send_offset("g", 0, 1) == producer.end(True) == 0
     world.wait(120_000)
     assert not world.node.partitions.find("t", 1).log.has_open_transaction(producer.id)
-    assert [note for note in world.notes if note[0] in ("warning", "error")] == [("warning", "producers refused")]
+    assert [note for note in world.notes if note[0] in ("warning", "error")] == [
+        ("warning", "producers refused")
+    ]
 
     world.server.handle(Terminated("SIGTERM"), world.now)
     world.run()
