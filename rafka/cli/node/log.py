@@ -438,6 +438,14 @@ def drop_batches(path: Path, report: "LogReport", keep_in: Path) -> list[range]:
     shutil.copytree(path, keep_in / path.name)
     plan.apply()
     reopen(path)
+    for offset in sorted(plan.markers.rebuilt):
+        click.echo(f"rebuilt: a transaction's marker at offset {offset}", err=True)
+    for batch in plan.markers.doubtful:
+        click.echo(
+            f"warning: producer {batch.producer_id} had a transaction open at offset {batch.last_offset}; if its "
+            "marker is lost, it ends like that producer's next transaction, or `rafka health` reports it as hanging",
+            err=True,
+        )
     return plan.lost
 
 

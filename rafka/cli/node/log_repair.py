@@ -3,10 +3,11 @@
 import os
 import shutil
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from rafka.cli.node.lost_markers import LostMarkers, read_aborted
 from rafka.core.errors import RafkaError
 from rafka.core.log.directory import IDENTITY, RECEIPTS_PREFIX, STRAY, identity_text
 from rafka.core.log.formats.checkpoint import EPOCHS, ERASED_UP_TO, LOG_START, TEMPORARY, log_start_text
@@ -15,7 +16,8 @@ from rafka.core.log.log import Log
 from rafka.core.log.recovery.inspection import DAMAGE, DIFFERS, LogReport, SegmentReport
 from rafka.core.log.recovery.salvage import sound_batches
 from rafka.core.log.segment import DERIVED_SUFFIXES, RELATIVE_OFFSET_MAX, SUFFIX, file_name
-from rafka.core.record.batch import patch, place, split
+from rafka.core.log.state import NEVER
+from rafka.core.record.batch import Batch, patch, place, split
 from rafka.core.record.marker import PRODUCER_RESET, ProducerIdAndEpoch, TransactionMarker, build_marker
 from rafka.core.types import File, Uuid
 
@@ -26,6 +28,7 @@ class _RepairedSegment(NamedTuple):
     file: str
     base_offset: int
     """The base offset that the file gets. It is lower than before if the previous segment has lost its end."""
+    end_offset: int
     kept: list[range] | None
     """The byte ranges to keep; None if the content stays as it is."""
 
@@ -33,7 +36,8 @@ class _RepairedSegment(NamedTuple):
 class RepairPlan:
     """The steps that remove only the damaged batches of a log. Constructing a plan changes nothing.
 
-    The lost offsets become gaps, as after a compaction. Raises RafkaError if the damage cannot be removed in this way.
+    The lost offsets become gaps, as after a compaction, except for the transaction markers that can be rebuilt.
+    Raises RafkaError if the damage cannot be removed in this way.
     """
 
     def __init__(self, path: Path, report: LogReport) -> None:
@@ -54,6 +58,8 @@ class RepairPlan:
             ]
             self._add(segment, following, findings)
         self._lose(self._end_offset, report.synced_offset)
+        headers = (header for segment in self._segments for _, header in self._kept_batches(segment))
+        self.markers = LostMarkers(headers, self.lost, read_aborted(path))
 
     def _add(self, segment: SegmentReport, following: SegmentReport | None, findings: list[str]) -> None:
         base_offset = min(self._end_offset, segment.base_offset)
@@ -70,7 +76,7 @@ class RepairPlan:
                 f"the damage in {self._path / segment.file} cannot be removed batch by batch: restore the partition "
                 "from a replica or a backup, or use --cut"
             )
-        self._segments.append(_RepairedSegment(segment.file, base_offset, kept))
+        self._segments.append(_RepairedSegment(segment.file, base_offset, self._end_offset, kept))
 
     def _sound_ranges(self, segment: SegmentReport, limit: int) -> list[range]:
         """Return the byte ranges of a segment's sound batches, and note the offsets between them as lost."""
@@ -83,6 +89,13 @@ class RepairPlan:
             ranges[-1] = range(ranges[-1].start, position + header.size_bytes)
             self._end_offset = header.last_offset + 1
         return ranges
+
+    def _kept_batches(self, segment: _RepairedSegment) -> Iterator[Batch]:
+        data = memoryview((self._path / segment.file).read_bytes())
+        for part in segment.kept or [range(len(data))]:
+            content = data[part.start : part.stop]
+            for position, header in sound_batches(content, segment.base_offset, segment.end_offset):
+                yield content[position : position + header.size_bytes], header
 
     def _lose(self, start: int, end: int) -> None:
         if start >= end:
@@ -97,11 +110,17 @@ class RepairPlan:
         _remove_derived_files(path)
         if self._log_start is not None:
             write_log_start(path, self._log_start)
-        for segment in self._segments:
+        for segment, following in zip(self._segments, [*self._segments[1:], None], strict=True):
             file = path / segment.file
-            if segment.kept is not None:
-                data = memoryview(file.read_bytes())
-                _replace(file, (data[part.start : part.stop] for part in segment.kept))
+            offsets = range(segment.base_offset, NEVER if following is None else following.base_offset)
+            batches = {
+                offset: memoryview(marker)
+                for offset, marker in self.markers.rebuilt.items()
+                if offset in offsets
+            }
+            if batches or segment.kept is not None:
+                batches |= {header.base_offset: batch for batch, header in self._kept_batches(segment)}
+                _replace(file, (batches[offset] for offset in sorted(batches)))
             # This replaces the previous segment if nothing was left of that.
             file.replace(path / file_name(segment.base_offset, SUFFIX))
 

@@ -2,6 +2,8 @@
 
 import json
 import shutil
+from contextlib import suppress
+from itertools import accumulate
 from pathlib import Path
 
 import pytest
@@ -11,6 +13,7 @@ import rafka.testing
 from rafka.cli.main import rafka as command
 from rafka.cli.node.log import record_of
 from rafka.client import Producer
+from rafka.core.record.batch import split
 from rafka.formats.timestamps import iso
 from rafka.testing.client import produce
 
@@ -293,3 +296,49 @@ def test_a_stray_log_becomes_the_partition_of_a_new_topic(tmp_path: Path) -> Non
         (0, "0/0/0"),
         (0, "control"),
     ]
+
+
+@pytest.fixture(scope="module")
+def transactions(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A data directory in which t-0 has a commit at offset 1, an abort at 4, and commits at 6 and 8."""
+    path = tmp_path_factory.mktemp("transactions")
+    with rafka.testing.broker(data_dir=str(path)) as b:
+        b.create_topic("t")
+        with Producer(b.bootstrap, transactional_id="tx") as producer:
+            for values in [b"first"], [b"aborted", b"aborted"], [b"second"], [b"third"]:
+                with suppress(InterruptedError), producer.transaction():
+                    for value in values:
+                        producer.send("t", value)
+                        producer.flush()
+                    if b"aborted" in values:
+                        raise InterruptedError
+    return path
+
+
+@pytest.mark.parametrize(
+    ("lost", "rebuilt", "is_doubtful"),
+    [
+        pytest.param([4], [4], False, id="an abort"),
+        pytest.param([1], [1], False, id="a commit before an aborted transaction"),
+        pytest.param([1, 2], [1], False, id="a commit and the start of the aborted transaction"),
+        pytest.param([1, 4], [1, 4], False, id="both markers"),
+        pytest.param([1, 2, 3, 4], [1], False, id="a commit and the whole aborted transaction"),
+        pytest.param([3], [], False, id="an aborted record"),
+        pytest.param([6], [], True, id="a commit before another"),
+    ],
+)
+def test_transactions_keep_their_outcomes_when_a_repair_drops_markers(
+    transactions: Path, tmp_path: Path, lost, rebuilt, is_doubtful
+) -> None:
+    data = Path(shutil.copytree(transactions, tmp_path / "data"))
+    (segment,) = (data / "t-0").glob("*.log")
+    batch_ends = list(accumulate(len(batch) for batch, _ in split(memoryview(segment.read_bytes()))))
+    for offset in lost:
+        flip(segment, batch_ends[offset] - 3)
+    result = ran("repair", data / "t-0", "--drop-damaged", "--keep-in", tmp_path / "kept")
+    assert offsets_in(data / "t-0") == [
+        offset for offset in range(9) if offset in rebuilt or offset not in lost
+    ]
+    assert ("had a transaction open" in result.stderr) == is_doubtful
+    with rafka.testing.broker(data_dir=str(data)) as b:
+        assert [value for _, value in b.records("t")] == [b"first", b"second", b"third"]

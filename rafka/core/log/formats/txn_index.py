@@ -82,6 +82,12 @@ class AbortIndex:
         return int(_entry.unpack_from(self.data, position)[3])
 
 
+def aborted_ranges(data: bytes) -> list[AbortedRange]:
+    """Return the transactions in the content of an index file. A torn last entry is ignored."""
+    whole = data[: len(data) - len(data) % _entry.size]
+    return [(producer_id, first, last) for _, producer_id, first, last, _ in _entry.iter_unpack(whole)]
+
+
 def merged_entries(first: bytes, second: bytes) -> bytes:
     """Return the encoded entries that are in either argument, once each and in the order of their markers."""
     entries = {*_entry.iter_unpack(first), *_entry.iter_unpack(second)}
