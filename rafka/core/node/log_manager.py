@@ -219,10 +219,10 @@ class LogManager:
         log = candidate.log
         log.removals.expire_holds(now.mono)
         expiry_ms = self.out.expiry_clock.time(now)
-        script = clean(candidate, self.map_bytes, self.codecs, expiry_ms, self._early_removal(log))
+        script = clean(candidate, self.map_bytes, self.codecs, expiry_ms, self._early_removal(candidate))
         return log, run(script, self.out, bind(on_done, log))
 
-    def _early_removal(self, log: Log) -> "EarlyRemoval":
+    def _early_removal(self, candidate: "LogToClean") -> "EarlyRemoval":
         """Return what a log does not keep for delete.retention.ms.
 
         A coordinator would otherwise replay a day's markers, or a tombstone for each of a day's bundles. The
@@ -230,10 +230,12 @@ class LogManager:
         """
         from rafka.core.log.compaction.cleaner import NO_EARLY_REMOVAL, EarlyRemoval
 
-        partition = self.partitions.of_log(log)
+        partition = self.partitions.of_log(candidate.log)
         assert partition is not None
         # A follower that has missed a marker must be able to copy the log anew.
         if partition.topic not in COMPACTED_TOPICS or not is_available(OUTDATED_LOGS, self.image):
+            return NO_EARLY_REMOVAL
+        if self._coordinator_logs.waits_for_replica(partition, candidate.clean_bytes, self.image):
             return NO_EARLY_REMOVAL
         return EarlyRemoval(markers=True, tombstones=partition.topic == REMOTE_EXTENTS)
 
@@ -276,6 +278,7 @@ class LogManager:
 
     def _start_early_cleaning(self, now: Now) -> None:
         """Compact a coordinator's log that is ready for it. If there is none, roll those that are overgrown."""
+        self._coordinator_logs.end_waits(self.image)
         candidate = self._early_candidate(now)
         if candidate is not None:
             self._early_cleaning = self._clean(candidate, self._cleaned_early, now)

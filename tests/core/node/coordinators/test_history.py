@@ -252,7 +252,11 @@ def committed_at(broker):
     return broker.node.groups.shards[0].offsets.find("g", ("t", 0)).offset
 
 
-def test_a_failover_replays_only_the_live_state_also_on_a_follower_that_was_away(replayed):
+@pytest.mark.parametrize(("held_bytes_max", "is_copied"), [(100_000, False), (1_000, True)])
+def test_a_failover_replays_only_the_live_state_also_on_a_follower_that_was_away(
+    replayed, monkeypatch, held_bytes_max, is_copied
+):
+    monkeypatch.setattr(log_growth, "HELD_BYTES_MAX", held_bytes_max)
     cluster = replicated(CONSUMER_OFFSETS)
     aborted, marker = transaction(0, 1000, is_commit=False)
     append(cluster[1], [*commits(5, 1), aborted])
@@ -260,11 +264,14 @@ def test_a_failover_replays_only_the_live_state_also_on_a_follower_that_was_away
     cluster.stop(3)
     cluster.controlled.fence(3)
     append(cluster[1], [marker])
-    for epoch in range(1, 50):
-        append(cluster[1], transaction(epoch, 1000, is_commit=False))
-    cluster.wait(SETTLE_MS, step=500)
+    for epochs in range(1, 25), range(25, 75):
+        for epoch in epochs:
+            append(cluster[1], transaction(epoch, 1000, is_commit=False))
+        cluster.wait(SETTLE_MS, step=500)
     cluster.start(3)
     cluster.wait(3_000)
+    assert (("warning", "tombstones or markers missed") in cluster[3].notes) == is_copied
+    cluster.wait(2 * SETTLE_MS, step=500)
     for deposed, successor in (1, 2), (2, 3):
         replayed.clear()
         cluster.depose(deposed)
