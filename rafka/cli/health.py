@@ -20,7 +20,7 @@ from rafka.client.reports.lineage.graph import MIRROR, LineageGraph
 from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.client.reports.lineage.text import trouble_text
 from rafka.client.reports.probes.service import ServiceFaults
-from rafka.client.reports.problems import notices, problems, summary
+from rafka.client.reports.problems import caveats, notices, problems, summary
 from rafka.client.reports.replication import BELOW_MIN, BELOW_MIN_RACKS, LEADERLESS, UNDER_REPLICATED
 
 UNHEALTHY = 1
@@ -111,6 +111,7 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
     return {
         "healthy": found.is_healthy,
         "problems": troubles,
+        **({"caveats": phrases} if (phrases := caveats(found)) else {}),
         "cluster_id": found.cluster_id,
         "quorum": quorum,
         "brokers": {"up": found.up, "down": found.down, "not_answering": list(found.unreachable)},

@@ -41,8 +41,22 @@ def summary(found: ClusterHealth) -> str:
     parts += [_count(found.topics, "topic"), _count(found.partitions, "partition")]
     if found.reassigning:
         parts += [f"{len(found.reassigning)} on the move"]
-    caveat = "; but mirroring needs attention" if found.mirrors else ""
-    return f"healthy: {', '.join(parts)}{caveat}"
+    exceptions = caveats(found)
+    verdict = f"healthy, but {' and '.join(exceptions)}" if exceptions else "healthy"
+    mirroring = "; but mirroring needs attention" if found.mirrors else ""
+    return f"{verdict}: {', '.join(parts)}{mirroring}"
+
+
+def caveats(health: ClusterHealth) -> list[str]:
+    """Return a phrase for each kind of notice that concerns the safety of records, and so qualifies "healthy"."""
+    phrases = []
+    if _shortened(health, is_final=True) or any(incident.kind == "broken" for incident in health.receipts):
+        phrases.append("records were lost")
+    elif _damaged(health, CUT_BEHIND_DAMAGE):
+        phrases.append("records may have been lost")
+    if health.store:
+        phrases.append("the object store has problems")
+    return phrases
 
 
 def problems(found: ClusterHealth) -> Iterator[str]:

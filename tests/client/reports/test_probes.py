@@ -113,7 +113,8 @@ def test_lost_records_are_a_problem_until_their_replica_is_in_sync_and_then_a_no
     replica = DescribeLogDirsPartition(partition_index=0, missing_start=4, missing_end=9)
     cluster.directory.topics = [DescribeLogDirsTopic(name="orders", partitions=[replica])]
     healthy, notice = cluster.ask(code=0).splitlines()
-    assert healthy.startswith("healthy")
+    assert healthy.startswith("healthy, but records were lost: ")
+    assert json.loads(cluster.ask("--json", code=0))["caveats"] == ["records were lost"]
     assert notice.startswith("committed records are lost (offsets 4 to 8 of orders-0 on broker 1, ")
     cluster.partitions[0] = ("orders", 0, 1, [1, 2])
     cluster.eligible = {("orders", 0): []}
@@ -129,6 +130,7 @@ def test_lost_records_are_a_problem_until_their_replica_is_in_sync_and_then_a_no
     [
         ("orders", {"damage": "corrupt"}, 1, "a log is damaged (orders-0 on broker 1, "),
         ("orders", {"damage": "cut behind damage"}, 0, "a start has cut off sound records"),
+        ("orders", {"damage": "cut behind damage"}, 0, "healthy, but records may have been lost: "),
         ("__consumer_offsets", {"is_unloaded": True}, 1, "groups are not loaded (__consumer_offsets-0 on"),
         ("__transaction_state", {"is_unloaded": True}, 1, "transactions are not loaded"),
         ("__share_group_state", {"is_unloaded": True}, 1, "share groups are not loaded"),
