@@ -30,6 +30,7 @@ from rafka.core.api.describe_configs_response import DescribeConfigsResponse, De
 from rafka.core.api.describe_user_scram_credentials_request import DescribeUserScramCredentialsRequest
 from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
 from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.config.restoring import RESTORE_MARK
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.topic import MIRROR_MARKS, MIRROR_STATE, STOPPED
 from rafka.core.errors import ErrorCode
@@ -192,7 +193,11 @@ def _topics(
             replica_counts=frozenset(counts[name]),
             in_sync=min((len(partition.isr_nodes) for partition in topic.partitions), default=0),
             min_in_sync=min_isr.get(name, 1),
-            settings={key: text for key, text in settings.get(name, {}).items() if key not in MIRROR_MARKS},
+            settings={
+                key: text
+                for key, text in settings.get(name, {}).items()
+                if key not in (*MIRROR_MARKS, RESTORE_MARK)
+            },
             is_mirrored=settings.get(name, {}).get(MIRROR_STATE, STOPPED) != STOPPED,
         )
         for name, topic in reported.items()

@@ -9,6 +9,7 @@ from functools import partial
 from types import SimpleNamespace
 from unittest.mock import patch
 
+from rafka.cli.backup import new_topic
 from rafka.cli.backup import topics as restore_command
 from rafka.client import make_producer
 from rafka.client.errors import check
@@ -22,6 +23,7 @@ from rafka.core.api.alter_partition_reassignments_request import (
 from rafka.core.api.alter_partition_reassignments_response import AlterPartitionReassignmentsResponse
 from rafka.core.backup.catalogue import read_catalogue, read_sources
 from rafka.core.config.combinations import KINDS_LOST, SWITCHED_OFF, SWITCHED_ON, TopicKind, TopicOperation
+from rafka.core.config.restoring import RESTORE_CLIENT_ID
 from rafka.core.metadata.image import BROKER
 from rafka.core.node.backup.restore import plan_restoration
 from rafka.core.node.quorum.config import DIRECTORY
@@ -156,19 +158,22 @@ def restore_topic(scenario):
                 yield delivery
                 delivery.result()
 
-        site.run(make_producer, produce)
+        site.run(make_producer, produce, client_id=RESTORE_CLIENT_ID)
 
     yield
     reader = SimpleNamespace(run=lambda script: perform_at_once(script, scenario.world.store))
     names = {scenario.stored_name: f"{scenario.prefix}restored"}
-    with patch.multiple(
-        restore_command,
-        admin_of=lambda _: nullcontext(admin),
-        _producer=producer,
-        live_erasures=lambda *_: [],
-        time=SimpleNamespace(
-            time=lambda: site.hosts[0].process.now.wall / 1000,
-            sleep=lambda seconds: scenario.world.pass_time(int(seconds * 1000)),
+    clock = SimpleNamespace(
+        time=lambda: site.hosts[0].process.now.wall / 1000,
+        sleep=lambda seconds: scenario.world.pass_time(int(seconds * 1000)),
+    )
+    with (
+        patch.object(new_topic, "time", clock),
+        patch.multiple(
+            restore_command,
+            admin_of=lambda _: nullcontext(admin),
+            _producer=producer,
+            live_erasures=lambda *_: [],
         ),
     ):
         (restored,) = restore_command.restore_topics(reader, catalogue, catalogue.points[-1], names, "", [])

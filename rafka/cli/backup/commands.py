@@ -12,22 +12,24 @@ from typing import Final
 import click
 
 from rafka.cli.backup.folders import folders
+from rafka.cli.backup.point_search import advising_earlier_point
 from rafka.cli.backup.store import BackupReader, gap_notes, given_settings, point_at, with_store, with_time
 from rafka.cli.broker.configs import ConfigTarget, alter
 from rafka.cli.command import CommandGroup
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.retry import persist
 from rafka.cli.network.scripts import run
-from rafka.cli.options import Seconds, with_broker, with_json
+from rafka.cli.options import Seconds, refuse_idle, with_broker, with_json
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.cli.timestamps import read_duration
 from rafka.client.reports.storage.backup import backup_text, backup_warnings, describe_backup, is_late
 from rafka.core.api.describe_backup_response import DescribeBackupResponse
 from rafka.core.backup.metadata import image_of
+from rafka.core.backup.names import PointId
 from rafka.core.backup.points import read_state
 from rafka.core.backup.replay import plan_replay, replay
-from rafka.core.backup.rows import LogKey
+from rafka.core.backup.rows import Cut, LogKey
 from rafka.core.backup.segments import read_pins
 from rafka.core.config.remote import store
 from rafka.core.config.setting import entries
@@ -230,29 +232,73 @@ backup.add_command(folders)
     examples=[
         "rafka backup verify --store /mnt/store",
         "rafka backup verify --config server.properties --at 2d",
+        "rafka backup verify --config server.properties --start",
     ],
 )
 @with_store
 @with_time
+@click.option(
+    "--start",
+    "starts",
+    is_flag=True,
+    help="Restore the point into a temporary directory, start a broker on loopback, read every partition and "
+    "group, and report the time that this took.",
+)
+@click.option(
+    "--work-dir",
+    type=click.Path(exists=True, file_okay=False, writable=True),
+    metavar="DIR",
+    help="Where --start makes its temporary directory, which needs room for all records. [default: $TMPDIR]",
+)
 @with_json
-def verify(
+@click.pass_context
+def verify(  # noqa: PLR0913 – one parameter for each option
+    ctx: click.Context,
     *,
     url: str | None,
     sources: tuple[str, ...],
     pairs: tuple[str, ...],
     source: str | None,
     at_ms: int | None,
+    starts: bool,
+    work_dir: str | None,
     as_json: bool,
 ) -> None:
-    """Download a restore point and check every batch, without writing anything. It needs no running cluster.
+    """Download a restore point and check every batch. It needs no running cluster, and only reads the store.
 
-    The exit code is 1 if an object is missing or damaged.
+    The exit code is 1 if an object is missing or damaged, or if the broker of --start cannot serve the point.
     """
-    reader = BackupReader(given_settings(url, sources, pairs))
-    point = point_at(reader.catalogue(source), at_ms)
-    state = reader.run(read_state(point))
-    image = image_of(state.metadata)
-    plan = reader.run(plan_replay(point, state.cuts))
+    if not starts:
+        refuse_idle(ctx, ("work_dir",), "--start")
+    settings = given_settings(url, sources, pairs)
+    reader = BackupReader(settings)
+    catalogue = reader.catalogue(source)
+    point = point_at(catalogue, at_ms)
+    with advising_earlier_point(reader, catalogue, point):
+        state = reader.run(read_state(point))
+        if starts:
+            from rafka.cli.backup.trial import run_trial
+
+            trial = run_trial(settings, catalogue, point, work_dir)
+            size_bytes = trial.size_bytes
+        else:
+            trial, size_bytes = None, _check_batches(reader, point, state.cuts)
+        gaps = gap_notes(reader, point, state.cuts, image_of(state.metadata))
+    if gaps:
+        raise RafkaError(f"the restore point of {iso(point.time_ms)} can be restored, but {'; '.join(gaps)}")
+    if as_json:
+        summary = {"time": iso(point.time_ms), "partitions": len(state.cuts), "bytes": size_bytes}
+        show_json(summary | (trial.as_data() if trial else {}))
+        return
+    what = f"{counted(len(state.cuts), 'partition')}, {size_text(size_bytes)}"
+    click.echo(f"the restore point of {iso(point.time_ms)} is whole: {what}")
+    if trial:
+        click.echo(trial.text())
+
+
+def _check_batches(reader: BackupReader, point: PointId, cuts: list[Cut]) -> int:
+    """Download and check the batches of a restore point, and return their size."""
+    plan = reader.run(plan_replay(point, cuts))
     done_bytes = 0
     with ProgressLine("checked") as progress:
 
@@ -263,13 +309,7 @@ def verify(
             yield from ()  # `replay` expects a generator, although this callback does no I/O
 
         reader.run(replay(plan, take))
-    if gaps := gap_notes(reader, point, state.cuts, image):
-        raise RafkaError(f"the restore point of {iso(point.time_ms)} can be restored, but {'; '.join(gaps)}")
-    if as_json:
-        show_json({"time": iso(point.time_ms), "partitions": len(state.cuts), "bytes": done_bytes})
-    else:
-        what = f"{counted(len(state.cuts), 'partition')}, {size_text(done_bytes)}"
-        click.echo(f"the restore point of {iso(point.time_ms)} is whole: {what}")
+    return done_bytes
 
 
 def _described(bootstrap: str) -> DescribeBackupResponse:

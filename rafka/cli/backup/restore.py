@@ -20,6 +20,7 @@ from typing import Final
 import click
 
 from rafka.cli.backup.erasures import with_erasures
+from rafka.cli.backup.point_search import advising_earlier_point
 from rafka.cli.backup.store import (
     BackupReader,
     gap_notes,
@@ -43,6 +44,7 @@ from rafka.core.config.settings import Settings
 from rafka.core.effects import Rename, SyncDir, Unlink
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.core.log.directory import ROOT, ensure
+from rafka.core.metadata.configs.unused_protections import stored_protections, unused_protections
 from rafka.core.node.backup.restore import Restoration, RestoredLogs, plan_restoration
 from rafka.core.node.quorum.bootstrap import only_voter
 from rafka.core.raft.voters import NO_VOTERS, VoterSet
@@ -69,6 +71,18 @@ class _NewNode:
     """The ids of all brokers of the new cluster."""
 
 
+@value
+class _TopicOptions:
+    """The options of a restore of single topics."""
+
+    pairs: tuple[str, ...]
+    """The texts OLD=NEW."""
+    bootstrap: str
+    saved: list[SavedErasures]
+    keeps_offsets: bool
+    skipped_groups: tuple[str, ...]
+
+
 def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None) -> list[int] | None:
     if text is None:
         return None
@@ -85,6 +99,7 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
         "rafka restore --store /mnt/store --data-dir restored",
         "rafka restore --config server.properties --at 2026-03-01T12:00:00Z --data-dir restored",
         "rafka restore --store /mnt/store --at 15m --topic orders=orders-before",
+        "rafka restore --store /mnt/store --topic orders=orders --keep-offsets",
     ],
 )
 @with_store
@@ -121,6 +136,20 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
     help="Restore only this topic, as a new one in the running cluster of --bootstrap. Repeatable.",
 )
 @click.option(
+    "--keep-offsets",
+    "keeps_offsets",
+    is_flag=True,
+    help="With --topic: keep the records' offsets and the groups' positions, to undelete a topic. Without --at, "
+    "use the last restore point that has the topic. Repeat the command to continue after an interruption.",
+)
+@click.option(
+    "--skip-group",
+    "skipped_groups",
+    multiple=True,
+    metavar="GROUP",
+    help="With --keep-offsets: do not restore this group's positions. Repeatable.",
+)
+@click.option(
     "--download",
     is_flag=True,
     help="Also download tiered topics, so that the new cluster never needs the backup; the same on each node.",
@@ -154,6 +183,8 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     initial_controllers: str | None,
     joins: bool,
     topics: tuple[str, ...],
+    keeps_offsets: bool,
+    skipped_groups: tuple[str, ...],
     download: bool,
     as_tiered: tuple[str, ...],
     keep_expired: bool,
@@ -166,17 +197,19 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     For several nodes, run this command on each node instead of `rafka format`, with the same --at and --brokers. It
     only reads the store, and the old cluster may keep running.
 
-    With --topic, the command writes that topic's committed records into a running cluster instead, at new offsets.
+    With --topic, the command writes that topic's committed records into a running cluster instead. Other
+    clients get a retriable error until the topic is complete.
     """
     configured, configured_store = settings_and_store(url, sources, pairs)
+    if not keeps_offsets:
+        refuse_idle(ctx, ("skipped_groups",), "--keep-offsets")
     if topics:
         of_nodes = "data_dir", "node_id", "brokers", "initial_controllers", "joins", "keep_expired"
         refuse_idle(ctx, (*of_nodes, "as_tiered"), "a restore without --topic")
-        _restore_topics(
-            BackupReader(configured), source, at_ms, topics, bootstrap, saved=saved, as_json=as_json
-        )
+        options = _TopicOptions(topics, bootstrap, saved, keeps_offsets, skipped_groups)
+        _restore_topics(BackupReader(configured), source, at_ms, options, as_json=as_json)
         return
-    refuse_idle(ctx, ("bootstrap",), "--topic")
+    refuse_idle(ctx, ("bootstrap", "keeps_offsets"), "--topic")
     cluster_id = add_options(configured, data_dir, node_id, None)
     node = _new_node(configured, brokers, initial_controllers, joins=joins)
     path = Path(node.settings.log_dirs or DEFAULT_DATA_DIR)
@@ -187,43 +220,28 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     if as_tiered and not borrows:
         raise click.UsageError(f"--as-tiered needs the backup's store as {url_setting}, and no --download")
     reader = BackupReader(configured, str(path / UNFINISHED))
-    restoration = _plan(reader, source, at_ms, node, borrows=borrows, as_tiered=as_tiered, saved=saved)
-    if cluster_id == restoration.state.cluster_id:
-        raise RafkaError(
-            "cluster.id is that of the old cluster, whose nodes could join the new one: remove it"
-        )
-    for note in _tiering_notes(restoration, as_tiered, node.settings):  # before the download
-        click.echo(note, err=True)
-    for note in gap_notes(reader, restoration.point, restoration.state.cuts, restoration.image):
-        click.echo(note, err=True)
-    if keep_expired:
-        suspend_retention(restoration.image)
-    cluster_id = cluster_id or _shared_id(restoration, node.brokers, keep_expired=keep_expired)
-    logs = _fill(path, reader, restoration, node, cluster_id)
-    _report(path, restoration, logs, cluster_id, node.settings, keep_expired=keep_expired, as_json=as_json)
-
-
-def _plan(
-    reader: BackupReader,
-    source: str | None,
-    at_ms: int | None,
-    node: _NewNode,
-    *,
-    borrows: bool,
-    as_tiered: tuple[str, ...],
-    saved: list[SavedErasures],
-) -> Restoration:
     catalogue = reader.catalogue(source)
-    return reader.run(
-        plan_restoration(
-            catalogue,
-            point_at(catalogue, at_ms),
-            node.brokers,
-            borrower=node.directory_id if borrows else b"",
-            as_tiered=partial(_matches, as_tiered),
-            saved=saved,
+    point = point_at(catalogue, at_ms)
+    borrower, matches = node.directory_id if borrows else b"", partial(_matches, as_tiered)
+    with advising_earlier_point(reader, catalogue, point):
+        restoration = reader.run(
+            plan_restoration(
+                catalogue, point, node.brokers, borrower=borrower, as_tiered=matches, saved=saved
+            )
         )
-    )
+        if cluster_id == restoration.state.cluster_id:
+            raise RafkaError(
+                "cluster.id is that of the old cluster, whose nodes could join the new one: remove it"
+            )
+        for note in _tiering_notes(restoration, as_tiered, node.settings):  # before the download
+            click.echo(note, err=True)
+        for note in gap_notes(reader, restoration.point, restoration.state.cuts, restoration.image):
+            click.echo(note, err=True)
+        if keep_expired:
+            suspend_retention(restoration.image)
+        cluster_id = cluster_id or _shared_id(restoration, node.brokers, keep_expired=keep_expired)
+        logs = _fill(path, reader, restoration, node, cluster_id)
+    _report(path, restoration, logs, cluster_id, node.settings, keep_expired=keep_expired, as_json=as_json)
 
 
 def _tiering_notes(restoration: Restoration, patterns: tuple[str, ...], settings: Settings) -> Iterator[str]:
@@ -278,6 +296,13 @@ def _report(
     point = restoration.point
     old = image_of(restoration.state.metadata)
     notes = switched_off(old)
+    if unused_protections(old, settings):
+        notes.append(
+            f"the old cluster had {' and '.join(stored_protections(old))}, which protect nothing with these "
+            "settings: start the node with its old listeners and authorizer, or with --secure if it ran so. "
+            "For --secure, give the old node's folder of keys and passwords (such as data-secure) as --secure-dir, "
+            "because the passwords in a new folder do not log in"
+        )
     if keep_expired:
         retentions = [
             f"{name} {overrides[RETENTION]}"
@@ -324,35 +349,48 @@ def _report(
 
 
 def _restore_topics(
-    reader: BackupReader,
-    source: str | None,
-    at_ms: int | None,
-    pairs: tuple[str, ...],
-    bootstrap: str,
-    *,
-    saved: list[SavedErasures],
-    as_json: bool,
+    reader: BackupReader, source: str | None, at_ms: int | None, options: _TopicOptions, *, as_json: bool
 ) -> None:
-    from rafka.cli.backup.topics import restore_topics
+    from rafka.cli.backup.topics import choose_point, restore_topics
 
-    names = dict(read_pairs(pairs, "--topic"))
-    if len(set(names.values())) < len(pairs):
+    names = dict(read_pairs(options.pairs, "--topic"))
+    if len(set(names.values())) < len(options.pairs):
         raise click.UsageError("--topic names an old or a new topic twice")
     catalogue = reader.catalogue(source)
-    point = point_at(catalogue, at_ms)
-    topics = restore_topics(reader, catalogue, point, names, bootstrap, saved)
+    if options.keeps_offsets:
+        point = choose_point(reader, catalogue, at_ms, names, options.bootstrap)
+    else:
+        point = point_at(catalogue, at_ms)
+    with advising_earlier_point(reader, catalogue, point):
+        topics = restore_topics(
+            reader,
+            catalogue,
+            point,
+            names,
+            options.bootstrap,
+            options.saved,
+            keeps_offsets=options.keeps_offsets,
+            skipped_groups=options.skipped_groups,
+        )
     notes = [note for topic in topics for note in topic.notes]
     if as_json:
         show_json(
             {
                 "time": iso(point.time_ms),
                 "records": {topic.name: topic.records for topic in topics},
+                **(
+                    {"groups": {topic.name: topic.groups for topic in topics}}
+                    if options.keeps_offsets
+                    else {}
+                ),
                 "notes": notes,
             }
         )
         return
     for topic in topics:
         click.echo(f"{topic.name} has {counted(topic.records, 'record')} of {topic.old.name}")
+        if topic.groups:
+            click.echo(f"these groups have their positions in {topic.name}: {', '.join(topic.groups)}")
     for note in (f"the restore point is of {iso(point.time_ms)}", *notes):
         click.echo(note, err=True)
 

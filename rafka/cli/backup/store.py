@@ -89,7 +89,7 @@ class BackupReader(ReadWriteRunner):
     """A runner for the backup scripts that reads a real object store. Its methods raise RafkaError.
 
     A script is a generator without I/O: it yields effects, such as reading an object, and is sent their results.
-    The scripts only read the store. They may write files below the directory `root`.
+    Every request that would change the store is refused. The scripts may write files below the directory `root`.
     """
 
     def __init__(self, given: Mapping[str, str], root: str = ".") -> None:
@@ -101,7 +101,8 @@ class BackupReader(ReadWriteRunner):
         """Perform one effect and answer it."""
         if isinstance(effect, DiskEffect):
             return super().perform(effect)
-        assert isinstance(effect, GetObject | ListObjects), "no command changes a backup"
+        if not isinstance(effect, GetObject | ListObjects):
+            raise BackupError(f"this command only reads the store, and must not {effect.op} {effect.name}")
         answer = (
             self._ahead.perform(effect) if isinstance(effect, GetObject) else self._client.perform(effect)
         )

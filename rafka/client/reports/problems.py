@@ -359,7 +359,7 @@ SPACE_REMEDY = (
 )
 UNSERVED_REMEDY = (
     "see the logs; a diskless partition waits for the object store, and a node that was rolled back to a version "
-    "without transactions must be upgraded again"
+    "without transactions must be upgraded again; a topic with restore.in.progress waits for `rafka restore --topic`"
 )
 _FAILED = "see the logs for the file and the error, and repair the disk; the broker then reopens the log"
 REFUSALS = {

@@ -33,6 +33,11 @@ class CommittedRecords:
         self._uncommitted: set[int] = set()
         """The base offsets of the transactional batches for which no commit marker has been seen."""
 
+    @property
+    def stable_offset(self) -> int:
+        """The first offset of the oldest transaction that is open after `study`, or else the end of the cut."""
+        return min((offsets[0] for offsets in self._open.values()), default=self._cut.end_offset)
+
     def study(self, batches: list[Batch]) -> None:
         """Note the batches whose transaction has no commit marker."""
         for view, header in batches:

@@ -44,10 +44,10 @@ class Inventory:
     _count: int = 0
     """The number of points that have been read, or are covered by `_unread`."""
 
-    def check(self, point: PointId) -> Script[None]:
+    def check(self, point: PointId, bad_object: str = "") -> Script[None]:
         """Check a point, which must be the last checked point or one of its descendants.
 
-        Raises DamagedBackup if an object is missing, and BackupError if the store fails.
+        Raises DamagedBackup if an object is missing or is `bad_object`, and BackupError if the store fails.
         """
         if point.number >= self._count:
             self._unread.append((point, self._count))
@@ -60,9 +60,9 @@ class Inventory:
             else:
                 del self._unread[-1:]
         chain = point.chain
-        yield from _find(chain.folder(POINTS), _point_id, self._points, point)
-        yield from _find(chain.folder(DATA), bundle_of, self._bundles, point)
-        yield from _find(f"{ROOT}/{chain.source}/{SEGMENTS}", segment_id, self._segments, point)
+        yield from _find(chain.folder(POINTS), _point_id, self._points, point, bad_object)
+        yield from _find(chain.folder(DATA), bundle_of, self._bundles, point, bad_object)
+        yield from _find(f"{ROOT}/{chain.source}/{SEGMENTS}", segment_id, self._segments, point, bad_object)
 
     def _add(self, point: PointId) -> Script[PointId | None]:
         """Add the objects of one point, and return its parent."""
@@ -85,7 +85,9 @@ def _point_id(name: str) -> int | None:
     return None if point is None else point.number << 32 | point.nonce
 
 
-def _find(folder: str, id_of: Callable[[str], int | None], named: bytearray, point: PointId) -> Script[None]:
+def _find(
+    folder: str, id_of: Callable[[str], int | None], named: bytearray, point: PointId, bad_object: str
+) -> Script[None]:
     """Raise DamagedBackup unless the folder has an object for each id that is packed into `named`.
 
     `id_of` turns an object's name into its id. `point` only provides an object that is known to exist.
@@ -93,7 +95,9 @@ def _find(folder: str, id_of: Callable[[str], int | None], named: bytearray, poi
     if not named:
         return
     listed: set[int | None] = set()
-    yield from each_entry(folder, lambda entry: listed.add(id_of(entry.name)))
+    yield from each_entry(
+        folder, lambda entry: listed.add(None if entry.name == bad_object else id_of(entry.name))
+    )
     for start in range(0, len(named), TURN_ENTRIES_BYTES):
         if start:
             # The result is not used. Waiting for it lets the broker serve others during a long check.

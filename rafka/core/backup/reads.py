@@ -31,6 +31,11 @@ class BackupError(RafkaError):
 class DamagedBackup(BackupError):
     """An object is missing, or is not what was written. Trying again does not help."""
 
+    def __init__(self, message: str, object_name: str = "") -> None:
+        super().__init__(message)
+        self.object_name = object_name
+        """The object that is missing or damaged, if a read has failed."""
+
 
 class RefusedDeletion(BackupError):
     """The store keeps an object that it was asked to delete, for example because the object is locked."""
@@ -40,7 +45,7 @@ def ensure_stored(answer: DiskEvent) -> None:
     """Raise BackupError if a request to the store has failed."""
     if isinstance(answer, Failed):
         if answer.errno == StoreFailure.NOT_FOUND:
-            raise DamagedBackup(f"the object {answer.file} is missing")
+            raise DamagedBackup(f"the object {answer.file} is missing", answer.file)
         raise BackupError(f"the object store fails to {answer.op} {answer.file}: {answer.text}")
 
 
@@ -52,7 +57,9 @@ def read_until(name: str, position: int, length: int, is_intact: Callable[[bytes
         assert isinstance(answer, Loaded)
         if len(answer.data) == length and is_intact(answer.data):
             return answer.data
-    raise DamagedBackup(f"the object {name} is damaged: the {length} bytes at {position} fail their check")
+    raise DamagedBackup(
+        f"the object {name} is damaged: the {length} bytes at {position} fail their check", name
+    )
 
 
 def read_checked(name: str, position: int, length: int, crc: int) -> Script[bytes]:

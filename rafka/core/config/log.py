@@ -51,7 +51,7 @@ _OBEYED = """
 """
 """The settings that the shortcuts themselves check a batch against."""
 _APPLIED_ELSEWHERE = """
-    erasures is_diskless is_in_drill is_mirrored
+    erasures is_diskless is_in_drill is_mirrored is_restoring
     cleanup_delete compression_gzip_level compression_lz4_level compression_zstd_level delete_retention_ms
     file_delete_delay_ms flush_fsync follower_quota leader_quota min_cleanable_dirty_ratio min_compaction_lag_ms
     min_insync_racks preferred_leader_rack
@@ -169,8 +169,10 @@ class LogConfig:
     is_read_only: bool = False
     is_mirrored: bool = False
     """Whether the leader copies the log from another cluster, with its leader epochs and start. It is then
-    read-only.
+    read-only. A restore that keeps the offsets of a topic fills its logs in the same way.
     """
+    is_restoring: bool = False
+    """Whether only the client that restores the topic may use it. For all others, the log is also read-only."""
     erasures: "Erasures | None" = None
     """The topic's erasures, a list that grows in place; None until the first erasure."""
     is_in_drill: bool = False

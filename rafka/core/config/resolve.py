@@ -23,6 +23,7 @@ from rafka.core.config.log import (
 )
 from rafka.core.config.racks import LEADER_RACK, MIN_RACKS, limited
 from rafka.core.config.remote.tiering import DISKLESS_DEFAULTS, is_diskless, local_retention, tiering_of
+from rafka.core.config.restoring import RESTORE_MARK, restore_mark_in
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.setting import Setting, entries
 from rafka.core.config.throttled import (
@@ -184,6 +185,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
     deletes, compacts = policies(values["cleanup.policy"])
     is_mirrored = values[MIRROR_STATE] in (MIRRORING, STOPPING)
     is_in_drill = values[MIRROR_DRILL] == "true"
+    restore = restore_mark_in(values[RESTORE_MARK])
     checks_keys, checks_values = (values[name] == "true" for name in SCHEMA_VALIDATION)
     tiering = tiering_of(values)
     # A segment's indexes are loaded whole.
@@ -222,8 +224,9 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         value_schema_validation=checks_values,
         encryption_key_ids=entries(values[KEY_IDS]),
         receipts=values[RECEIPTS] == "on",
-        is_read_only=is_mirrored or values[READ_ONLY] == "true",
-        is_mirrored=is_mirrored,
+        is_read_only=is_mirrored or restore is not None or values[READ_ONLY] == "true",
+        is_mirrored=is_mirrored or (restore is not None and restore.keeps_offsets),
+        is_restoring=restore is not None,
         is_in_drill=is_in_drill,
         unpack_bytes_max=_unpack_bytes_max(layers.static),
         is_reading_cheap=layers.static.get(VALIDATION_BUILD) == "compiled",

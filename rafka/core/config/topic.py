@@ -19,6 +19,7 @@ from rafka.core.config.combinations import TopicKind
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, SEGMENT_BYTES_MIN
 from rafka.core.config.racks import TOPIC_RACK_ROWS
 from rafka.core.config.remote.tiering import DISKLESS, check_tiering, is_diskless, is_tiered
+from rafka.core.config.restoring import RESTORE_MARK, RESTORE_MARK_ROW
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, TOPIC_ENCRYPTION_ROWS
 from rafka.core.config.setting import INT32_MAX, INT64_MAX, ConfigType, Setting, entries, table
 from rafka.core.config.throttled import (
@@ -46,7 +47,7 @@ MIRROR_MARKS = {
     MIRROR_STATE: "The topic's state: mirroring, stopping (in a failover) or stopped (accepts writes).",
 }
 """The settings that only the controller writes, with their documentation."""
-SHOWN_IF_SET = frozenset((RECEIPTS, READ_ONLY, LEGAL_HOLD, DISKLESS, *MIRROR_MARKS))
+SHOWN_IF_SET = frozenset((RECEIPTS, READ_ONLY, LEGAL_HOLD, DISKLESS, RESTORE_MARK, *MIRROR_MARKS))
 """The settings that are described only if they are set, so that tools do not copy them to Apache Kafka, which lacks
 them.
 """
@@ -366,6 +367,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "false",
         "Whether old segments move to the object store at remote.storage.url.",
     ),
+    RESTORE_MARK_ROW,
     Setting(
         "retention.bytes",
         ConfigType.LONG,

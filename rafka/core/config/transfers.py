@@ -137,6 +137,7 @@ TRANSFERS: Final[dict[str, SettingTransfer]] = {
     "remote.log.copy.disable": _OF_THE_STORE,
     "remote.log.delete.on.disable": _OF_THE_STORE,
     "remote.storage.enable": _OF_THE_STORE,
+    "restore.in.progress": SettingTransfer(_STAYS, _FOLLOWS, _STAYS, _STAYS),
     "retention.bytes": _OF_RECORDS,
     "retention.ms": _OF_RECORDS,
     "segment.bytes": _OF_RECORDS,

@@ -21,6 +21,7 @@ from rafka.core.api import APIS
 from rafka.core.config.racks import CLUSTER_WIDE, LEADER_RACK
 from rafka.core.config.remote.store import STORE_URL, chooses_topics, is_backed_up
 from rafka.core.config.remote.tiering import is_diskless, is_tiered
+from rafka.core.config.restoring import RESTORE_MARK
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.topic import LEGAL_HOLD, MIRROR_DRILL, MIRROR_STATE, READ_ONLY, SCHEMA_VALIDATION
@@ -206,6 +207,10 @@ def _has_erasures(image: Image) -> bool:
     return bool(image.erasures)
 
 
+def _is_restoring(own: Mapping[str, str]) -> bool:
+    return bool(own.get(RESTORE_MARK))
+
+
 def _is_held(own: Mapping[str, str]) -> bool:
     return own.get(LEGAL_HOLD) == "true"
 
@@ -323,6 +328,7 @@ MIRRORED_ENTITIES: Final = Capability(
 TIERING_ENDS: Final = Capability("safe restarts of tiering", 300, is_required=_has_tiering_ends)
 STORE_IDENTITIES: Final = Capability("checks of the object store's identity", 300, is_required=_has_backup_id)
 BACKUP_CHOICES: Final = Capability("backups of chosen topics", 300, is_required=_chooses_topics)
+CLOSED_RESTORES: Final = Capability("closed topics during a restore", 300, is_on_topic=_is_restoring)
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(ACLS, QUOTAS, SCRAM, TOKENS),
@@ -336,6 +342,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     ERASURES,
     *(HISTORIES, MIRROR_PROTECTIONS, MIRROR_RECOVERY, MIRRORED_ENTITIES, TIERING_ENDS),
     *(STORE_IDENTITIES, BACKUP_CHOICES),
+    CLOSED_RESTORES,
 )
 BY_API: Final = {name: capability for capability in CAPABILITIES for name in capability.apis}
 

@@ -175,6 +175,11 @@ class Partitions:
         """Append checked batches, to be flushed at the end of the turn; return the first record's offset."""
         if not partition.is_dirty:
             self.mark(partition)
+        config = partition.log.config
+        if config.is_restoring and config.is_mirrored:  # the batches keep their offsets and leader epochs
+            partition.log.append_as_follower(batches, now, is_leader=True)
+            partition.wake_watchers()
+            return batches[0][1].base_offset
         offset = partition.append(batches, now)
         # The history attributes an offset to the last recorded writer, and a marker is not that client's.
         if batches[0][1].is_control:

@@ -54,6 +54,7 @@ from rafka.core.log.journal.postponed import PostponedReplay
 from rafka.core.log.journal.replay import SegmentWrites, replay_journal
 from rafka.core.machine import Outbox
 from rafka.core.metadata.configs.encryption import missing_keys
+from rafka.core.metadata.configs.unused_protections import unused_protections
 from rafka.core.metadata.image import NO_LEADER, TopicImage
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partitions import Partitions, directory_of
@@ -416,6 +417,8 @@ class Startup:
         image = self.control.image
         if image.is_cordoned(image.node_id):
             self.out.note("warning", "the data directory is cordoned", setting=CORDONED)
+        if unused := unused_protections(image, self.settings):
+            self.out.note("warning", "security is off", why=unused)
 
     def _addresses(self) -> str:
         """Return the bound listeners in the format of the setting `listeners`."""

@@ -70,21 +70,26 @@ def build_batch(  # noqa: PLR0913 – a batch header has that many fields
     base_sequence: int = -1,
     transactional: bool = False,
     control: bool = False,
+    end_offset: int | None = None,
 ) -> bytearray:
     """Build one batch. A codec other than none needs `codecs`.
 
     `records` may be plain values as bytes, which is much faster for many records. `timestamp` is in ms, and is used
     for the records that have none of their own.
+
+    The records are numbered from `base_offset`, unless `end_offset` is given. They then keep their own offsets, and
+    the batch spans all offsets from `base_offset` up to `end_offset`, as a batch does after compaction.
     """
     assert records, "an empty batch is only ever left behind by compaction"
-    times, body = _packed(records, timestamp)
+    times, body = _packed(records, timestamp, None if end_offset is None else base_offset)
     if codec != NONE:
         assert codecs is not None
         body = codecs.compress(codec, body, level)
     attributes = codec | (TRANSACTIONAL if transactional else 0) | (CONTROL if control else 0)
     batch = bytearray(HEADER_BYTES)
     count = len(records)
-    numbers = (count - 1, times[0], max(times), producer_id, producer_epoch, base_sequence, count)
+    last_delta = count - 1 if end_offset is None else end_offset - 1 - base_offset
+    numbers = (last_delta, times[0], max(times), producer_id, producer_epoch, base_sequence, count)
     length = HEADER_BYTES - LENGTH_OVERHEAD + len(body)
     _header.pack_into(batch, 0, base_offset, length, leader_epoch, MAGIC, 0, attributes, *numbers)
     batch += body
@@ -112,24 +117,27 @@ def records_of(batch: Buffer, codecs: Codecs | None = None) -> list[Record]:
 
 
 def _packed(
-    records: Sequence[Record] | Sequence[bytes] | EncodedRecords, timestamp: int
+    records: Sequence[Record] | Sequence[bytes] | EncodedRecords, timestamp: int, base_offset: int | None
 ) -> tuple[list[int], bytes | bytearray]:
-    """Return timestamps that start with the first and include the latest, and the encoded records."""
+    """Return timestamps that start with the first and include the latest, and the encoded records.
+
+    With a `base_offset`, the records keep their own offsets.
+    """
     if isinstance(records, EncodedRecords):
         return [records.base_time, records.max_time], records.body
     if isinstance(records[0], bytes):
         return [timestamp], pack_values(cast("Sequence[bytes]", records))
     full_records = cast("Sequence[Record]", records)
     times = [timestamp if record.timestamp is None else record.timestamp for record in full_records]
-    return times, _records(full_records, times)
+    return times, _records(full_records, times, base_offset)
 
 
-def _records(records: Sequence[Record], times: list[int]) -> bytearray:
+def _records(records: Sequence[Record], times: list[int], base_offset: int | None) -> bytearray:
     out = bytearray()
     for delta, record in enumerate(records):
         encoded = bytearray(1)  # attributes: none are defined
         write_varint(encoded, times[delta] - times[0])
-        write_varint(encoded, delta)
+        write_varint(encoded, delta if base_offset is None else record.offset - base_offset)
         _write_bytes(encoded, record.key)
         _write_bytes(encoded, record.value)
         write_varint(encoded, len(record.headers))

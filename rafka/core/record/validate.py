@@ -107,9 +107,10 @@ def check_header(header: Header, config: LogConfig) -> BatchRejection | None:
     if size > config.max_message_bytes:
         reason = f"the batch has {size} bytes, but max.message.bytes is {config.max_message_bytes}"
         return BatchRejection(ErrorCode.MESSAGE_TOO_LARGE, reason)
-    if count <= 0 or header.last_offset_delta != count - 1:
+    is_dense = count > 0 and header.last_offset_delta == count - 1
+    if not is_dense and not (_keeps_offsets(config) and _has_room(header)):
         return _invalid(f"the batch counts {count} records and ends at delta {header.last_offset_delta}")
-    if header.base_offset != 0:
+    if header.base_offset != 0 and not _keeps_offsets(config):
         return _invalid(f"the base offset of a produced batch is {header.base_offset}, not 0")
     if attributes & CONTROL:
         return _invalid("clients may not write control batches")
@@ -129,6 +130,16 @@ def check_header(header: Header, config: LogConfig) -> BatchRejection | None:
     return None
 
 
+def _keeps_offsets(config: LogConfig) -> bool:
+    """Return whether a restore fills the log with batches that have their old offsets, and so may have gaps."""
+    return config.is_restoring and config.is_mirrored
+
+
+def _has_room(header: Header) -> bool:
+    """Return whether a batch spans at least one offset, and at least one for each of its records."""
+    return header.last_offset_delta >= 0 and 0 <= header.count <= header.last_offset_delta + 1
+
+
 def needs_records(header: Header, config: LogConfig, now: WallMs) -> bool:
     """Return whether the batch may be stored only after `check_records`."""
     codec, base_timestamp, max_timestamp = (
@@ -138,6 +149,7 @@ def needs_records(header: Header, config: LogConfig, now: WallMs) -> bool:
     )
     if (
         config.reads_all
+        or config.is_restoring
         or config.compression_type not in ("producer", CODEC_NAMES[codec])
         or (codec != NONE and config.max_decompressed_message_bytes < DECOMPRESSED_BYTES_MAX)
     ):
@@ -283,6 +295,8 @@ class _RecordRules:
         self._checks_time = config.message_timestamp_type == "CreateTime"
         # Kafka stores uncompressed batches with any offset deltas, but compaction depends on them.
         self._checks_offsets = config.cleanup_compact or header.codec != NONE or target != NONE
+        self._allows_gaps = _keeps_offsets(config)
+        self._last_offset_delta = -1
         self._earliest = now - config.message_timestamp_before_max_ms
         self._latest = min(now + config.message_timestamp_after_max_ms, INT64_MAX)
         self._count = 0
@@ -294,11 +308,13 @@ class _RecordRules:
         """Check the next records. Raises CorruptRecord for a fault that Kafka reports for the whole batch."""
         if not records:
             return
+        if self._allows_gaps:
+            self._check_ascending(records)
         first_index = index = self._count
         min_time_delta = max_time_delta = records[0][3]
         has_keys = True
         for _, _, _, time_delta, offset_delta, key, _ in records:
-            if offset_delta != index and self._checks_offsets:
+            if offset_delta != index and self._checks_offsets and not self._allows_gaps:
                 raise CorruptRecord(0, "the offset deltas do not count up from 0")
             if time_delta > max_time_delta:
                 max_time_delta = time_delta
@@ -326,6 +342,13 @@ class _RecordRules:
             )
         if not is_valid and len(self.errors) < RECORD_ERRORS_MAX:
             self._collect_errors(first_index, records)
+
+    def _check_ascending(self, records: list[RecordLayout]) -> None:
+        """Raise CorruptRecord unless the offsets ascend, and lie within the batch."""
+        for _, _, _, _, offset_delta, _, _ in records:
+            if not self._last_offset_delta < offset_delta <= self._header.last_offset_delta:
+                raise CorruptRecord(0, "the offset deltas do not ascend within the batch")
+            self._last_offset_delta = offset_delta
 
     def _collect_errors(self, first: int, records: list[RecordLayout]) -> None:
         """Find the records that break a rule, once `check` knows that some may. `first` is the index of

@@ -25,7 +25,9 @@ from tests.core.metadata.world import World
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND, SUBTRACT = range(4)
 BY_TOPIC, BY_BROKER, BY_ALL_BROKERS, BY_FILE, BY_DEFAULT = range(1, 6)
-SHOWN_ONLY_IF_SET = dict.fromkeys(("read_only", "legal_hold", "diskless_enable"), "false")
+SHOWN_ONLY_IF_SET = dict.fromkeys(("read_only", "legal_hold", "diskless_enable"), "false") | {
+    "restore_in_progress": ""
+}
 
 
 def with_topic(**configs):

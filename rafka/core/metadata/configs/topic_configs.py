@@ -23,6 +23,7 @@ def checked(topic: str, given: Mapping[str, str], context: ControllerContext) ->
     """Validate a topic's overrides and return their canonical values."""
     from rafka.core.metadata.capabilities import topic_refusal
     from rafka.core.metadata.configs.tiering import refusal_of_tiering
+    from rafka.core.metadata.topics.restores import refusal_of_restore
 
     overrides = parsed(given, TOPIC_SETTINGS, "topic")
     overrides = (
@@ -43,6 +44,7 @@ def checked(topic: str, given: Mapping[str, str], context: ControllerContext) ->
         return refused(error)
     # Each feature checks its own settings. Then the features must go together, and all nodes must support them.
     refusal = refusal_of_receipts(topic, overrides) or refusal_of_tiering(topic, overrides, context)
+    refusal = refusal or refusal_of_restore(topic, overrides, context.image)
     refusal = refusal or refusal_of_kinds(overrides) or topic_refusal(topic, overrides, context)
     return refusal or with_encryption(topic, overrides, context)
 

@@ -13,6 +13,7 @@ from rafka.core.config.combinations import TopicOperation
 from rafka.core.config.racks import LEADER_RACK
 from rafka.core.config.remote.tiering import is_diskless
 from rafka.core.config.resolve import topic_value
+from rafka.core.config.restoring import RESTORE_MARK, restore_mark_in
 from rafka.core.config.security.topic_bounds import PARTITIONS, REPLICAS
 from rafka.core.config.topic import TOPIC_SETTINGS, kinds_in
 from rafka.core.errors import ErrorCode
@@ -28,7 +29,7 @@ from rafka.core.metadata.tenants.limits import reserve_partitions
 from rafka.core.metadata.topics.kinds import refusal_of_combination
 from rafka.core.metadata.topics.names import unified, wrong_with
 from rafka.core.metadata.topics.placement import place
-from rafka.core.shape import value
+from rafka.core.shape import evolve, value
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_record import PartitionRecord
 from rafka.core.stored.topic_record import TopicRecord
@@ -97,7 +98,13 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
     ):
         return refusal
     partitions = new_partitions(0, placed, configs, context)
-    return TopicPlan(TopicImage(wanted.name, _new_topic_id(wanted.name, context), partitions), configs)
+    marks: tuple[Message, ...] = ()
+    if (restore := restore_mark_in(configs.get(RESTORE_MARK))) and restore.keeps_offsets:
+        from rafka.core.metadata.topics.restores import continued_history
+
+        partitions = [evolve(partition, leader_epoch=restore.first_epoch) for partition in partitions]
+        marks = continued_history(wanted.name, restore, context.image)
+    return TopicPlan(TopicImage(wanted.name, _new_topic_id(wanted.name, context), partitions), configs, marks)
 
 
 def refusal_of_name(name: str, image: Image) -> Refusal | None:

@@ -383,6 +383,8 @@ class FetchHandler:
         log = partition.log
         # Only a follower's fetch comes with an end, and `_copy` has already checked its offset.
         refusal = offset_refusal(partition, requested) if end < 0 else None
+        if end < 0 and log.config.is_restoring:
+            refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
         if refusal is None and partition.following is not None and not _may_read(fetch, partition):
             refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
         if refusal is not None:

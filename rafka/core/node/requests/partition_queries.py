@@ -43,6 +43,7 @@ from rafka.core.api.offset_for_leader_epoch_response import (
     OffsetForLeaderTopicResult,
 )
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.restoring import RESTORE_CLIENT_ID
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent, Measured, Requested
@@ -210,6 +211,8 @@ class PartitionQueries:
                     result.error_code = ErrorCode.INVALID_REQUEST
                 elif partition is None:
                     result.error_code = self.hints.refusal(topic.name, index)
+                elif _is_closed(partition, request.replica_id, event.client_id):
+                    result.error_code = ErrorCode.LEADER_NOT_AVAILABLE
                 elif refusal := _refusal(partition, requested, request.replica_id, event.api_version):
                     result.error_code = refusal
                 elif timestamp >= 0 or timestamp == MAX_TIMESTAMP:
@@ -438,7 +441,8 @@ class PartitionQueries:
         high_watermark = partition.high_watermark
         target = high_watermark if offset == LATEST else offset
         config = partition.log.config
-        if not partition.policy.has_local_writers or (config.cleanup_compact and not config.cleanup_delete):
+        owns_start = partition.policy.has_local_writers or config.is_restoring
+        if not owns_start or (config.cleanup_compact and not config.cleanup_delete):
             result.error_code = ErrorCode.POLICY_VIOLATION
         elif not 0 <= target <= high_watermark:
             result.error_code = ErrorCode.OFFSET_OUT_OF_RANGE
@@ -547,6 +551,11 @@ def _refusal(
     return _new_leader_refusal(partition, version) if timestamp == LATEST and replica_id < 0 else None
 
 
+def _is_closed(partition: Partition, replica_id: int, client_id: str | None) -> bool:
+    """Whether a client must wait for the end of the topic's restore before it learns of any offset."""
+    return partition.log.config.is_restoring and replica_id < 0 and client_id != RESTORE_CLIENT_ID
+
+
 def _new_leader_refusal(partition: Partition, version: int) -> ErrorCode | None:
     """Refuse to report the end while the previous leader may have reported a higher one (KIP-207)."""
     if partition.leading is None or partition.leading.is_caught_up:
@@ -608,6 +617,8 @@ def _epoch_end(
     if partition is None or refusal is not None:
         return EpochEndOffset(partition=requested.partition, error_code=refusal or MISSING)
     refusal = _offline_refusal(partition) or partition.epoch_refusal(requested.current_leader_epoch)
+    if partition.log.config.is_restoring:  # the end of a half-filled log would look like a loss of records
+        refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
     if refusal is not None:
         return EpochEndOffset(partition=requested.partition, error_code=refusal)
     if requested.leader_epoch == partition.leader_epoch:

@@ -48,7 +48,7 @@ class SharePartitionManager:
         partition = self._partition(key)
         if partition is None:
             return ShareError(self.hints.refusal(*key))
-        if partition.following is not None:
+        if partition.following is not None or partition.log.config.is_restoring:
             return NOT_LEADER
         leader = self._by_partition.get(partition, {}).get(group_id)
         if leader is not None and not leader.is_current:

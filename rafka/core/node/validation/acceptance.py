@@ -5,6 +5,7 @@ overtake the refused one.
 """
 
 from rafka.core.config.log import SEGMENT_BYTES_MIN, LogConfig
+from rafka.core.config.restoring import RESTORE_CLIENT_ID
 from rafka.core.errors import ErrorCode
 from rafka.core.log.producers import Duplicate
 from rafka.core.metadata.topics.names import AUDIT_TOPIC, INTERNAL_TOPICS
@@ -36,11 +37,10 @@ def accept(
     if (
         partition.log.config.is_read_only
         and partition.following is None
-        and not _is_repeat(partition, header)
+        and (rejection := _read_only_rejection(partition, header, client_id))
     ):
         partition.log.producers.refused(header, now.wall)
-        reason = "follows another cluster" if partition.log.config.is_mirrored else "has read.only=true"
-        return BatchRejection(ErrorCode.POLICY_VIOLATION, f"the topic is read-only: it {reason}")
+        return rejection
     refusal = partition.append_refusal(acks=acks, now=now)
     # The partition object differs if the replica was replaced since the validation, which used the old one's
     # settings.
@@ -61,6 +61,29 @@ def accept(
         reason = f"the batch has {len(view)} bytes, but segment.bytes is {config.segment_bytes}"
         return BatchRejection(ErrorCode.RECORD_LIST_TOO_LARGE, reason)
     return timed(batch, config, now)
+
+
+def _read_only_rejection(
+    partition: Partition, header: Header, client_id: str | None
+) -> BatchRejection | None:
+    """Return why the leader of a read-only log refuses a batch. It admits only repeats, and the topic's restore."""
+    log = partition.log
+    if not log.config.is_restoring:
+        if _is_repeat(partition, header):
+            return None
+        reason = "follows another cluster" if log.config.is_mirrored else "has read.only=true"
+        return BatchRejection(ErrorCode.POLICY_VIOLATION, f"the topic is read-only: it {reason}")
+    if client_id != RESTORE_CLIENT_ID:
+        return BatchRejection(ErrorCode.NOT_LEADER_OR_FOLLOWER, "the topic is being restored from a backup")
+    if not log.config.is_mirrored:
+        return None
+    if header.producer_id >= 0 or header.is_transactional:
+        return BatchRejection(ErrorCode.INVALID_RECORD, "a batch that keeps its offsets has no producer id")
+    if header.base_offset != log.log_end_offset:
+        return BatchRejection(ErrorCode.OFFSET_OUT_OF_RANGE, f"the log ends at {log.log_end_offset}")
+    if not max(log.epochs.latest, 0) <= header.leader_epoch < partition.leader_epoch:
+        return BatchRejection(ErrorCode.INVALID_RECORD, f"leader epoch {header.leader_epoch} is out of order")
+    return None
 
 
 def _is_repeat(partition: Partition, header: Header) -> bool:

@@ -34,6 +34,7 @@ NEW_SINCE_0_2 = [
     capabilities.TIERING_ENDS.subject,
     capabilities.STORE_IDENTITIES.subject,
     capabilities.BACKUP_CHOICES.subject,
+    capabilities.CLOSED_RESTORES.subject,
     NEW_FORMAT.subject,
 ]
 

@@ -28,6 +28,7 @@ CHOSEN = {
     "min.insync.replicas": ["2"],
     "preferred.leader.rack": ["a"],
     "remote.storage.enable": [],  # it needs a store, and tests/core/node/tiering has one
+    "restore.in.progress": [],  # only a new topic can have it, and is read-only then
     "retention.bytes": ["1"],
     "segment.jitter.ms": [str(7 * DAY_MS)],
 }
