@@ -105,6 +105,15 @@ class SourceConnector(ConnectorBase, ABC):
     needs_dead_letters: ClassVar[bool] = False
     """Whether the pipeline must have a dead-letter topic, because any stray sender could stop it otherwise."""
 
+    @staticmethod
+    def basic_position(position: Any) -> Any:
+        """Return a position in the form that the connector's first release stored, and leave that form unchanged.
+
+        Override it when the form of the positions changes. Both forms are then stored, so that a pipeline can return
+        to the earlier release. `open` gets the full form, unless the earlier release has stored a position since.
+        """
+        return position
+
     def open(self, positions: SourcePositions) -> None:
         """Connect, and go to the committed positions. At the first start there are none."""
 

@@ -15,6 +15,7 @@ from rafka.connect import ConnectorContext
 from rafka.connect.connectors.files import folder
 from rafka.connect.connectors.files.reader import FileSourceSettings
 from rafka.connect.connectors.files.source import FileSource
+from rafka.connect.testing import SourceHarness
 
 
 class Log:
@@ -340,6 +341,17 @@ def test_a_file_is_read_when_its_upload_has_ended(inbox, reader):
     assert reader.catch_up() == []
     (inbox / "a.csv.part").rename(inbox / "a.csv")
     assert reader.catch_up() == [b'{"id":"1"}']
+
+
+def test_unfinished_files_are_named_in_the_log_and_read_on_request(inbox):
+    (inbox / "a.txt").write_text("1\n")
+    (inbox / "export.tmp").write_text("2\n")
+    settings = {"path": str(inbox), "format": "lines"}
+    skipping = SourceHarness(FileSource, settings)
+    assert [record.value for record in skipping.read()] == [b"1"]
+    assert any("export.tmp" in line and "read_unfinished" in line for line in skipping.log)
+    reading = SourceHarness(FileSource, settings | {"read_unfinished": True})
+    assert [record.value for record in reading.read()] == [b"1", b"2"]
 
 
 def test_a_packed_file_with_other_content_is_no_copy(inbox, reader):

@@ -5,12 +5,16 @@ import pytest
 
 import rafka.testing
 from rafka.client import Admin
-from rafka.connect import FatalError
-from rafka.connect.cluster import ensure_state_topic
+from rafka.client.security.settings import ClientSecurity
+from rafka.connect import ConnectorContext, FatalError
+from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 from rafka.connect.pipeline.topics import TopicSinkSettings
 from rafka.connect.supervisor.publisher import CONFIGS
 from rafka.connect.worker.kafka import POSITIONS_TOPIC
-from tests.connect.test_worker import counting, drain
+from rafka.connect.worker.loops import TaskRun
+from rafka.connect.worker.runner import run_task
+from tests.cli.command import in_process
+from tests.connect.test_worker import collecting, counting, drain
 
 BOUNDS = {"topic.floors": "partitions:3,segment.bytes:104857600", "topic.ceilings": "retention.ms:86400000"}
 
@@ -30,3 +34,35 @@ def test_a_pipeline_whose_topic_is_refused_ends_with_the_bound_and_a_remedy():
             drain(broker, link)
         broker.create_topic("link", 3)
         assert drain(broker, link).read == 3
+
+
+def test_a_sink_starts_at_the_end_without_a_right_to_its_positions_topic(tmp_path):
+    rows, log = [], []
+    with rafka.testing.broker(secure=True, topics={"t": 1}) as broker:
+        admin_file = tmp_path / "admin.properties"
+        admin_file.write_text("".join(f"{name}={text}\n" for name, text in broker.client_settings().items()))
+        broker.create_user("reader", "not-a-secret")
+        granted = in_process(
+            "acl",
+            "add",
+            "--for",
+            "reader",
+            "consume",
+            "t",
+            "--group",
+            "connect-t",
+            "--command-config",
+            admin_file,
+        )
+        assert granted.returncode == 0, granted.stderr
+        login = {"sasl.username": "reader", "sasl.password": "not-a-secret"}
+        cluster = ConnectCluster(broker.bootstrap, ClientSecurity(broker.client_settings(), login))
+        for n in range(3):
+            broker.produce("t", b'{"n": %d}' % n)
+            run = TaskRun(
+                collecting("t", rows, start="latest"), ConnectorContext("t", cluster, log=log.append)
+            )
+            run.draining.set()
+            run_task(run)
+    assert rows == [{"n": 1}, {"n": 2}]
+    assert any("create, read and write the topic connect-t-offsets" in line for line in log)

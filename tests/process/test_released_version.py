@@ -412,13 +412,13 @@ def views_running(source, broker, state_directory):
 
 
 @pytest.mark.parametrize("released", [THIRD], indirect=True)
-def test_a_view_of_a_release_keeps_its_state(released, tmp_path):
+def test_a_view_of_a_release_keeps_its_state_forwards_and_back(released, tmp_path):
     view = "CREATE MATERIALIZED VIEW totals AS SELECT who, sum(amount) AS total FROM orders GROUP BY ALL"
     with running(tmp_path / "data") as broker:
         at = ["-b", broker.bootstrap]
-        for source, total in ((released, 7), (ROOT, 14)):
+        for source, total in ((released, 7), (ROOT, 14), (released, 21)):
             command_of(ROOT, "produce", "orders", '{"who": "ann", "amount": 7}', *at)
-            if source == released:
+            if total == 7:
                 command_of(released, "sql", view, *at)
             with views_running(source, broker, tmp_path / "state"):
                 row = {"who": "ann", "total": total}

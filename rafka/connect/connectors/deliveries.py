@@ -11,7 +11,7 @@ import ssl
 import threading
 import time
 from collections import OrderedDict
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import attrs
 
@@ -92,6 +92,10 @@ class ListeningSource(SourceConnector):
             socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
         except OSError as error:
             raise FatalError(f"cannot listen on {host}: {error.strerror}") from error
+
+    @staticmethod
+    def basic_position(position: Any) -> Any:
+        return split_position(position)[1]
 
     def listen(self, kind: type[ListenerT], positions: SourcePositions) -> ListenerT:
         """Restore the remembered deliveries, and return a listener that is closed together with the source."""

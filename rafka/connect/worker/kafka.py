@@ -5,7 +5,6 @@ topic of the connector's own, written by the transactional producer that writes 
 member of the group `connect-<pipeline>`, so a restarted worker takes over at once, and its predecessor is fenced.
 """
 
-import json
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
@@ -33,12 +32,13 @@ from rafka.client.positions import (
 from rafka.client.producer.batches import BatchDelivery
 from rafka.client.script import Steps
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic, ensure_topic
-from rafka.connect.connector import ConnectorContext
+from rafka.connect.connector import ConnectorContext, SourceConnector
 from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.positions import SinkOffset, position_of, topic_tag
-from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions, to_bytes
+from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
 from rafka.connect.worker.late_starts import start_entries, stored_starts
 from rafka.connect.worker.ports import OffsetLookup, size_of
+from rafka.connect.worker.position_records import PositionRecords
 from rafka.connect.worker.retention import RetentionGuard, time_bounds, with_own_time
 from rafka.connect.worker.task import LETTER_BYTES_MAX, ConnectTask
 from rafka.core.record.columns import EncodedTails
@@ -99,35 +99,19 @@ def _chunks(records: list[EncodedRecord]) -> Iterator[list[EncodedRecord]]:
         yield records
 
 
-def _positions_partition(pipeline: str) -> TopicPartition:
-    return TopicPartition(f"connect-{pipeline}-offsets", 0)
-
-
-def _position_records(pipeline: str, positions: SourcePositions) -> list[EncodedRecord]:
-    return [
-        EncodedRecord(
-            _positions_partition(pipeline).topic,
-            to_bytes([pipeline, {"stream": stream}]),
-            None if position is None else json.dumps(position).encode(),
-            partition=0,
-        )
-        for stream, position in positions.items()
-    ]
-
-
 def stored_positions(cluster: ConnectCluster, admin: Admin, context: ConnectorContext) -> SourcePositions:
     """Return a pipeline's committed positions. Their topic must exist."""
-    return _read_positions(cluster, admin, context)[0]
+    return _read_positions(cluster, admin, context, PositionRecords(context.pipeline))[0]
 
 
 def _read_positions(
-    cluster: ConnectCluster, admin: Admin, context: ConnectorContext
+    cluster: ConnectCluster, admin: Admin, context: ConnectorContext, position_records: PositionRecords
 ) -> tuple[SourcePositions, int]:
     """Return a pipeline's committed positions, and the leader epoch of the last one; -1 if there is none."""
-    partition = _positions_partition(context.pipeline)
+    partition = position_records.partition
     # The high watermark, which is past the last stable offset if transaction markers are late.
     end = admin.list_offsets({partition: LATEST})[partition].offset
-    stored: dict[bytes | None, bytes | None] = {}
+    last_by_key: dict[bytes | None, RecordOrigin] = {}
     leader_epoch = -1
     with cluster.consumer(auto_offset_reset="earliest", fetch_max_wait_ms=50) as consumer:
         consumer.assign([partition])
@@ -135,17 +119,9 @@ def _read_positions(
             if context.stopping.is_set():
                 raise RetriableError("stopped while reading the positions")
             if records := consumer.poll(0.05):
-                stored.update((record.key, record.value) for record in records)
+                last_by_key.update((record.key, record) for record in records)
                 leader_epoch = consumer.leader_epoch_before(partition, records[-1].offset + 1)
-    try:
-        positions = {
-            json.loads(key)[1]["stream"]: json.loads(value) for key, value in stored.items() if key and value
-        }
-    except (ValueError, LookupError, TypeError) as error:
-        raise FatalError(
-            f"{partition.topic} has a record that is no position: write a tombstone for it"
-        ) from error
-    return positions, leader_epoch
+    return position_records.decode(last_by_key.values()), leader_epoch
 
 
 class _TopicWriter:
@@ -223,14 +199,17 @@ class KafkaOutput:
         self._stack = ExitStack()
         self._writer = _TopicWriter(cluster, task, self._stack, f"connect-{task.pipeline}")
         self._guard = RetentionGuard(self._writer.admin, task, context.log)
+        assert task.connector is not None
+        assert issubclass(task.connector, SourceConnector)
+        self._position_records = PositionRecords(context.pipeline, task.connector.basic_position)
 
     def take_over(self) -> SourcePositions:
         admin = self._writer.admin
-        topic = _positions_partition(self._context.pipeline).topic
+        topic = self._position_records.partition.topic
         ensure_state_topic(admin, topic, POSITIONS_TOPIC)
         self._writer.widen_link()
         self._writer.fence()
-        positions, leader_epoch = _read_positions(self._cluster, admin, self._context)
+        positions, leader_epoch = _read_positions(self._cluster, admin, self._context, self._position_records)
         histories = admin.perform(
             lambda cluster: look_up_histories(cluster.topology, [topic]), "describing the positions topic"
         )
@@ -247,7 +226,7 @@ class KafkaOutput:
         writer.prepare(records)
         records = self._guard.kept(records)
         with writer.producer.transaction():
-            writer.enqueue([*records, *_position_records(self._context.pipeline, positions)])
+            writer.enqueue([*records, *self._position_records.encode(positions)])
 
     def close(self) -> None:
         self._stack.close()
@@ -330,14 +309,33 @@ class KafkaInput:
         self._stack.callback(self._leave)
         context.ledger.epoch_before = self._consumer.leader_epoch_before
 
-    def _late_starts(self) -> dict[TopicPartition, Position]:
-        """For `start = "latest"`, return the end offsets from when the pipeline first saw each topic.
+    def _late_starts(self) -> dict[TopicPartition, Position] | None:
+        """For `start = "latest"`, return the stored starts; None if the pipeline may not use its positions topic."""
+        try:
+            return self._stored_late_starts()
+        except NotAuthorized as error:
+            topic = PositionRecords(self._context.pipeline).partition.topic
+            self._context.log(
+                f"the pipeline cannot store where it has started ({error}), so it skips the first records of a new"
+                f" partition or a recreated topic: allow it to create, read and write the topic {topic}"
+            )
+            return None
+
+    def _commit_ends(self, partitions: list[TopicPartition]) -> None:
+        """Commit the end offset for each partition that has no offset in the group."""
+        committed = self._consumer.committed(partitions)
+        if new := [partition for partition in partitions if partition not in committed]:
+            self._consumer.commit(self._consumer.end_offsets(new))
+
+    def _stored_late_starts(self) -> dict[TopicPartition, Position]:
+        """Return the end offsets from when the pipeline first saw each topic.
 
         They are stored in the positions topic. The group's offsets cannot serve: they are deleted with a topic, and
         a new partition has none. Records of a recreated topic or a new partition would then be skipped.
         """
         admin, context = self._writer.admin, self._context
-        ensure_state_topic(admin, _positions_partition(context.pipeline).topic, POSITIONS_TOPIC)
+        position_records = PositionRecords(context.pipeline)
+        ensure_state_topic(admin, position_records.partition.topic, POSITIONS_TOPIC)
         stored = stored_positions(self._cluster, admin, context)
         changed: dict[str, object] = {}
         starts: dict[TopicPartition, Position] = {}
@@ -351,7 +349,7 @@ class KafkaInput:
             starts |= {TopicPartition(topic, index): position for index, position in enumerate(positions)}
         if changed:
             with self._cluster.producer() as producer:
-                for record in _position_records(context.pipeline, changed):
+                for record in position_records.encode(changed):
                     producer.send(record.topic, record.value, key=record.key, partition=0)
         return starts
 
@@ -418,6 +416,8 @@ class KafkaInput:
         """Seek to the sink's offsets, else to the group's, else to where a new pipeline starts."""
         if not partitions:
             return
+        if self._starts is None:
+            self._commit_ends(partitions)
         firsts = consumer.beginning_offsets(partitions)
         ends = self._ends(partitions)
         context, group_positions = self._context, self._group_positions(partitions)
@@ -433,7 +433,7 @@ class KafkaInput:
             if position.leader_epoch < 0 and group_position and group_position.offset == position.offset:
                 # The group's offset is committed after each write, and has the epoch that the sink does not store.
                 stored[partition] = position._replace(leader_epoch=group_position.leader_epoch)
-        starts = {partition: Position(start.offset) for partition, start in self._starts.items()}
+        starts = {partition: Position(start.offset) for partition, start in (self._starts or {}).items()}
         for partition, resumption in self._resumptions(stored, topic_tag).items():
             if partition in sink_positions:
                 context.ledger.accept(partition, sink_positions[partition], resumption, context.report_gap)

@@ -336,6 +336,17 @@ class TestRedis(SystemTests):
                 {b"id": b"7"}
             ]
 
+    def test_the_source_needs_no_createconsumer_which_redis_5_lacks(self, channel, monkeypatch):
+        def unknown_subcommand(client, *arguments):
+            return client.execute_command("XGROUP", "NOSUCHCOMMAND", *arguments)
+
+        monkeypatch.setattr(redis.Redis, "xgroup_createconsumer", unknown_subcommand)
+        harness = channel.reader()
+        for count, text in enumerate("ab", 1):
+            channel.send([text])
+            harness.read(count)
+        assert ([record.value for record in harness.records], harness.log) == ([b"a", b"b"], [])
+
     def test_a_worker_that_was_replaced_takes_nothing_from_its_successor(self, channel):
         settings = SettingsReader(takes_plain_secrets=True).read(RedisSourceSettings, channel.reading)
         context = ConnectorContext(channel.name)

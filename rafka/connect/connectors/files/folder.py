@@ -90,9 +90,16 @@ class FileFolder:
     """
 
     def __init__(
-        self, path: Path, positions: SourcePositions, context: ConnectorContext, *, reads_empty: bool = False
+        self,
+        path: Path,
+        positions: SourcePositions,
+        context: ConnectorContext,
+        *,
+        reads_empty: bool = False,
+        reads_unfinished: bool = False,
     ) -> None:
         self._given, self._context, self._reads_empty = path, context, reads_empty
+        self._reads_unfinished = reads_unfinished
         self._locate()
         self.marks = {name: FileMark(**mark) for name, mark in positions.items()}
         self.unsaved: set[str] = set()
@@ -107,6 +114,13 @@ class FileFolder:
     def matching(self) -> list[str]:
         """Return the names that the path matches now."""
         return [name for name in self._listing() if self._is_wanted(name)]
+
+    def unfinished(self) -> list[str]:
+        """Return the names that the path matches now, but that are skipped as unfinished uploads."""
+        self._locate()
+        if self._is_literal:
+            return []
+        return sorted(name for name in self._names() if self._is_unfinished(name) and self._matches(name))
 
     def scan(self) -> list[str]:
         """Return the files that have changed since the last scan: rotated ones by age, then the others by name."""
@@ -220,11 +234,18 @@ class FileFolder:
     def _is_wanted(self, name: str) -> bool:
         if self._is_literal:
             return name == self._path.name
+        return self._matches(name) and not self._is_unfinished(name)
+
+    def _matches(self, name: str) -> bool:
         last = name.rpartition("/")[2].casefold()
-        is_hidden = last.startswith((".", "~$")) or (
-            last.endswith(UNFINISHED) and self._pattern.endswith("*")
+        return not last.startswith((".", "~$")) and fnmatchcase(last, self._pattern)
+
+    def _is_unfinished(self, name: str) -> bool:
+        return (
+            not self._reads_unfinished
+            and self._pattern.endswith("*")
+            and name.casefold().endswith(UNFINISHED)
         )
-        return not is_hidden and fnmatchcase(last, self._pattern)
 
     def _is_relevant(self, name: str) -> bool:
         return name in self.marks or self._is_wanted(name)

@@ -57,6 +57,8 @@ class FileSourceSettings:
     """Whether to wait for more lines and more files, instead of ending."""
     complete_after: timedelta | None = None
     """A followed file that has not changed for this long is complete: its last line needs no line end."""
+    read_unfinished: bool = False
+    """Whether files with names such as a.part or a.tmp are read too. By default they count as unfinished uploads."""
     key: str | None = None
     """The column or field that is the key."""
     encoding: str | None = None

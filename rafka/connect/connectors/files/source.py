@@ -4,12 +4,13 @@ import os
 from collections import deque
 from collections.abc import Generator
 from itertools import islice
+from typing import Any
 
 import attrs
 
 from rafka.connect.connector import SourceConnector
 from rafka.connect.connectors.files.folder import FileFolder
-from rafka.connect.connectors.files.marks import FileMoved
+from rafka.connect.connectors.files.marks import BASIC_FIELDS, FileMoved
 from rafka.connect.connectors.files.names import suffix_of
 from rafka.connect.connectors.files.packed import PackingError
 from rafka.connect.connectors.files.reader import FileEntry, FileRound, FileSourceSettings
@@ -37,9 +38,14 @@ class FileSource(SourceConnector):
 
     def check(self) -> None:
         path = self.settings.path
-        folder = FileFolder(path, {}, self.context)
+        folder = FileFolder(path, {}, self.context, reads_unfinished=self.settings.read_unfinished)
         if not path.is_file() and folder.root.exists() and not os.access(folder.root, os.R_OK | os.X_OK):
             raise FatalError(f"this user may not list the folder {folder.root}")
+        if unfinished := folder.unfinished():
+            self.context.log(
+                f"{len(unfinished):,} file(s), such as {unfinished[0]}, are skipped as unfinished uploads:"
+                " to read them, set read_unfinished = true"
+            )
         if folder.matching():
             return
         neighbours = [neighbour.name for neighbour in islice(path.parent.glob("*"), 10_000)]
@@ -49,10 +55,20 @@ class FileSource(SourceConnector):
             raise FatalError(f"there is no file {path}{hint}")
         self.context.log(f"waiting for a file at {path}{hint}")
 
+    @staticmethod
+    def basic_position(position: Any) -> Any:
+        return {name: field for name, field in position.items() if name in BASIC_FIELDS}
+
     def open(self, positions: SourcePositions) -> None:
         self.check()
         is_whole = self.settings.format == "whole"
-        self._folder = FileFolder(self.settings.path, positions, self.context, reads_empty=is_whole)
+        self._folder = FileFolder(
+            self.settings.path,
+            positions,
+            self.context,
+            reads_empty=is_whole,
+            reads_unfinished=self.settings.read_unfinished,
+        )
         self._due = deque(self._folder.scan())
 
     def poll(self, timeout_s: float) -> SourceBatch | None:

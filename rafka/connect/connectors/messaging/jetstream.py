@@ -281,6 +281,11 @@ class NatsSource(SourceConnector):
     def _name(self) -> str:
         return "rafka-" + self.context.pipeline.replace(".", "~")
 
+    @staticmethod
+    def basic_position(position: Any) -> Any:
+        stored_by, progress = split_position(position)
+        return progress if stored_by is None else {"sequence": progress["sequence"], "time": stored_by}
+
     def open(self, positions: SourcePositions) -> None:
         self._link = link = _Link(self.settings)
         link.connect()

@@ -285,6 +285,11 @@ class RedisSource(SourceConnector):
             ]
         _check_permissions(self.settings, self.settings.streams, commands)
 
+    @staticmethod
+    def basic_position(position: Any) -> Any:
+        identity, progress = split_position(position)
+        return progress if identity is None else progress[0]
+
     def open(self, positions: SourcePositions) -> None:
         self._client, self._group = self.settings.client(), f"rafka-{self.context.pipeline}"
         self._client.set_response_callback("XREAD", _parse_read)
@@ -355,7 +360,13 @@ class RedisSource(SourceConnector):
             if "BUSYGROUP" not in str(error):
                 raise
             self._client.xgroup_setid(stream, self._group, cursor.last)
-        self._client.xgroup_createconsumer(stream, self._group, cursor.mark)
+        try:
+            self._client.xgroup_createconsumer(stream, self._group, cursor.mark)
+        except ResponseError as error:
+            if "unknown subcommand" not in str(error).lower():
+                raise
+            # Before Redis 6.2, only a read creates a consumer. Reading its pending entries takes no new ones.
+            self._client.xreadgroup(self._group, cursor.mark, {stream: "0"}, count=1)
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
         batch, size_bytes = SourceBatch(), 0

@@ -253,6 +253,11 @@ class TableSnapshots:
             self.due[entry] = []
             self._abandon(entry)
 
+    def finished_tables(self) -> dict[str, int]:
+        """Return the oids of the tables for which no snapshot is due, by label."""
+        unfinished = {entry.partition(PART)[0] for entry in self.due}
+        return {label: table.oid for label, table in self.capture.tables.items() if label not in unfinished}
+
     def fit(self, keys: dict[int, tuple[str, ...]]) -> None:
         """Drop the snapshots of tables that are no longer read, and restart those whose key differs from `keys`."""
         for label in dict.fromkeys(entry.partition(PART)[0] for entry in self.due):

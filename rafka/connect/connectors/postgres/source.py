@@ -214,6 +214,8 @@ class PostgresSource(SourceConnector):
             "commit": self._decoder.last_commit,
             "snapshot": dict(self._snapshots.due),
             "unseen": list(self._snapshots.unseen_xids),
+            # Version 0.1.0 takes a new snapshot of each table that is not listed here.
+            "tables": self._snapshots.finished_tables(),
         }
         for stream, position in ((WAL, wal), (SERVER, self._server), (CATALOGUE, self._capture.known)):
             if position != self._stored.get(stream):

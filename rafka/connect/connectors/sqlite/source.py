@@ -95,6 +95,10 @@ class SqliteSource(SourceConnector):
         with self._connection():
             self._table.rows("1", "", [], 0)
 
+    @staticmethod
+    def basic_position(position: Any) -> Any:
+        return split_position(position)[1]
+
     def open(self, positions: SourcePositions) -> None:
         self._stream = f"{self.settings.table} by {self.settings.cursor or 'rowid'}"
         self._has_read = self._stream in positions
