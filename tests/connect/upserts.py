@@ -84,6 +84,23 @@ class UpsertSinkTests:
         harness_of(database, table).write([row(1, shop=1), *wider])
         assert sorted(rows(database, table)) == [(1, 1), (1, 2)]
 
+    def test_a_wider_key_is_accepted_while_no_two_keys_meet_in_one_row(self, database):
+        def stock(item, shop, n):
+            key = {"item": item, "shop": shop}
+            return ConnectRecord(None if n is None else key | {"n": n}, key)
+
+        table = unique()
+        database.run(f"CREATE TABLE {table} (item INTEGER PRIMARY KEY, shop VARCHAR(9), n INTEGER)")
+        harness_of(database, table).write([stock(item, "a", 0) for item in range(450)])
+        harness_of(database, table).write([stock(1, "a", 5), stock(2, "a", None), stock(2, "b", 6)])
+        for collision in (stock(449, "A", 7), stock(2, "a", None)):
+            with pytest.raises(FatalError, match="could overwrite each other"):
+                harness_of(database, table).write(
+                    [*(stock(item, "a", 8) for item in range(3, 449)), collision]
+                )
+        stored = sorted(rows(database, table))
+        assert (len(stored), stored[:4]) == (450, [(0, "a", 0), (1, "a", 5), (2, "b", 6), (3, "a", 0)])
+
     def test_an_update_without_a_key_is_not_taken_for_a_new_row(self, database):
         envelopes = [{"op": op, "after": {"id": 1, "n": n}} for n, op in enumerate("cu")]
         records = [transformed('type = "unwrap"', one)[0] for one in envelopes]

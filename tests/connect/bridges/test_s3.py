@@ -204,6 +204,14 @@ def test_no_folder_has_the_name_of_a_field(bucket):
     assert [one.value for one in harness.dead_letters] == [b'{"date":1,"record_date":2}']
 
 
+def test_the_folders_keep_their_names_and_give_no_columns_on_request(bucket):
+    SinkHarness(S3Sink, bucket | {"rename_folders": False}, "p").write([{"hour": 1}, {"date": 2}])
+    assert list(objects(bucket)) == [f"records/date=1970-01-01/p+records+0+{0:020}.parquet"]
+    store_of(bucket).put("region=eu/a.jsonl", b'{"n":1}\n')
+    records = SourceHarness(S3Source, bucket | {"folder_columns": False}).read(3)
+    assert records[-1].value == b'{"n":1}'
+
+
 def test_the_types_of_a_source_pass_through_parquet():
     original = pa.table(
         {

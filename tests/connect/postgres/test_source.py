@@ -12,6 +12,7 @@ from rafka.connect import ConnectorContext, FatalError
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.source import PostgresSource
 from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES
+from rafka.connect.connectors.sql.selection import check_topics
 from rafka.connect.worker.policy import closed_afterwards
 from rafka.core.config.security.secret import Secret
 from rafka.formats.datatypes import DataType, NativeType
@@ -82,7 +83,6 @@ REFUSED = {
     "unlogged partition": (PARTED + "ALTER TABLE {t}_1 SET UNLOGGED", "is unlogged"),
     "column list": (PLAIN + "CREATE PUBLICATION rafka_{t} FOR TABLE {t} (n)", "column list"),
     "row filter": (PLAIN + "CREATE PUBLICATION rafka_{t} FOR TABLE {t} WHERE (n > 0)", "n, which the row filter uses"),
-    "inserts only": (PLAIN + "CREATE PUBLICATION rafka_{t} FOR TABLE {t} WITH (publish = 'insert')", "leaves out each update"),
     "not by the root": (PARTED + "CREATE PUBLICATION rafka_{t} FOR TABLE {t}", "publish_via_partition_root"),
     "parent and partition": (PARTED, "name only one of them", "{t}_1"),
     "one topic": (PLAIN + 'CREATE TABLE "{t} a" (id int PRIMARY KEY); CREATE TABLE {t}_a (id int PRIMARY KEY)', "would share the topic", "{t} a", "{t}_a"),
@@ -104,6 +104,26 @@ def test_what_would_stop_the_source_or_the_application_is_refused_before_anythin
     with pytest.raises(FatalError, match=message):
         database.source(*more, pipeline=more[-1]).read(1)
     assert database.run("SELECT count(*) FROM pg_publication_rel") == published
+
+
+def test_a_publication_that_leaves_out_changes_is_refused_only_if_the_settings_name_them(database):
+    table = database.table()
+    database.run(f"CREATE PUBLICATION rafka_{table} FOR TABLE {table} WITH (publish = 'insert')")
+    with pytest.raises(FatalError, match="leaves out each update"):
+        database.source(table, pipeline=table, operations=["insert", "update"]).read(1)
+    harness = started(database.source(table, pipeline=table))
+    database.run(
+        f"INSERT INTO {table} VALUES (1, 1); UPDATE {table} SET n = 2; INSERT INTO {table} VALUES (2, 1)"
+    )
+    assert values(harness.read(2)) == [{"id": 1, "n": 1}, {"id": 2, "n": 1}]
+    assert said(harness, "leaves out each update and delete")
+
+
+def test_two_tables_that_already_share_a_topic_get_only_a_warning():
+    (warning,) = check_topics(["a b", "a_b"], already_read={"a b", "a_b"})
+    assert "would share the topic a_b" in warning
+    with pytest.raises(FatalError, match="would share"):
+        check_topics(["a b", "a_b"], already_read={"a b"})
 
 
 def test_validation_finds_missing_rights_and_slots_and_warns(database, tmp_path, monkeypatch):

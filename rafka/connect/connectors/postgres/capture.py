@@ -83,8 +83,14 @@ class TableCapture:
                 " but its rows are left out: add it to tables"
             )
         self.publication.check()
+        if omitted := self.publication.omitted_operations():
+            self._warn(
+                f"the publication {self.publication.name} leaves out each {' and '.join(omitted)}:"
+                " if that is intended, list the other kinds of change in operations"
+            )
         tables = {table.oid: table for table in survey.tables if self._is_readable(table)}
-        check_topics(table.label for table in tables.values())
+        for warning in check_topics((table.label for table in tables.values()), self._known_tables):
+            self._warn(warning)
         # For each table and each of its partitions, the oid of the selected table that it belongs to.
         roots = {part.oid: oid for oid, table in tables.items() for part in table.tree()}
         for table in tables.values():

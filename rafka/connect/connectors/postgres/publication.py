@@ -92,10 +92,14 @@ class Publication:
     def _alter(self, option: str) -> str:
         return f"run ALTER PUBLICATION {quoted(self.name)} SET ({option})"
 
+    def omitted_operations(self) -> list[str]:
+        """Return the operations that the source would read, but that are not published."""
+        return [operation for operation in self._settings.wanted if not self._options.get(f"pub{operation}")]
+
     def check(self) -> None:
-        """Raise FatalError unless it exists or can be created, and carries the wanted operations."""
+        """Raise FatalError unless it exists or can be created, and carries the operations that the settings name."""
         settings = self._settings
-        needed = list(settings.wanted)
+        needed = list(settings.wanted) if settings.operations or settings.format == "outbox" else []
         if settings.truncate == "stop":
             needed.append("truncate")
         if lacking := [operation for operation in needed if not self._options.get(f"pub{operation}")]:

@@ -25,8 +25,10 @@ class PostgresSourceSettings(PostgresAccess):
     exclude: tuple[str, ...] = ()
     """The names or patterns of tables that are left out."""
     format: ChangeFormat = "rows"
-    operations: tuple[Literal["insert", "update", "delete"], ...] = ("insert", "update", "delete")
-    """The changes that are read. For inserts alone, a table needs no replica identity."""
+    operations: tuple[Literal["insert", "update", "delete"], ...] | None = None
+    """The changes that are read; by default all that are published. For inserts alone, a table needs no replica
+    identity.
+    """
     snapshot: bool = True
     """Whether the rows that exist are read too, or only changes."""
     toast: Literal["read", "omit", "placeholder"] = "read"
@@ -55,7 +57,9 @@ class PostgresSourceSettings(PostgresAccess):
         check_range("chunk_rows", self.chunk_rows, 1, 100_000)
         if not self.tables:
             raise SettingError("tables", "name at least one")
-        if not self.operations or (self.format == "outbox" and "insert" not in self.operations):
+        if self.operations is not None and (
+            not self.operations or (self.format == "outbox" and "insert" not in self.operations)
+        ):
             raise SettingError("operations", "name at least one, and for an outbox insert")
         if self.slot is not None and not SLOT_NAME.fullmatch(self.slot):
             raise SettingError("slot", "its name has up to 63 lower-case letters, digits and '_'")
@@ -67,7 +71,7 @@ class PostgresSourceSettings(PostgresAccess):
     @property
     def wanted(self) -> tuple[str, ...]:
         """The operations that become records."""
-        return ("insert",) if self.format == "outbox" else self.operations
+        return ("insert",) if self.format == "outbox" else self.operations or ("insert", "update", "delete")
 
     def slot_of(self, pipeline: str) -> str:
         """Return the slot's name. Pipelines with different names get different slots."""

@@ -51,6 +51,8 @@ class S3SinkSettings(BucketSettings):
     format: Literal["parquet", "jsonl", "jsonl.gz"] = "parquet"
     folders: Literal["none", "day", "hour"] = "day"
     """Folders below each topic's, by the records' timestamps in UTC."""
+    rename_folders: bool = True
+    """Whether the folders become record_date=… and record_hour=… if a record has a field date or hour."""
     columns: dict[str, ParquetType] = attrs.field(factory=dict)
     """Parquet: the types of some columns, such as { celsius = "double" }. Those of the others are inferred."""
     source_types: bool = False
@@ -140,7 +142,7 @@ class S3Sink(SinkConnector):
         when = EPOCH + timedelta(milliseconds=_time_ms(record))
         keys = FOLDERS[self.settings.folders]
         fields = {*self._columns, *(record.value if isinstance(record.value, dict) else ())}
-        taken = {str(name).lower() for name in fields}
+        taken = {str(name).lower() for name in fields} if self.settings.rename_folders else set()
         # Readers take a folder such as date=2026-05-01 for a column, which would hide a field of that name. The
         # folders then get the prefix "record_".
         prefix = next(

@@ -18,6 +18,7 @@ from rafka.connect.connectors.sql.database import (
     TableShape,
     UpsertSettings,
 )
+from rafka.connect.connectors.sql.wide_keys import WideKey, WideKeyCheck
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.fields import NUMBER, text_of_field
 from rafka.connect.records import UPDATE_HEADER, ConnectRecord, fields_of
@@ -80,6 +81,8 @@ class TableWriter:
         """The fields without a column, by their case-folded names."""
         self._keys_of_records: dict[tuple[str, ...], DataType | None] = {}
         """The fields of the keys that are objects, in the order in which they first occur, each with its type."""
+        self._keyed_records: list[ConnectRecord] = []
+        """The records whose keys are objects."""
         self._unknown: dict[tuple[str, ...], list[str]] = {}
         """For each layout, its fields without a column."""
         self._plans: dict[tuple[str, ...], _RowPlan] = {}
@@ -104,6 +107,7 @@ class TableWriter:
             if not key.keys() <= fields.keys():
                 fields = key | fields
             self._keys_of_records[tuple(key)] = record.key_schema
+            self._keyed_records.append(record)
         # A key that is no object goes into the one key column: that of the setting, or for a tombstone the table's.
         elif key is not None and len(self._settings.key) == 1:
             if self._settings.key[0].casefold() not in map(str.casefold, fields):
@@ -174,19 +178,35 @@ class TableWriter:
     def _check_primary_key(self, primary: tuple[str, ...]) -> None:
         """Raise FatalError if different rows could overwrite each other.
 
-        That is so if the records' key has more columns than the primary key, or is a source table's key with other
-        columns.
+        That is so if the records' key has more columns than the primary key and two keys meet in one row, or if it is
+        a source table's key with other columns.
         """
         for key, declared in self._keys_of_records.items():
             columns = set(map(self._column, key))
             is_of_a_table = declared is not None and any(field.native for _, field in declared.fields)
             filled = self._filled | columns if is_of_a_table else columns
-            if not columns.issubset(primary) and filled.issuperset(primary):
+            if not columns.issubset(primary) and filled.issuperset(primary) and self._may_collide(key):
                 raise FatalError(
                     f"the records' key is ({', '.join(key)}), but the primary key of {self._name} is"
                     f" ({', '.join(primary)}), so different rows could overwrite each other:"
                     " change the primary key, or set key to the columns that identify a row"
                 )
+
+    def _may_collide(self, key_fields: tuple[str, ...]) -> bool:
+        """Return False if the records with these key fields are known to touch only the rows of their own keys."""
+        assert self._shape is not None
+        field_by_column = {column: name for name in key_fields if (column := self._column(name))}
+        if len(field_by_column) < len(key_fields) or not field_by_column.keys() >= set(self._shape.key):
+            return True
+        keys = [
+            WideKey(
+                {column: record.key[name] for column, name in field_by_column.items()}, record.value is None
+            )
+            for record in self._keyed_records
+            if tuple(record.key) == key_fields
+        ]
+        other_columns = [column for column in field_by_column if column not in self._shape.key]
+        return WideKeyCheck(self._database, self._name, self._shape, other_columns).has_collision(keys)
 
     def _extend(self) -> None:
         database, table = self._database, self._database.table(self._name)

@@ -1,7 +1,7 @@
 """Selects the tables that a change data capture source reads, by names and patterns."""
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 
 import attrs
 
@@ -72,13 +72,21 @@ class TableSelection:
         return entries
 
 
-def check_topics(labels: Iterable[str]) -> None:
-    """Raise FatalError if two tables would share a topic, in which one's deletions would remove the other's rows."""
+def check_topics(labels: Iterable[str], already_read: Container[str] = ()) -> list[str]:
+    """Raise FatalError if two tables would share a topic, in which one's deletions would remove the other's rows.
+
+    If both tables are in `already_read`, the pipeline has been running like that, and a warning is returned instead.
+    """
     owners: dict[str, str] = {}
+    warnings = []
     for label in labels:
         if (topic := topic_of_table(label)) in owners:
-            raise FatalError(
+            problem = (
                 f"the tables {owners[topic]!r} and {label!r} would share the topic {topic}:"
                 " read one of them by another pipeline, into other topics"
             )
+            if label not in already_read or owners[topic] not in already_read:
+                raise FatalError(problem)
+            warnings.append(problem)
         owners[topic] = label
+    return warnings
