@@ -172,13 +172,15 @@ class RegistryClient:
                 raise
             return ""
 
-    async def decode(self, data: bytes | SchemaData) -> DecodedRecord | None:
+    async def decode(
+        self, data: bytes | SchemaData, *, has_bare_unions: bool = False
+    ) -> DecodedRecord | None:
         """Decode a key or value; None if it is bytes that do not start with a schema id."""
         if (item := _taken_apart(data)) is None:
             return None
         source = await self.source(item.schema_id, item.subject)
         return DecodedRecord(
-            item.schema_id, source.kind, *await in_worker(operations.show, source, item.body)
+            item.schema_id, source.kind, *await in_worker(operations.show, source, item.body, has_bare_unions)
         )
 
     async def encode(
@@ -188,11 +190,13 @@ class RegistryClient:
         data = await in_worker(operations.encode, await self.source(schema_id, subject), value, message)
         return prefix_of(schema_id) + data
 
-    async def decode_batch(self, items: Iterable[T]) -> dict[T, DecodedRecord]:
+    async def decode_batch(
+        self, items: Iterable[T], *, has_bare_unions: bool = False
+    ) -> dict[T, DecodedRecord]:
         """Decode many keys or values at a fraction of the cost. Use `decode` for those that the result lacks."""
         parts = [(data, item) for data in dict.fromkeys(items) if (item := _taken_apart(data))]
         sources = await self._sources([item for _, item in parts])
-        calls = {index: (source, parts[index][1].body) for index, source in sources.items()}
+        calls = {index: (source, parts[index][1].body, has_bare_unions) for index, source in sources.items()}
         return {
             parts[index][0]: DecodedRecord(parts[index][1].schema_id, sources[index].kind, *shown)
             for index, shown in (await batch_in_worker(operations.show, calls)).items()

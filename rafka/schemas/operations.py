@@ -78,9 +78,13 @@ def decode(source: SchemaSource, data: bytes) -> Any:
         return parse(source).decode(data)
 
 
-def show(source: SchemaSource, data: bytes) -> ShownData:
-    """Like `decode`, for a person or program that may send the value back."""
-    value, message = decode(source, data), parse(source).message_name(data)
+def show(source: SchemaSource, data: bytes, has_bare_unions: bool = False) -> ShownData:
+    """Like `decode`, for a person or program that may send the value back.
+
+    With `has_bare_unions`, the value of an Avro union never names its branch.
+    """
+    read = _decode_without_branches if has_bare_unions and source.kind == AVRO else decode
+    value, message = read(source, data), parse(source).message_name(data)
     with suppress(RegistryError, RecursionError):
         return ShownData(value, message, encode(source, value, message) == data)
     return ShownData(value, message, False)
@@ -94,6 +98,15 @@ def decode_with_branches(source: SchemaSource, data: bytes) -> Any:
     assert isinstance(schema, AvroSchema)
     with _refusing(RegistryCode.INVALID_DATA, "The data does not match its schema"):
         return schema.decode_with_branches(data)
+
+
+def _decode_without_branches(source: SchemaSource, data: bytes) -> Any:
+    from rafka.schemas.avro.schema import AvroSchema
+
+    schema = parse(source)
+    assert isinstance(schema, AvroSchema)
+    with _refusing(RegistryCode.INVALID_DATA, "The data does not match its schema"):
+        return schema.decode_without_branches(data)
 
 
 def check_message(source: SchemaSource, message: str) -> None:

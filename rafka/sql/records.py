@@ -7,7 +7,8 @@ JSON cannot hold, such as bytes, NaN or a timestamp, becomes a SpelledValue: its
 import json
 import math
 import re
-from collections.abc import Callable
+from base64 import b64encode
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from datetime import date, time
 from decimal import Decimal
@@ -15,6 +16,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
+import attrs
 import msgspec
 
 from rafka.core.record.reader import Headers
@@ -139,23 +141,51 @@ def _typed_scalar(value: Any, declared: DataType | None) -> Any:
     return plain_json(value) if kind in ("uuid", "duration") and not isinstance(value, str) else value
 
 
-class SchemaReaders:
-    """Reads records in the wire format of a registry, with the types of their schemas."""
+def _with_base64(value: Any) -> Any:
+    """Return a value in which all bytes, at any depth, are replaced by their base64."""
+    if isinstance(value, UnionValue):
+        return UnionValue(value.branch, _with_base64(value.value))
+    if isinstance(value, dict):
+        return {name: _with_base64(element) for name, element in value.items()}
+    if isinstance(value, list):
+        return list(map(_with_base64, value))
+    return b64encode(value).decode() if isinstance(value, bytes) else value
 
-    def __init__(self, lookup: "SchemaLookup", topic: str = "") -> None:
+
+def _with_text(declared: DataType, kinds: Collection[str]) -> DataType:
+    """Return a type in which the types of these kinds, at any depth, are replaced by strings."""
+    if declared.kind in kinds:
+        return DataType("string", is_optional=declared.is_optional)
+    return attrs.evolve(
+        declared,
+        item=declared.item and _with_text(declared.item, kinds),
+        fields=tuple((name, _with_text(field, kinds)) for name, field in declared.fields),
+    )
+
+
+class SchemaReaders:
+    """Reads records in the wire format of a registry, with the types of their schemas.
+
+    `as_text` may have "bytes", which are then read as base64, and "times", which leaves the dates and times of a JSON
+    Schema as they were written.
+    """
+
+    def __init__(self, lookup: "SchemaLookup", topic: str = "", *, as_text: Collection[str] = ()) -> None:
         self._lookup = lookup
         self._topic = topic
+        self._as_text = as_text
         self._reader = cache(self._new_reader)
 
     def of_topic(self, topic: str) -> "SchemaReaders":
         """Return readers that name a topic to the registry, because a mirrored topic has another region's ids."""
-        return SchemaReaders(self._lookup, topic)
+        return SchemaReaders(self._lookup, topic, as_text=self._as_text)
 
     def read(self, data: SchemaData, side: str = "value") -> tuple[Any, DataType | None]:
         """Return a record's value and its declared type. Raises Unreadable and RegistryUnavailable."""
         try:
             read, declared = self._reader(data.schema_id, self._topic and f"{self._topic}-{side}")
-            return _typed(read(data.body), declared), declared
+            value = read(data.body)
+            return _typed(_with_base64(value) if "bytes" in self._as_text else value, declared), declared
         except RegistryUnavailable:
             raise
         except Exception as error:  # on malformed input the libraries raise errors of every kind
@@ -181,7 +211,11 @@ class SchemaReaders:
         else:
             read, reading = lambda data: load_json(data, is_exact=True), json_reading(json.loads(source.text))
         convert = reading.convert
-        return (lambda data: convert(read(data))) if convert else read, reading.type
+        text_kinds = {"bytes"} if "bytes" in self._as_text else set()
+        if "times" in self._as_text and source.kind != AVRO:
+            text_kinds |= {"date", "time", "timestamp"}
+        declared = _with_text(reading.type, text_kinds) if reading.type and text_kinds else reading.type
+        return (lambda data: convert(read(data))) if convert else read, declared
 
 
 def framed(data: bytes | None, headers: Headers, side: str = "value") -> SchemaData | None:

@@ -174,6 +174,13 @@ def sql_session(text: str, memory_bytes: int) -> Iterator[SqlSession]:
                 yield SqlSession(database, Path(directory), text)
         except duckdb.OutOfMemoryException:
             raise RafkaError("the query needs more memory: raise --memory, or read fewer records") from None
+        except duckdb.BinderException as error:
+            hint = (
+                "\nTo read the bytes of a schema as base64, add --as-text bytes."
+                if "(BLOB" in str(error)
+                else ""
+            )
+            raise RafkaError(f"{error}{hint}") from None
         except duckdb.Error as error:
             raise RafkaError(str(error)) from None
         except RuntimeError as error:

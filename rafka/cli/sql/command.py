@@ -81,6 +81,12 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
     help="How _key is read: text, bytes, json, or a number such as int64. Repeatable.",
 )
 @click.option(
+    "--as-text",
+    multiple=True,
+    type=click.Choice(["bytes", "times"]),
+    help="With --registry, read bytes as base64, or a JSON Schema's dates and times as text. Repeatable.",
+)
+@click.option(
     "--column",
     "columns",
     multiple=True,
@@ -121,12 +127,16 @@ def sql(
         raise click.UsageError("give a QUERY, or --run")
     if not options["run"]:
         refuse_idle(ctx, ("state_dir",), "--run")
+    if not options["registry_url"]:
+        refuse_idle(ctx, ("as_text",), "--registry")
+    if options["run"]:
+        refuse_idle(ctx, ("as_text",), "a SELECT")
     form = _chosen_format(options["form"], options["as_json"], output)
     try:
         from rafka.cli.sql import views
         from rafka.cli.sql.reading import ReadingBounds
 
-        schemas = _schemas(options["registry_url"], options["registry_ca"])
+        schemas = _schemas(options["registry_url"], options["registry_ca"], options["as_text"])
     except ModuleNotFoundError as error:
         from rafka.hosting.extras import missing_extra
 
@@ -142,7 +152,7 @@ def sql(
             if not (statement and statement.query):
                 refuse_idle(ctx, ("keep",), "CREATE MATERIALIZED VIEW or INSERT INTO")
             if statement:
-                refuse_idle(ctx, (*ReadingBounds._fields, "follow", "output"), "a SELECT")
+                refuse_idle(ctx, (*ReadingBounds._fields, "follow", "output", "as_text"), "a SELECT")
                 views.execute(statement, bootstrap, choices, form, options["keep"], will_run=options["run"])
             elif query is not None:
                 _run(text, bootstrap, bounds, choices, memory, form, output, follow)
@@ -183,7 +193,7 @@ def _check_bounds(bounds: "ReadingBounds", follow: bool) -> None:
         raise click.UsageError("--until-offset must be greater than --from-offset, which is 0 by default")
 
 
-def _schemas(url: str | None, authority: str | None) -> "SchemaReaders | None":
+def _schemas(url: str | None, authority: str | None, as_text: tuple[str, ...]) -> "SchemaReaders | None":
     token, tls = registry_login(url, authority)
     if not url:
         return None
@@ -191,7 +201,7 @@ def _schemas(url: str | None, authority: str | None) -> "SchemaReaders | None":
     from rafka.serdes.lookup import SchemaLookup
     from rafka.sql.records import SchemaReaders
 
-    return SchemaReaders(SchemaLookup(url, token, tls, patience_s=2, unknown_s=10))
+    return SchemaReaders(SchemaLookup(url, token, tls, patience_s=2, unknown_s=10), as_text=as_text)
 
 
 def _choices(

@@ -39,6 +39,14 @@ class LogicalType(NamedTuple):
     """Converts the Python or the JSON form back to the underlying value, and returns other values unchanged."""
 
 
+def truncated_time(avro_type: AvroType, value: object) -> object:
+    """Cut the text of a time or a timestamp to the digits after the second that its type holds."""
+    digits = _DIGITS.get(str(avro_type.props.get("logicalType")).rpartition("-")[2])
+    if digits is None or not isinstance(value, str):
+        return value
+    return re.sub(rf"([.,]\d{{{digits}}})\d+", r"\1", value)
+
+
 def logical_type(one: AvroType) -> LogicalType | None:
     """Return the conversions of a type; None unless it has a known and valid logical type."""
     # "timestamp-millis" gives the name "timestamp" and the unit "millis". "date" gives "" and "date".

@@ -18,11 +18,12 @@ from rafka.schemas.floats import json_of_double, json_of_float
 
 AvroRead = Callable[[bytes, int], tuple[Any, int]]
 """Takes the data and a position, and returns a value and the position after it. Raises ValueError or IndexError."""
-AvroStyle = Literal["json", "named", "python", "typed"]
+AvroStyle = Literal["json", "named", "bare", "python", "typed"]
 """The form of decoded values.
 
     json    JSON values. A union's value is wrapped as {branch: value} only where the plain value is ambiguous.
     named   Like json, but the value is always wrapped if the union has several branches besides null.
+    bare    Like json, but the value is never wrapped.
     python  Python's own classes, such as bytes and datetime.
     typed   Like python, with the floats and the UnionValue of `formats/datatypes.py`.
 """
@@ -82,7 +83,7 @@ class AvroReaders:
         """Return the function for a primitive or fixed type, with the conversions that its logical type and the
         style need.
         """
-        is_json = self._style in ("json", "named")
+        is_json = self._style in ("json", "named", "bare")
         read = _SCALARS.get(writer.kind) or partial(_read_fixed, writer.size)
         plain: Callable[[Any], object] | None = None
         if reader.kind in ("bytes", "string"):

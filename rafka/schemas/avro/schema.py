@@ -10,7 +10,7 @@ from rafka.formats.strict_json import json_line, load_json
 from rafka.schemas.avro.compatibility import AvroComparison
 from rafka.schemas.avro.reading import AvroReaders, AvroStyle, read_long
 from rafka.schemas.avro.types import AvroParser, AvroPrinter, invalid_names, short_name
-from rafka.schemas.avro.writing import AvroWriters, write_long
+from rafka.schemas.avro.writing import AvroMismatch, AvroWriters, write_long
 from rafka.schemas.source import SchemaSource, compact_json
 
 
@@ -58,7 +58,11 @@ class AvroSchema:
         return AvroComparison().problems(self.root, writer.root, path)
 
     def encode(self, value: Any, message: str | None) -> bytes:  # noqa: ARG002 – for Protobuf
-        data = self._writers.data(self.root, value, "$")
+        try:
+            data = self._writers.data(self.root, value, "$")
+        except AvroMismatch:
+            # Times are truncated only now, so that a union prefers a branch that keeps all their digits.
+            data = self._truncating_writers.data(self.root, value, "$")
         # Under the schema "bytes", Confluent's serializers omit Avro's length prefix. It is kept only if the
         # content itself starts with what looks like its length, which `reader` would strip.
         if (
@@ -75,6 +79,10 @@ class AvroSchema:
     def decode_with_branches(self, data: bytes) -> Any:
         """Like `decode`, but each union of several types besides null names its branch."""
         return self._read_named(data)
+
+    def decode_without_branches(self, data: bytes) -> Any:
+        """Like `decode`, but no union names its branch, even if the value would be written as another."""
+        return self._read_bare(data)
 
     def message_name(self, data: bytes) -> None:
         """Only Protobuf has messages."""
@@ -102,6 +110,14 @@ class AvroSchema:
             return value
 
         return read
+
+    @cached_property
+    def _truncating_writers(self) -> AvroWriters:
+        return AvroWriters(truncates_times=True)
+
+    @cached_property
+    def _read_bare(self) -> Callable[[bytes], Any]:
+        return self.reader("bare")
 
     @cached_property
     def _read_json(self) -> Callable[[bytes], Any]:

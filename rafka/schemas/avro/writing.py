@@ -14,7 +14,7 @@ from uuid import UUID
 
 from rafka.formats.datatypes import UnionValue, plain_json
 from rafka.formats.strict_json import json_line
-from rafka.schemas.avro.logical import logical_type
+from rafka.schemas.avro.logical import logical_type, truncated_time
 from rafka.schemas.avro.types import AvroField, AvroType
 from rafka.schemas.floats import FLOAT32, NOT_FINITE, json_of_float
 
@@ -45,11 +45,12 @@ class AvroWriters:
     """Compiles and caches the functions that encode the types of one schema.
 
     With `are_defaults`, the functions take the default values in a schema's JSON, where a logical type has its
-    underlying value and a union's value is never wrapped.
+    underlying value and a union's value is never wrapped. With `truncates_times`, they drop the digits of a time for
+    which its type has no room, instead of refusing the time.
     """
 
-    def __init__(self, *, are_defaults: bool = False) -> None:
-        self._are_defaults = are_defaults
+    def __init__(self, *, are_defaults: bool = False, truncates_times: bool = False) -> None:
+        self._are_defaults, self._truncates_times = are_defaults, truncates_times
         self._defaults = self if are_defaults else AvroWriters(are_defaults=True)
         self._compiled: dict[AvroType, AvroWrite] = {}
 
@@ -71,6 +72,8 @@ class AvroWriters:
             write = self._underlying(one)
             if not self._are_defaults and (logical := logical_type(one)):
                 write = partial(_write_logical, one.props["logicalType"], logical.underlying, write)
+                if self._truncates_times:
+                    write = partial(_write_truncated, one, write)
             self._compiled[one] = write
         return self._compiled[one]
 
@@ -191,6 +194,10 @@ def _loss(kind: str, number: float) -> int:
     if Decimal(str(number)) in (Decimal(held), Decimal(str(shown))):
         return 0
     return 2 if kind == "float" else 1
+
+
+def _write_truncated(avro_type: AvroType, write: AvroWrite, value: Any, out: bytearray) -> None:
+    write(truncated_time(avro_type, value), out)
 
 
 def _write_logical(

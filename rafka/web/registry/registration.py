@@ -94,9 +94,29 @@ class SchemaCandidate:
         return None
 
     async def check_as_new(self) -> None:
-        """Raise RegistryError for the faults that only a stored or imported schema may have."""
-        if self.source.kind == AVRO and self.image.config(self.subject).get("validateNewSchemas", True):
+        """Raise RegistryError for the faults that only a stored or imported schema may have.
+
+        A subject whose latest version has such a fault is exempt, because a compatible version may have to keep it.
+        """
+        if self.source.kind != AVRO or not self.image.config(self.subject).get("validateNewSchemas", True):
+            return
+        try:
             await in_worker(operations.check_as_new, self.source)
+        except RegistryError as error:
+            if error.code != RegistryCode.INVALID_SCHEMA or not await self._has_faulty_latest_version():
+                raise
+
+    async def _has_faulty_latest_version(self) -> bool:
+        if not (versions := self.image.versions(self.subject)):
+            return False
+        latest = await source_of(self.image, self.subject, versions[-1].content)
+        try:
+            await in_worker(operations.check_as_new, latest)
+        except RegistryError as error:
+            if error.code != RegistryCode.INVALID_SCHEMA:
+                raise
+            return True
+        return False
 
     async def problems(self, versions: list[SubjectVersion]) -> list[str]:
         """Return the reasons that the subject's settings refuse this schema after these versions."""

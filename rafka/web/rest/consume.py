@@ -53,6 +53,8 @@ class _Reader:
     """The offsets of the next records to return."""
     ends: dict[TopicPartition, int]
     """The end offsets when the request began, for the partitions that had a leader."""
+    has_bare_unions: bool
+    """Whether the values of Avro unions never name their branches."""
 
     def assign(self) -> None:
         """Assign the partitions, in an order that varies with the cursor, so that a busy one cannot fill every
@@ -78,7 +80,8 @@ class _Reader:
         if self.call.registry is None:
             return {}
         return await self.call.registry.decode_batch(
-            item for record in records for item in self._items(record) if item
+            (item for record in records for item in self._items(record) if item),
+            has_bare_unions=self.has_bare_unions,
         )
 
     def _items(self, record: ConsumerRecord) -> list[SchemaData | None]:
@@ -101,8 +104,12 @@ class _Reader:
         ]
         head = {"partition_id": record.partition, "offset": record.offset, "timestamp": iso(record.timestamp)}
         items = self._items(record)
-        key = await payload_json(record.key, self.types[0], items[0], self.call.registry, decoded)
-        value = await payload_json(record.value, self.types[1], items[1], self.call.registry, decoded)
+        key, value = [
+            await payload_json(
+                data, wanted, item, self.call.registry, decoded, has_bare_unions=self.has_bare_unions
+            )
+            for data, wanted, item in zip((record.key, record.value), self.types, items, strict=True)
+        ]
         # The key and the value are JSON already, so splice them in after removing the closing brace of `head`.
         return b'%b,"key":%b,"value":%b,"headers":%b}' % (
             dump_json(head)[:-1],
@@ -194,6 +201,7 @@ async def _events(reader: _Reader) -> AsyncGenerator[bytes, None]:
 async def _reading(call: RestCall, default_start: str) -> AsyncIterator[_Reader]:
     """Open a consumer at the position that the request asks for."""
     topic, types = call.topic, (_choice(call, "key_type"), _choice(call, "value_type"))
+    has_bare_unions = _choice(call, "unions") == "bare"
     chosen = sorted(map(call.partition, call.request.query_params.getlist("partition_id")))
     partitions = [TopicPartition(topic.name, index) for index in chosen or range(len(topic.partitions))]
     offline = offline_partitions(call.metadata)
@@ -201,9 +209,8 @@ async def _reading(call: RestCall, default_start: str) -> AsyncIterator[_Reader]
     online = [partition for partition in partitions if partition not in offline] or partitions
     async with call.caller.consumer(_choice(call, "isolation_level")) as consumer:
         ends = await consumer.end_offsets(online)
-        reader = _Reader(
-            call, consumer, types, await start_offsets(call, consumer, partitions, ends, default_start), ends
-        )
+        offsets = await start_offsets(call, consumer, partitions, ends, default_start)
+        reader = _Reader(call, consumer, types, offsets, ends, has_bare_unions)
         reader.assign()
         yield reader
 

@@ -136,6 +136,8 @@ async def payload_json(
     item: SchemaData | None,
     registry: RegistryClient | None,
     batch: dict[SchemaData, DecodedRecord],
+    *,
+    has_bare_unions: bool = False,
 ) -> bytes:
     """Return a key or value as one line of JSON.
 
@@ -148,7 +150,7 @@ async def payload_json(
     problem = {}
     if item is not None and registry is not None:
         try:
-            if decoded := batch.get(item) or await registry.decode(item):
+            if decoded := batch.get(item) or await registry.decode(item, has_bare_unions=has_bare_unions):
                 # The body normally follows a prefix with the schema id. If it does not, the id came from a header.
                 is_id_in_header = isinstance(item.schema_id, int) and data[PREFIX_BYTES:] != item.body
                 return dump_json(_payload_of(decoded, is_id_in_header=is_id_in_header))

@@ -267,6 +267,7 @@ STREAM_QUERY: dict[str, JsonObject] = {
     "isolation_level": {**_enum("read_committed", "read_uncommitted"), "default": "read_committed"},
     "key_type": _READ_TYPE,
     "value_type": _READ_TYPE,
+    "unions": {**_enum("exact", "bare"), "default": "exact"},
 }
 QUERY: dict[str, JsonObject] = {
     **STREAM_QUERY,

@@ -219,6 +219,32 @@ def test_records_of_a_registry_have_the_types_of_their_schema(cli, sql):
     assert "3 values with a schema id and no columns: give --registry" in sql(query, code=1).stderr
 
 
+def test_bytes_and_times_are_read_as_text_on_request(cli, sql):
+    avro = {"type": "record", "name": "Raw", "fields": [{"name": "b", "type": ["null", "bytes"]}]}
+    dated = {"type": "object", "properties": {"seen": {"type": "string", "format": "date-time"}}}
+    with served(registry_app(ClusterAccess(cli.bootstrap))) as client:
+        for topic, kind, schema, body in [
+            ("raw", "AVRO", avro, b"\2\4hi"),
+            ("dated", "JSON", dated, b'{"seen":"2026-05-01T10:00:00+02:00"}'),
+        ]:
+            added = client.post(
+                f"/subjects/{topic}-value/versions", json={"schemaType": kind, "schema": json.dumps(schema)}
+            )
+            fill(cli, topic, [b"\0" + added.json()["id"].to_bytes(4) + body])
+        registry = "--registry", client.base_url
+        assert "--as-text bytes" in sql("SELECT upper(b) FROM raw", *registry, code=1).stderr
+        assert sql.column("SELECT upper(b) FROM raw", *registry, "--as-text", "bytes") == ["AGK="]
+        assert sql.column("SELECT seen[12:] FROM dated", *registry, "--as-text", "times") == [
+            "10:00:00+02:00"
+        ]
+
+
+def test_a_field_of_mixed_scalars_can_be_declared_as_json(cli, sql):
+    fill(cli, "scalars", [{"x": 1}, {"x": "1"}])
+    types = sql.column("SELECT json_type(x) FROM scalars ORDER BY _offset", "--column", "x=JSON")
+    assert types == ["UBIGINT", "VARCHAR"]
+
+
 def test_headers_may_name_the_schemas(cli, sql):
     fill(cli, "headed", [])
     record = {"type": "record", "name": "Headed", "fields": [{"name": "n", "type": "int"}]}

@@ -256,6 +256,16 @@ def test_confluents_python_serializers(http, kind):
     assert ok(http.get(f"/subjects/{kind}-value/versions")) == [1]
 
 
+def test_a_subject_that_has_an_invalid_name_takes_its_next_version(http, subject):
+    first, second = avro(**{"a-b": "int"}), avro(**{"a-b": "long"})
+    ok(http.put(f"/config/{subject}", json={"validateNewSchemas": False}))
+    ok(register(http, subject, first))
+    ok(http.delete(f"/config/{subject}"))
+    assert ok(register(http, subject, second))["version"] == 2
+    ok(register(http, f"{subject}-valid", avro()))
+    assert code(register(http, f"{subject}-valid", second)) == 42201
+
+
 def test_only_a_new_version_needs_valid_defaults(http, subject):
     wrong = avro(part=["null", json.loads(avro("Part", name=("string", None)))])
     refusal = register(http, subject, wrong)
