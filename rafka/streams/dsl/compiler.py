@@ -130,7 +130,7 @@ class _Compiler:
         """Return the vertex that an operation's output comes from. All that read one topic share a subtopology."""
         return self._topics[operation] if operation.intake else operation
 
-    def plan(self) -> TopologyPlan:
+    def plan(self, *, has_watermarks: bool) -> TopologyPlan:
         links: list[list[Operation | str]] = []
         for operation in self._order:
             if operation.inputs:
@@ -138,7 +138,7 @@ class _Compiler:
             if operation.intake:
                 links.append([self._reader(operation)])
         parts = [self._subtopology(str(index), part) for index, part in enumerate(_components(links))]
-        return TopologyPlan(self._application, with_order(parts))
+        return TopologyPlan(self._application, with_order(parts, has_watermarks=has_watermarks))
 
     def _subtopology(self, name: str, vertices: set[Operation | str]) -> SubtopologyPlan:
         """Return the plan of one connected component, whose vertices are operations and the topics that they read."""
@@ -213,6 +213,8 @@ class _Compiler:
         )
 
 
-def compile_plan(ends: Iterable[Operation], application: str) -> TopologyPlan:
+def compile_plan(ends: Iterable[Operation], application: str, *, has_watermarks: bool = True) -> TopologyPlan:
     """Return the plan of all that leads to these operations, or raise `TopologyError`."""
-    return _Compiler(ends, checked_name(application, "The name of the application")).plan()
+    return _Compiler(ends, checked_name(application, "The name of the application")).plan(
+        has_watermarks=has_watermarks
+    )

@@ -465,11 +465,20 @@ class WindowedStream(Aggregations[V, "WindowedTable[K, Any]"], Generic[K, V]):
         return self._fold(folding.aggregating(initial, add, merge), name)
 
 
-@attrs.frozen(eq=False)
+@attrs.frozen(eq=False, init=False)
 class WindowedTable(Generic[K, V]):
     """The result of a windowed aggregation: a value for each key and window."""
 
     results: WindowResults
+
+    def __init__(self, results: WindowResults | Flow | None = None, *, flow: Flow | None = None) -> None:
+        """Wrap the `results` of another windowed table, or its `flow`."""
+        wrapped = results or flow
+        if wrapped is None:
+            raise TypeError("WindowedTable() needs results or a flow")
+        object.__setattr__(
+            self, "results", WindowResults.of_flow(wrapped) if isinstance(wrapped, Flow) else wrapped
+        )
 
     @property
     def flow(self) -> Flow:

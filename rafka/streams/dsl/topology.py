@@ -39,6 +39,6 @@ class StreamTopology:
             StreamTopology(self.ends, tuple(dict.fromkeys(self.resources + resources))) if resources else self
         )
 
-    def plan(self, application: str) -> TopologyPlan:
+    def plan(self, application: str, *, has_watermarks: bool = True) -> TopologyPlan:
         """Return the subtopologies, topics and stores, with the internal topics named for an application."""
-        return compile_plan(self.ends, application)
+        return compile_plan(self.ends, application, has_watermarks=has_watermarks)

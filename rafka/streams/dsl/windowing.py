@@ -39,13 +39,19 @@ _SIDES = Fold("join", lambda side: side, lambda sides, side: sides | side)
 class WindowResults:
     """The three outputs of a windowed aggregation."""
 
-    windows: Windows
+    windows: Windows | None
+    """None if the results were made from a bare flow."""
     updates: Rows
     """Each change of a result."""
     finals: Flow
     """Each result once, when its window closes."""
     late: Flow
     """The records that came after their windows had closed."""
+
+    @classmethod
+    def of_flow(cls, flow: Flow) -> "WindowResults":
+        """Return the results of the aggregation whose changes are `flow`."""
+        return cls(None, Rows(flow, None), flow.port("final"), flow.port("late"))
 
     def kept(self, test: Callable[[Any], object]) -> "WindowResults":
         finals = self.finals.then("filter", partial(stateless.keep, test))
@@ -104,6 +110,10 @@ class WindowResults:
 
     def check_shared(self, step: str) -> None:
         """Raise TopologyError for windows whose bounds differ from key to key, such as sessions."""
+        if self.windows is None:
+            raise TopologyError(
+                f"{step} needs the result of a windowed aggregation, not a table made from a flow"
+            )
         if self.windows.kind not in ("tumbling", "hopping", "daily"):
             raise TopologyError(
                 f"{step} needs tumbling, hopping or daily windows: each key has its own {self.windows}"
@@ -112,6 +122,7 @@ class WindowResults:
     def _again(self, fold: Fold, name: str | None, flow: Flow, *others: Flow) -> "WindowResults":
         """Aggregate final results again, in the same windows."""
         # The step waits for the final results upstream, so their grace period has already passed.
+        assert self.windows is not None, "checked by check_shared"
         windows = attrs.evolve(self.windows, grace=0)
         layout: StoreLayout = "private" if others else "windows"
         build = joins.with_checked_keys(partial(single_windows.by_given_window, windows, fold), flow, *others)

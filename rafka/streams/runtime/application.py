@@ -62,11 +62,12 @@ class Application:
             raise TypeError("Application needs a topology: end with .to(topic), or call topology(…)")
         self.url: str | None = None
         """The URL at which the instance answers queries, once it is started with `http`."""
-        self._plan, self._state_dir = topology.plan(name), state_dir
+        self._state_dir = state_dir
         self._resources_used = topology.resources
         self._settings = settings_from(
             StreamsSettings, STREAMS_OPTIONS, bootstrap_servers, {"client_id": name} | options
         )
+        self._plan = topology.plan(name, has_watermarks=self._settings[1].watermarks == "on")
         self._admin_factory = partial(
             Admin, bootstrap_servers, **client_options({"client_id": name} | options)
         )

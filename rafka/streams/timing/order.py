@@ -77,8 +77,13 @@ def _is_feedback(topic: str, parts: Sequence[SubtopologyPlan]) -> bool:
     return topic in reached
 
 
-def with_order(parts: Sequence[SubtopologyPlan]) -> tuple[SubtopologyPlan, ...]:
-    """Return the subtopologies with their `order` filled in."""
+def with_order(
+    parts: Sequence[SubtopologyPlan], *, has_watermarks: bool = True
+) -> tuple[SubtopologyPlan, ...]:
+    """Return the subtopologies with their `order` filled in.
+
+    Without watermarks, the records of a repartition topic are processed in the order in which they arrive.
+    """
     topics = {
         operation: topic
         for part in parts
@@ -93,7 +98,7 @@ def with_order(parts: Sequence[SubtopologyPlan]) -> tuple[SubtopologyPlan, ...]:
         outlet.operation: topics[outlet.operation]
         for operation in order_dependent
         for outlet in above(operation, is_local=False)
-        if outlet.operation.is_repartition
+        if has_watermarks and outlet.operation.is_repartition
     }
     # Those of them whose records may come later than their event times.
     held = {

@@ -6,7 +6,16 @@ from datetime import datetime
 import pytest
 
 from rafka.client.partitioner import partition_of
-from rafka.streams import ProcessingFailed, TestDriver, every, stream, table, topology, tumbling
+from rafka.streams import (
+    ProcessingFailed,
+    TestDriver,
+    WindowedTable,
+    every,
+    stream,
+    table,
+    topology,
+    tumbling,
+)
 
 
 @dataclasses.dataclass
@@ -160,3 +169,13 @@ def test_a_failing_function_stops_the_application_and_is_no_dead_letter(step, me
     driver = TestDriver(step(stream("in", dead_letters="dead")).to("out"))
     with pytest.raises(ProcessingFailed, match=f"offset 0 of in, partition 0, failed: .*{message}"):
         driver.send("in", {}, key="a")
+
+
+@pytest.mark.parametrize("wrap", [WindowedTable, lambda flow: WindowedTable(flow=flow)])
+def test_a_windowed_table_can_be_made_from_the_flow_of_another(wrap):
+    counts = wrap(stream("in").window(tumbling("1m")).count().flow)
+    driver = TestDriver(counts.to("updates") + counts.suppress().to("finals") + counts.late().to("late"))
+    for second in (1, 2, 61, 3):
+        driver.send("in", second, key="a", time=second * 1000)
+    written = [[value for _, value in driver.read(topic)] for topic in ("updates", "finals", "late")]
+    assert written == [[1, 2, 1], [2], [3]]

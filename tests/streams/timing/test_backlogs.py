@@ -113,6 +113,35 @@ def test_marks_that_were_not_read_are_no_obstacle_to_an_upgrade(site):
     assert any(topic.endswith("repartition") for topic in report.deleted_topics)
 
 
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_without_watermarks_an_application_is_upgraded_one_instance_at_a_time_and_goes_back(
+    site, tmp_path_factory
+):
+    source = source_of(SECOND, tmp_path_factory.getbasetemp())
+    send(site, range(4))
+    with released_instance(site, source, site.folder) as old:
+        until(lambda: counts(site) == {0: 4}, "the old instance has counted")
+        with site.app(
+            minutes(site).to(site.sink), state_dir=site.folder / "new", quiet_ms=0, watermarks="off", **SOON
+        ):
+            send(site, range(4, 8))
+            until(lambda: counts(site) == {0: 8}, "both instances have counted")
+        send(site, range(8, 10))
+        until(lambda: counts(site) == {0: 10}, "the old instance has counted on alone")
+        assert old.poll() is None
+    assert [count for _, count in site.output()] == list(range(1, 11))
+
+
+def test_an_application_stops_writing_watermarks_without_losing_its_state(site):
+    topology = minutes(site).to(site.sink)
+    assert not any(part.order.writes for part in topology.plan("a", has_watermarks=False).subtopologies)
+    for step, watermarks in enumerate(["on", "off", "on"]):
+        send(site, [2 * step, 2 * step + 1])
+        with site.app(topology, watermarks=watermarks, **SOON):
+            until(lambda step=step: counts(site) == {0: 2 * step + 2}, "both are counted")
+
+
 @contextmanager
 def released_instance(site, source, folder):
     words = [sys.executable, "-c", RELEASED, site.source, site.sink, site.broker.bootstrap, site.name, folder]
