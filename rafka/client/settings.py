@@ -71,6 +71,8 @@ class ProducerSettings:
     transaction_timeout_ms: int = 60_000
     transaction_version_max: int = 2
     """1 keeps the protocol before KIP-890 even where the cluster's `transaction.version` is 2."""
+    raise_unread_errors: bool = True
+    """Whether `flush` and `close` raise the error of a failed record whose delivery the program has not checked."""
 
 
 @value
@@ -290,6 +292,7 @@ class ProducerOptions(ClientOptions, total=False):
     topic_timeout_ms: int
     buffer_memory: int
     allow_auto_create_topics: bool
+    raise_unread_errors: bool
     transactional_id: str | None
     transaction_timeout_ms: int
     transaction_version_max: int

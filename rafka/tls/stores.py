@@ -26,7 +26,7 @@ from cryptography.hazmat.primitives.serialization import (
 
 from rafka.core.config.security.listeners import override_name
 from rafka.core.config.security.secret import HIDDEN
-from rafka.core.config.security.tls import TLS_ROWS
+from rafka.core.config.security.tls import KEY_CHAINS, TLS_ROWS
 from rafka.core.errors import ConfigError
 from rafka.tls.asn1 import first_element
 from rafka.tls.certificates import Certificate, read_certificate
@@ -292,9 +292,9 @@ def _pkcs12_key(
 
 
 def _pkcs12_trusted(store: StoreContent, properties: Mapping[str, str]) -> list[bytes]:
-    """Return what Java trusts: of a key entry only its own certificate, and not its chain."""
+    """Return what Java trusts: of a key entry only its own certificate, and not its chain unless KEY_CHAINS says so."""
     key, certificates = _pkcs12(store, properties, _TRUST_PASSWORD)
-    if key is None or len(certificates) == 1:
+    if key is None or len(certificates) == 1 or properties.get(KEY_CHAINS, "").lower() == "trust":
         return certificates
     try:
         entries = entry_certificates(store.data, properties.get(_TRUST_PASSWORD, "").encode(errors="replace"))
@@ -303,7 +303,7 @@ def _pkcs12_trusted(store: StoreContent, properties: Mapping[str, str]) -> list[
     if entries is None:
         why = "has a key, and under its old cipher the key's chain cannot be told from trusted entries"
         hint = f"convert it with Java 17: keytool -importkeystore -srckeystore {_file_of(store)} -destkeystore NEW"
-        raise store.error(why, hint)
+        raise store.error(why, f"{hint}; or set {KEY_CHAINS}=trust")
     return entries
 
 

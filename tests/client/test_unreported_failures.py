@@ -46,6 +46,19 @@ def test_the_end_of_the_block_raises_a_failure_that_was_kept_but_not_read(interf
     assert passed == [-1]
 
 
+def test_a_producer_can_leave_unread_failures_to_its_deliveries(interface, b):
+    kept = []
+
+    async def steps():
+        async with interface.Producer(b.bootstrap, raise_unread_errors=False) as producer:
+            await producer.enqueue("keyed", b"no key")
+            kept.append(await producer.enqueue("keyed", b"no key"))
+            await producer.flush()
+
+    interface.run(steps)
+    assert "must have a key" in str(kept[0].error)
+
+
 def test_a_failure_that_was_read_is_not_raised_again(interface, b):
     async def steps():
         async with interface.Producer(b.bootstrap) as producer:

@@ -100,6 +100,15 @@ def test_of_a_key_entry_in_a_trust_store_only_its_own_certificate_is_trusted(tmp
         handshake(client_context(inline(ALICE)), server)
 
 
+def test_the_chain_of_a_key_entry_in_a_trust_store_is_trusted_on_request(tmp_path):
+    server = server_context(
+        stored(tmp_path, "truststore", KEYSTORES["PKCS#12"])
+        | stored(tmp_path, "keystore", KEYSTORES["PKCS#12"])
+        | {"ssl.client.auth": "required", "ssl.truststore.key.chains": "trust"}
+    )
+    handshake(client_context(inline(ALICE)), server)
+
+
 def test_a_trust_store_whose_entries_cannot_be_told_apart_is_refused(tmp_path):
     old = PrivateFormat.PKCS12.encryption_builder().key_cert_algorithm(
         pkcs12.PBES.PBESv1SHA1And3KeyTripleDESCBC

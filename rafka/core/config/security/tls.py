@@ -23,6 +23,7 @@ RELOAD_INTERVAL: Final = "ssl.reload.interval.ms"
 CLIENT_AUTH: Final = "ssl.client.auth"
 MAPPING_RULES: Final = "ssl.principal.mapping.rules"
 HOST_CHECK: Final = "ssl.endpoint.identification.algorithm"
+KEY_CHAINS: Final = "ssl.truststore.key.chains"
 CRL_LOCATION: Final = "ssl.crl.location"
 ALLOW_NAME_CHANGES: Final = "ssl.allow.san.changes"
 
@@ -88,6 +89,12 @@ TLS_CLIENT_ROWS: Final = (
         _STORE_TYPE,
     ),
     _secret("ssl.truststore.password", "The password of a PKCS#12 trust store."),
+    _row(
+        KEY_CHAINS,
+        "ignore",
+        "With trust, a PKCS#12 trust store that contains a key also trusts the CAs in the key's chain. Rafka only.",
+        _one_of("ignore", "trust"),
+    ),
     _secret("ssl.truststore.certificates", "The trusted certificates as PEM text."),
     _row(
         "ssl.protocol",
