@@ -7,6 +7,7 @@ queries are in the compacted topic `_rafka_views`.
 import json
 import re
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 import attrs
@@ -24,8 +25,11 @@ from rafka.core.record.reader import Headers, RecordRow
 VIEWS_TOPIC: Final = "_rafka_views"
 APPLICATION_PREFIX: Final = "_rafka_view-"
 LINEAGE_HEADER: Final = "rafka.sql.lineage"
+DETAILS_HEADER: Final = "rafka.sql.details"
 ANY_FIELD: Final = "*"
 FETCH_BYTES: Final = 1 << 20
+_FAILURE_OFFSETS: Final = 20
+"""How far from the end the last failed record is looked for. Transaction markers take offsets too."""
 _COMMITTED: Final = 1
 """The isolation level read_committed."""
 
@@ -78,12 +82,63 @@ class ViewSource:
 
 
 @attrs.frozen
+class SourceSchemas:
+    """What the records of a source declared about their fields when a continuous query was created."""
+
+    fields: list[str]
+    """The fields whose column types were taken from schemas or table headers."""
+    fingerprints: list[str]
+    """A digest of each schema that was in use."""
+    key: list[str]
+    """The columns that the records' keys consist of, if any."""
+
+
+@attrs.frozen
+class ViewDetails:
+    """The parts of a definition that release 0.2.0 does not know.
+
+    They are stored in a header of the definition's record, because that release ignores a value with unknown fields.
+    """
+
+    query: str
+    """The query as the user wrote it."""
+    created_ms: int
+    schemas: dict[str, SourceSchemas]
+    """By the name of the source table."""
+    key: list[str] = attrs.Factory(list)
+    """The columns of the primary key, or none if the query has no primary key."""
+    is_key_proven: bool = True
+    """False if the user has declared a primary key that several rows might share."""
+    can_retract: bool = False
+    """Whether the query's rows can change or disappear."""
+
+    def header(self) -> tuple[str, bytes]:
+        return DETAILS_HEADER, json.dumps(attrs.asdict(self)).encode()
+
+    @classmethod
+    def of(cls, headers: Headers) -> "ViewDetails | None":
+        """Return the details in the headers of a definition's record, if it has valid ones."""
+        try:
+            fields = json.loads(dict(headers).get(DETAILS_HEADER) or b"")
+            schemas = {
+                table: SourceSchemas(known["fields"], known["fingerprints"], list(map(str, known["key"])))
+                for table, known in fields["schemas"].items()
+            }
+            key = list(map(str, fields["key"]))
+            flags = bool(fields["is_key_proven"]), bool(fields["can_retract"])
+            return cls(str(fields["query"]), int(fields["created_ms"]), schemas, key, *flags)
+        except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError):
+            return None
+
+
+@attrs.frozen
 class ViewDefinition:
     """The stored definition of a continuous query, which writes to the topic `name`."""
 
     name: str
     is_view: bool
     query: str
+    """The query that runs. It may wrap the user's query, to give the records their primary key."""
     application: str
     """The query's consumer group, which is also the prefix of its internal topics."""
     partitions: int
@@ -92,22 +147,36 @@ class ViewDefinition:
     lineage: ViewLineage
     topic_ids: dict[str, str] = attrs.Factory(dict)
     """The ids of the topics that the query's state was computed from, as they were when the query was created."""
+    details: ViewDetails | None = None
+    """None for a query that release 0.2.0 has created."""
+
+    @property
+    def written_query(self) -> str:
+        """The query as the user wrote it."""
+        return self.details.query if self.details else self.query
+
+    @property
+    def primary_key(self) -> list[str]:
+        return self.details.key if self.details else []
 
     @property
     def failed_topic(self) -> str:
         return f"{self.name}-failed"
 
     def encode(self) -> bytes:
-        return json.dumps(attrs.asdict(self)).encode()
+        """Return the value of the definition's record, which leaves out the details."""
+        fields = attrs.asdict(self)
+        del fields["details"]
+        return json.dumps(fields).encode()
 
     @classmethod
-    def decode(cls, data: bytes) -> "ViewDefinition | None":
+    def decode(cls, data: bytes, headers: Headers = ()) -> "ViewDefinition | None":
         """Decode a definition. Return None if it is unreadable, or names another query's application as its own."""
         try:
             fields: dict[str, Any] = json.loads(data)
             fields["sources"] = {name: ViewSource(**source) for name, source in fields["sources"].items()}
             fields["lineage"] = ViewLineage(**fields["lineage"])
-            view = cls(**fields)
+            view = cls(**fields, details=ViewDetails.of(headers))
             is_own = re.fullmatch(
                 f"{APPLICATION_PREFIX}{re.escape(view.name)}-[0-9a-f]{{8}}", view.application
             )
@@ -187,6 +256,24 @@ def _offsets(
     return {partition: result.offset for partition, result in offsets.items()}
 
 
+def read_last_failure(topology: Topology, codecs: Codecs, view: ViewDefinition) -> Steps[str]:
+    """Return the error of the last record in a query's topic of failed records, or "". Raises BrokerError."""
+    (metadata,) = (yield from fetch_metadata([view.failed_topic], topology)).topics
+    check_exists(metadata.error_code, view.failed_topic)
+    partition = TopicPartition(view.failed_topic, 0)
+    start = (yield from _offsets(topology, [partition], EARLIEST))[partition]
+    end = (yield from _offsets(topology, [partition], LATEST))[partition]
+    offset, error = max(start, end - _FAILURE_OFFSETS), ""
+    while offset < end and (
+        batches := (yield from fetch_batches(topology, partition, offset, FETCH_BYTES, _COMMITTED))
+    ):
+        for row in (row for batch in batches for row in batch.rows(codecs, offset, end)):
+            with suppress(ValueError, TypeError, LookupError):
+                error = str(json.loads(row[1] or b"")["error"])
+        offset = batches[-1].header.last_offset + 1
+    return error
+
+
 def read_definitions(topology: Topology, codecs: Codecs) -> Steps[list[ViewDefinition]]:
     """Return the continuous queries of a cluster by name. Raises BrokerError."""
     (metadata,) = (yield from fetch_metadata([VIEWS_TOPIC], topology)).topics
@@ -194,6 +281,6 @@ def read_definitions(topology: Topology, codecs: Codecs) -> Steps[list[ViewDefin
         return []
     records = LatestRecords(VIEWS_TOPIC)
     yield from records.refresh(topology, codecs)
-    stored = ((key, ViewDefinition.decode(row[1] or b"")) for (_, key), row in records.rows.items())
+    stored = ((key, ViewDefinition.decode(row[1] or b"", row[2])) for (_, key), row in records.rows.items())
     definitions = (view for key, view in stored if view and view.name == key.decode(errors="replace"))
     return sorted(definitions, key=lambda view: view.name)

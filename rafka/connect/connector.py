@@ -146,6 +146,8 @@ class SinkConnector(ConnectorBase, ABC):
     """
     takes_protobuf_types: ClassVar[bool] = False
     """Whether Protobuf's messages have a `value_schema` too. Otherwise their fields are typed by their values."""
+    takes_table_headers: ClassVar[bool] = False
+    """Whether rows in plain JSON get the types and the primary key that their header `rafka.table` declares."""
     batch_records: int = 2000
     batch_bytes: int = 16 << 20
     batch_s: float = 0.0

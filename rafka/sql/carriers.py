@@ -59,16 +59,21 @@ def packed(columns: Columns) -> str:
     return f"to_json(struct_pack({', '.join(cells)}))::VARCHAR"
 
 
-def unpacked(columns: Columns, rows: str) -> str:
-    """Return the query that turns packed rows into a table. `rows` is an SQL expression for a JSON array of them."""
+def parsed_rows(columns: Columns, rows: str) -> str:
+    """Return the expression that parses a JSON array of packed rows into a list of structs of texts."""
     structure = json.dumps(
         [{str(index): with_scalars(kind, _text) for index, kind in enumerate(columns.values())}]
     )
+    return f"from_json({rows}, {literal(structure)})"
+
+
+def unpacked(columns: Columns, rows: str) -> str:
+    """Return the query that turns packed rows into a table. `rows` is an SQL expression for a JSON array of them."""
     cells = (
         f'CAST(__row."{index}" AS {kind}) AS {quoted(name)}'
         for index, (name, kind) in enumerate(columns.items())
     )
-    return f"SELECT {', '.join(cells)} FROM (SELECT unnest(from_json({rows}, {literal(structure)})) AS __row)"
+    return f"SELECT {', '.join(cells)} FROM (SELECT unnest({parsed_rows(columns, rows)}) AS __row)"
 
 
 def uncarried(value: str, kind: DuckDBPyType) -> str:

@@ -17,6 +17,8 @@ _PLAIN = {str: "VARCHAR", bool: "BOOLEAN", float: "DOUBLE", date: "DATE", time: 
 _NUMBERS = ("BIGINT", "HUGEINT", "DOUBLE")
 """The numeric types, from the narrowest to the widest."""
 _DECIMAL = "DECIMAL"
+OPEN_SCALE = 9
+"""The least scale that a continuous query gives to a decimal whose schema fixes none."""
 _CONTAINERS = ("STRUCT", "LIST")
 _DECLARED = {
     "boolean": "BOOLEAN", "float32": "DOUBLE", "float64": "DOUBLE", "string": "VARCHAR", "bytes": "BLOB",
@@ -96,6 +98,9 @@ class ValueShape:
         self._nested = 0
         """On a column: the number of shapes nested in it."""
         self._is_fixed = False
+        self._has_open_scale = False
+        self.is_declared_json = False
+        """Whether a schema says that the values are JSON documents, whose structure may differ from row to row."""
         self.is_mixed = False
         """On a column: whether it has had values of different types, at any depth."""
         self.has_misfits = False
@@ -109,6 +114,8 @@ class ValueShape:
 
     def declare(self, declared: DataType) -> None:
         """Take a schema's type, which also holds for fields that have only been null."""
+        self.is_declared_json |= declared.kind == "json"
+        self._has_open_scale |= declared.kind == "decimal" and declared.scale is None
         if declared.kind == "map" and declared.item:
             self._entry = self._entry or self._inner()
             self._entry.declare(declared.item)
@@ -153,6 +160,10 @@ class ValueShape:
             self.kind = kind
         elif self.kind in _NUMBERS and kind in _NUMBERS:
             self.kind = max(self.kind, kind, key=_NUMBERS.index)
+        elif {self.kind, kind} == {_DECIMAL, "DOUBLE"}:
+            self.kind = "DOUBLE"
+        elif {self.kind, kind} == {_DECIMAL, "BIGINT"}:
+            self.kind, self._digits = _DECIMAL, max(self._digits, 19)
         elif self._is_fixed:
             self._column.has_misfits |= self.kind != "VARCHAR"
         else:
@@ -184,7 +195,8 @@ class ValueShape:
         """Return the SQL type.
 
         `unknown` is the type for a position that has only had nulls. With `has_maps`, what a schema declares as a
-        map becomes a MAP, which has room for keys that were not seen yet.
+        map becomes a MAP, which has room for keys that were not seen yet, and a decimal without a fixed scale gets
+        room for more places.
         """
         inner = partial(ValueShape.sql, unknown=unknown, has_maps=has_maps)
         if has_maps and self._entry:
@@ -196,6 +208,10 @@ class ValueShape:
             return f"STRUCT({', '.join(f'{quoted(name)} {inner(shape)}' for name, shape in self.fields.items())})"
         if self.kind == "LIST" and self._item:
             return f"{inner(self._item)}[]"
+        if has_maps and self._has_open_scale and self.kind in (None, _DECIMAL):
+            scale = max(self._scale, OPEN_SCALE)
+            if self._digits + scale <= 38:
+                return f"DECIMAL(38, {scale})"
         if self.kind == _DECIMAL:
             return f"DECIMAL(38, {self._scale})" if self._digits + self._scale <= 38 else "VARCHAR"
         return self.kind or unknown

@@ -54,7 +54,9 @@ OWN_TYPES = {
 """The SQL types of the columns that every topic has, beside the fields of its values."""
 encode = msgspec.json.Encoder(enc_hook=lambda value: value.text).encode
 _BOM = b"\xef\xbb\xbf"
-_MOMENT = re.compile(r"(\d{4}-\d\d-\d\dT?)?(\d\d:\d\d:\d\d(\.\d+)?(Z|[-+]\d\d:\d\d)?)?|-?infinity")
+_MOMENT = re.compile(
+    r"(\d{4}-(?!00)\d\d-(?!00)\d\d[T ]?)?((([01]\d|2[0-3]):\d\d:\d\d(\.\d+)?|24:00:00)(Z|[-+]\d\d:\d\d)?)?|-?infinity"
+)
 """Matches the ISO 8601 dates, times and timestamps that DuckDB can cast."""
 _read_plain = msgspec.json.Decoder().decode
 _read_exact = msgspec.json.Decoder(float_hook=Decimal).decode
@@ -121,10 +123,11 @@ def _typed(value: Any, declared: DataType | None) -> Any:
         return {str(name): _typed(element, fields.get(name, item)) for name, element in value.items()}
     if isinstance(value, list):
         return [_typed(element, declared and declared.item) for element in value]
-    return SpelledValue("BLOB", _blob(value)) if isinstance(value, bytes) else _typed_scalar(value, declared)
+    return SpelledValue("BLOB", _blob(value)) if isinstance(value, bytes) else typed_scalar(value, declared)
 
 
-def _typed_scalar(value: Any, declared: DataType | None) -> Any:
+def typed_scalar(value: Any, declared: DataType | None) -> Any:
+    """Return a scalar as a value from which `ValueShape` can tell its declared type."""
     kind = declared and declared.kind
     if kind == "decimal" and declared and (declared.scale is not None or isinstance(value, str)):
         with suppress(ArithmeticError):

@@ -12,13 +12,14 @@ from typing import Any
 
 import attrs
 
-from rafka.client.views import ViewSource
-from rafka.core.record.reader import RecordRow
-from rafka.formats.datatypes import DataType
+from rafka.client.views import SourceSchemas, ViewSource
+from rafka.core.record.reader import Headers, RecordRow
+from rafka.formats.table_header import table_header
 from rafka.formats.units import counted
 from rafka.schemas.wire import SchemaData
 from rafka.sql.carriers import Columns, carrier_of, uncarried
 from rafka.sql.columns import FIELDS_MAX, ValueShape, literal, quoted
+from rafka.sql.declared import RowSchema, with_header_types
 from rafka.sql.records import (
     KEY_TYPES,
     OWN_TYPES,
@@ -96,7 +97,11 @@ class TopicSpool:
         self._wants_text = self._shows_text = "_value" in mentioned
         self._shape = ValueShape()
         self._shape.add(dict.fromkeys(form.types))
-        self._declared: set[DataType] = set()
+        self._declared: set[RowSchema] = set()
+        self._key_fields: tuple[str, ...] | None = None
+        """The fields that each sampled record's key has repeated from its value; None before the first record."""
+        self.keyless = 0
+        """The number of records without a key, among those that were read or sampled."""
         self._longest = _LINE_BYTES_LEAST
         self._losses: Counter[str] = Counter()
         self.rows = 0
@@ -116,9 +121,32 @@ class TopicSpool:
         """Infer columns from records without adding them as rows. Raises RegistryUnavailable."""
         losses = self._losses.copy()
         for row in rows:
-            self._line(0, row)
+            self._learn_key(row, self._line(0, row).get("f"))
         # These records are not rows, so only their schemas that could not be read still count as losses.
         self._losses = losses | Counter(value=self._losses["value"])
+
+    def _learn_key(self, row: RecordRow, fields: dict[str, Any] | None) -> None:
+        """Note whether a record's key is an object that repeats some fields of its value, as in a captured table."""
+        key, value, headers = row[:3]
+        if key is None or value is None or self._key_fields == ():
+            return
+        try:
+            key_object = read_json((key_text(key, headers, "json", self._schemas) or "").encode())
+            value_object = read_json(encode(fields) if framed(value, headers) else value)
+            is_repeated = all(value_object[name] == content for name, content in key_object.items())
+        except (ValueError, TypeError, LookupError, AttributeError):
+            self._key_fields = ()
+            return
+        is_usual = is_repeated and self._key_fields in (None, tuple(key_object))
+        self._key_fields = tuple(key_object) if is_usual else ()
+
+    def schemas(self) -> SourceSchemas:
+        """Return what the sampled records say about their fields and keys."""
+        fields = {name for schema in self._declared for name in schema.names} - self._form.types.keys()
+        columns = {field: name for name, field in self._fields().items()}
+        key_fields = self._key_fields or ()
+        key = [columns[field] for field in key_fields] if set(key_fields) <= columns.keys() else []
+        return SourceSchemas(sorted(fields), sorted({schema.fingerprint for schema in self._declared}), key)
 
     def add(self, partition: int, rows: Iterable[RecordRow]) -> None:
         """Append records. Raises RegistryUnavailable."""
@@ -132,7 +160,9 @@ class TopicSpool:
     def _line(self, partition: int, row: RecordRow) -> dict[str, Any]:
         key, value, headers, time, offset = row
         line: dict[str, Any] = {"p": partition, "o": offset, "t": time if 0 <= time <= _LATEST_TIME else None}
-        if key is not None:
+        if key is None:
+            self.keyless += 1
+        else:
             try:
                 line["k"] = key_text(key, headers, self._form.key, self._schemas)
             except ValueError:
@@ -140,10 +170,11 @@ class TopicSpool:
         if self._wants_headers:
             line["h"] = {name: text_of(content) for name, content in headers}
         if value is not None:
-            self._add_value(line, value, framed(value, headers))
+            self._add_value(line, value, headers)
         return line
 
-    def _add_value(self, line: dict[str, Any], data: bytes, with_schema: SchemaData | None) -> None:
+    def _add_value(self, line: dict[str, Any], data: bytes, headers: Headers) -> None:
+        with_schema = framed(data, headers)
         has_schema = with_schema is not None
         try:
             value = (
@@ -158,6 +189,10 @@ class TopicSpool:
                 self._losses["object"] += 1 if looks_like_object(data) else 0
             value, has_schema = None, False
         if type(value) is dict:
+            table = table_header(headers) if headers and not (has_schema or self._form.is_view) else None
+            if table:
+                self._declare(RowSchema.of(table))
+                value = with_header_types(value, data, table)
             line["f"] = fields = value
             if self._carriers:
                 line["d"] = self._carried(value if has_schema else read_json(data, is_exact=True))
@@ -171,10 +206,14 @@ class TopicSpool:
 
     def _by_schema(self, schemas: SchemaReaders, data: SchemaData) -> Any:
         value, declared = schemas.read(data)
-        if declared is not None and declared.kind == "struct" and declared not in self._declared:
-            self._declared.add(declared)
-            self._shape.declare(declared)
+        if declared is not None and declared.kind == "struct":
+            self._declare(RowSchema.of(declared))
         return value
+
+    def _declare(self, schema: RowSchema | None) -> None:
+        if schema and schema not in self._declared:
+            self._declared.add(schema)
+            self._shape.declare(schema.type)
 
     def _carried(self, value: dict[str, Any]) -> dict[str, Any]:
         """Return the declared fields as text that DuckDB casts exactly. A field that does not fit is left out."""
@@ -223,16 +262,23 @@ class TopicSpool:
             fields[name] = field
         return fields
 
-    def source(self, topic: str, *, is_latest: bool) -> ViewSource:
-        """Return the table with the types that it has now, for a continuous query."""
+    def source(self, topic: str, *, is_latest: bool, navigated: Container[str] = ()) -> ViewSource:
+        """Return the table with the types that it has now, for a continuous query.
+
+        A field that is declared as JSON stays JSON, so that later documents lose nothing, unless it is among the
+        `navigated` names, which the query needs as structs.
+        """
         built_in = OWN_TYPES | {"_key": KEY_TYPES[self._form.key]}
         fields = self._fields()
         declared = self._form.types
         columns = {name: built_in[name] for name in self._built_in_names()}
         for name, field in fields.items():
-            columns[name] = str(
-                declared[field] if field in declared else self._shape.fields[field].sql(has_maps=True)
-            )
+            if field in declared:
+                columns[name] = str(declared[field])
+            elif self._shape.fields[field].is_declared_json and name.lower() not in navigated:
+                columns[name] = "JSON"
+            else:
+                columns[name] = self._shape.fields[field].sql(has_maps=True)
         return ViewSource(topic, columns, fields, self._form.key, is_latest or self._form.is_view)
 
     def select(self, *, has_untyped_nulls: bool = False, is_latest: bool = False) -> str:

@@ -13,6 +13,7 @@ from rafka.core.errors import RafkaError
 _HYPHENATED = re.compile(r"\b(?:from|join)\s+([\w.]+-[\w.-]+)", re.IGNORECASE)
 LATEST = re.compile(r"latest\((.+)\)")
 """Matches the table name that replaces a call `latest(topic)` in the syntax tree."""
+_NESTED_FUNCTION = re.compile(r"unnest|len$|length$|list_|array_|struct_", re.IGNORECASE)
 _CALL = re.compile(r'(\w+)"?\(')
 
 
@@ -119,6 +120,16 @@ class SqlStatement:
                 yield from self._tables(cte["value"], defined)
                 defined |= {cte["key"].lower()}
             yield from self._tables([child for name, child in tree.items() if name != "cte_map"], defined)
+
+    @cached_property
+    def navigated(self) -> set[str]:
+        """The names, in lower case, that the query reaches into as structs or lists, as `doc` in `doc.total`."""
+        names = {name for node in self._nodes for name in node.get("column_names", ())[:-1]}
+        for node in self._nodes:
+            is_extraction = node.get("type") in ("ARRAY_EXTRACT", "ARRAY_SLICE", "STRUCT_EXTRACT")
+            if is_extraction or _NESTED_FUNCTION.match(node.get("function_name", "")):
+                names.update(name for inner in nodes_of(node) for name in inner.get("column_names", ()))
+        return {name.lower() for name in names}
 
     @cached_property
     def limit(self) -> int | None:

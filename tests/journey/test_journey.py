@@ -26,16 +26,6 @@ LONG_STEPS = since("schema_change")
 
 LIMITATIONS = [
     (
-        ["report_orders"],
-        since("trading"),
-        "a joined view has digests as keys, so a SQL sink cannot delete a row that has left the view",
-    ),
-    (
-        ["report_revenue"],
-        since("schema_change"),
-        "a view keeps the column types of its creation, so it rounds the values of a widened decimal column",
-    ),
-    (
         ["erased_from_views"],
         since("erasure"),
         "an erasure does not reach the topics and the state of the views that read the erased topic",

@@ -15,6 +15,7 @@ import pytest
 from rafka.cli.cluster.processes import read
 from rafka.cli.main import VERSION
 from rafka.cli.network.connection import BrokerConnection
+from rafka.client import Producer
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
@@ -423,6 +424,21 @@ def test_a_view_of_a_release_keeps_its_state_forwards_and_back(released, tmp_pat
             with views_running(source, broker, tmp_path / "state"):
                 row = {"who": "ann", "total": total}
                 until(lambda row=row: rows_of("totals", broker) == [row], "the view has each order once")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("released", [THIRD], indirect=True)
+def test_a_release_runs_a_view_with_a_primary_key(released, tmp_path):
+    view = "CREATE MATERIALIZED VIEW paid AS SELECT id, amount FROM latest(orders)"
+    with running(tmp_path / "data") as broker, Producer(broker.bootstrap) as producer:
+        for amount, source in enumerate((ROOT, released)):
+            producer.send("orders", b'{"id":1,"amount":%d}' % amount, key=b'{"id":1}')
+            producer.flush()
+            if source == ROOT:
+                command_of(ROOT, "sql", view, "-b", broker.bootstrap)
+            with views_running(source, broker, tmp_path / "state"):
+                row = {"id": 1, "amount": amount}
+                until(lambda row=row: rows_of("paid", broker) == [row], "the row is replaced")
 
 
 def rows_of(view, broker):

@@ -148,14 +148,14 @@ def comparable(line):
 def planned(query, *, is_view=True):
     sources = {name: one for name, one in SOURCES.items() if name in query or "(" not in name}
     view = definition_of("v", query, sources, 2, {}, is_view=is_view)
-    return TestDriver(ViewPlanner(query, sources, 2, None).topology(view), partitions=2)
+    return TestDriver(ViewPlanner(view.query, sources, 2, None).topology(view), partitions=2)
 
 
 def deliver(driver, records):
     """Process records as the engine does: all that a task has been given are one batch."""
     pending = deque(
-        (topic, partition_of(key.encode(), 2), (key.encode(), value and json.dumps(value).encode(), (), 0))
-        for topic, key, value in records
+        (topic, partition_of(key.encode(), 2), (key.encode(), value and json.dumps(value).encode(), (), time))
+        for time, (topic, key, value) in enumerate(records)
     )
     while pending:
         touched = {}

@@ -15,6 +15,8 @@ import rafka.testing
 from rafka.cli.main import rafka as command
 from rafka.client import Admin, Producer
 from rafka.client.views import VIEWS_TOPIC, ViewDefinition, ViewLineage
+from rafka.connect import ConnectRecord, DataType, JsonText, struct_type
+from rafka.connect.pipeline.topics import TopicEncoder, TopicSinkSettings
 from rafka.serdes import SchemaRegistry
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
@@ -192,6 +194,82 @@ def test_a_view_of_recent_records_with_a_schema(tmp_path):
         with running(broker, tmp_path, *registry):
             expected = [["24691357802469135780.24", {"new": 1}]]
             until(lambda: sql(broker, "FROM recent") == expected, "only the last hour is left")
+
+
+def warnings_of(broker, query):
+    result = CliRunner().invoke(command, ["sql", query, "-b", broker.bootstrap])
+    assert result.exit_code == 0, result.output
+    return result.stderr
+
+
+def capture(broker, rows, scale=2):
+    """Write rows to the topic `sales` as a database source does with all defaults."""
+    key_type = struct_type({"id": DataType("int32")})
+    total, paid = DataType("decimal", precision=10, scale=scale), DataType("timestamp", has_zone=True)
+    row_type = struct_type(
+        {**key_type.by_name, "total": total, "day": DataType("date"), "paid": paid, "doc": DataType("json")}
+    )
+    encode = TopicEncoder(TopicSinkSettings(topic="sales"), "")
+    with Producer(broker.bootstrap) as producer:
+        for row_id, amount, document in rows:
+            row = {
+                "id": row_id,
+                "total": amount,
+                "day": "2026-01-31",
+                "paid": "2026-01-31T10:00:00Z",
+                "doc": JsonText(document),
+            }
+            record = encode(ConnectRecord(row, {"id": row_id}, value_schema=row_type, key_schema=key_type))
+            producer.send("sales", record.value, key=record.key, headers=record.headers)
+
+
+def test_a_captured_table_keeps_its_key_and_types_until_a_view_cannot_follow(tmp_path):
+    def described():
+        return {row[0]: (row[2], row[5], row[6]) for row in sql(broker, "SHOW VIEWS")}
+
+    with rafka.testing.broker() as broker:
+        broker.create_topic("sales", 2)
+        capture(broker, [(1, "9.50", b'{"x":1}'), (2, "100.00", b'{"x":2}'), (3, "20.00", b"null")])
+        query = "SELECT max(total), min(total), max(day + 1), max(hour(paid)), sum(doc.x) FROM latest(sales)"
+        assert sql(broker, query) == [[100, 9.5, "2026-02-01", 10, 3]]
+        sql(
+            broker,
+            "CREATE MATERIALIZED VIEW large AS SELECT id, total, doc FROM latest(sales) WHERE total > 50",
+        )
+        assert "large may be out of date, because its state is stopped" in warnings_of(broker, "FROM large")
+        capture(broker, [(2, "1.00", b"{}"), (4, "60.00", b'{"x":1.5,"y":[2]}'), (5, "oops", b"{}")])
+        with running(broker, tmp_path):
+            until(lambda: sql(broker, "FROM large") == [[4, 60, {"x": 1.5, "y": [2]}]], "the view is filled")
+            until(lambda: "oops" in described()["large"][2], "the dead letter is the last error")
+            assert described()["large"][:2] == ("running", ["id"])
+            assert warnings_of(broker, "FROM large") == ""
+            capture(broker, [(6, "0.0049", b"{}")], scale=4)
+            until(lambda: described()["large"][0] == "failed", "the view stops")
+            assert "the column total of sales now has 4 decimal places" in warnings_of(broker, "FROM large")
+
+
+def test_the_target_of_an_insert_keeps_its_results_and_doubtful_queries_get_warnings():
+    with (
+        rafka.testing.broker() as broker,
+        Admin(broker.bootstrap) as admin,
+        Producer(broker.bootstrap) as producer,
+    ):
+        admin.create_topic("orders", configs={"retention.ms": "-1"})
+        admin.create_topic("short", configs={"retention.ms": "60000"})
+        order(broker, 2)
+        producer.send("orders", b'{"who": "nobody"}')
+        producer.flush()
+        assert "orders has records without a key" in warnings_of(broker, "FROM latest(orders)")
+        assert "warning" not in warnings_of(broker, "INSERT INTO copy FROM orders")
+        assert admin.describe_configs("copy")["retention.ms"].value == "-1"
+        assert "raise its retention.ms" in warnings_of(broker, "INSERT INTO short FROM orders")
+        assert "does not guarantee that (who) is unique" in warnings_of(
+            broker, "INSERT INTO people PRIMARY KEY (who) SELECT who, amount FROM orders"
+        )
+        assert admin.describe_configs("people")["cleanup.policy"].value == "compact"
+        assert 'read latest("people")' in warnings_of(
+            broker, "CREATE MATERIALIZED VIEW v AS SELECT count(*) FROM people"
+        )
 
 
 def test_a_query_cannot_claim_the_topics_of_others():

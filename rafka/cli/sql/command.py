@@ -230,12 +230,14 @@ def _run(
 ) -> None:
     from rafka.cli.sql.output import ResultPrinter, write_whole
     from rafka.cli.sql.reading import SpoolFiller
-    from rafka.cli.sql.views import views_in
+    from rafka.cli.sql.views import views_in, warn_of_stale_views
     from rafka.sql.session import sql_session
 
     with sql_session(text, memory) as session:
         with ConnectionPool(bootstrap, None) as cluster:
-            session.choose_topics(list(cluster.topics), choices, views_in(cluster, bootstrap))
+            views = views_in(cluster, bootstrap)
+            session.choose_topics(list(cluster.topics), choices, views)
+            warn_of_stale_views(session.spools, views, bootstrap)
             if follow:
                 if not (session.spools and session.statement.is_filter):
                     raise click.UsageError(

@@ -174,6 +174,10 @@ class SpoolFiller:
         for topic, spool in self._session.spools.items():
             for about, problem in spool.warnings():
                 self._warn(f"{about} {topic}", f"{topic} has {problem}")
+            if spool.keyless and f"latest({topic.lower()})" in self._session.tables:
+                self._warn(
+                    f"keyless {topic}", f"{topic} has records without a key, which latest() leaves out"
+                )
 
     def _warn(self, about: str, text: str) -> None:
         if about not in self._warned:

@@ -6,8 +6,9 @@ cluster, and `rafka sql --run` keeps its result up to date.
 
 import signal
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
+from math import inf
 from pathlib import Path
 from threading import Event
 
@@ -20,14 +21,14 @@ from rafka.cli.sql.reading import ReadingBounds, SpoolFiller
 from rafka.cli.terminal.output import show_json, show_table
 from rafka.client.blocking import Admin
 from rafka.client.errors import NotAuthorized
-from rafka.client.views import VIEWS_TOPIC, ViewDefinition
+from rafka.client.views import VIEWS_TOPIC, SourceSchemas, ViewDefinition
 from rafka.core.errors import RafkaError
 from rafka.sql.records import SchemaReaders
 from rafka.sql.session import THREAD_BYTES, TableChoices, sql_session
 from rafka.sql.statement import LATEST
 from rafka.sql.views.catalog import ViewCatalog, ViewStatement, view_statement
 
-__all__ = ["execute", "run_all", "view_statement", "views_in"]
+__all__ = ["execute", "run_all", "view_statement", "views_in", "warn_of_stale_views"]
 
 
 @contextmanager
@@ -50,6 +51,33 @@ def views_in(cluster: ConnectionPool, bootstrap: str) -> dict[str, ViewDefinitio
                 f"warning: without Read on {VIEWS_TOPIC}, a view is read as a topic of changes", err=True
             )
             return {}
+
+
+def warn_of_stale_views(topics: Collection[str], views: dict[str, ViewDefinition], bootstrap: str) -> None:
+    """Warn of the views among `topics` that are not being kept up to date, and of those that they are made from."""
+    queried = [views[topic] for topic in topics if topic in views]
+    names = {name for view in queried for name in (view.name, *view.lineage.topics) if name in views}
+    if not names:
+        return
+    with _catalog(bootstrap) as catalog:
+        broken = catalog.broken([views[name] for name in names])
+        for name in sorted(names):
+            with suppress(NotAuthorized):  # the view would look stopped to a user who may not see its group
+                state, error = ("broken", broken[name]) if name in broken else _status(catalog, views[name])
+                if state != "running":
+                    cause = error if state != "stopped" and error else "is `rafka sql --run` running?"
+                    _warn(f"the view {name} may be out of date, because its state is {state}: {cause}")
+
+
+def _status(catalog: ViewCatalog, view: ViewDefinition) -> tuple[str, str]:
+    """Return a query's state, and the last error that its runner has reported. Raises NotAuthorized."""
+    report = catalog.report(view)
+    state = "failed" if report and report.state == "failed" else catalog.state(view)
+    return state, report.error if report else ""
+
+
+def _warn(text: str) -> None:
+    click.echo(f"warning: {text}", err=True)
 
 
 def execute(
@@ -77,7 +105,10 @@ def execute(
             elif existing or not statement.is_lenient:
                 raise RafkaError(f"there is no {_label(name, is_view=verb == 'drop')}: SHOW VIEWS lists them")
         elif existing is None:
-            catalog.add(_defined(statement, cluster, choices, definitions, keep_ms))
+            view = _defined(statement, cluster, choices, definitions, keep_ms)
+            catalog.add(view)
+            for warning in _warnings(catalog, view):
+                _warn(warning)
             _report(name, "created", as_json=form == "json")
             if not will_run and all(
                 catalog.state(definition) == "stopped" for definition in definitions.values()
@@ -87,6 +118,30 @@ def execute(
             drop = "DROP VIEW" if existing.is_view else "DROP INSERT INTO"
             raise RafkaError(
                 f"there is a {_label(name, is_view=existing.is_view)} already: {drop} {name} ends it"
+            )
+
+
+def _warnings(catalog: ViewCatalog, view: ViewDefinition) -> Iterator[str]:
+    """Yield the reasons why a new query may not do what its author expects."""
+    assert view.details is not None
+    for topic in sorted({source.topic for source in view.sources.values() if not source.is_latest}):
+        if "compact" in (catalog.settings(topic).get("cleanup.policy") or ""):
+            yield (
+                f"{topic} is compacted, but {view.name} reads each version of a row and each deletion as a row of its"
+                f' own: for the current rows, read latest("{topic}")'
+            )
+    if not view.details.is_key_proven:
+        yield (
+            f"the query does not guarantee that ({', '.join(view.primary_key)}) is unique:"
+            f" of several rows with one key, {view.name} keeps only the least"
+        )
+    if not view.is_view and (kept_ms := catalog.retention_ms(view.name)) is not None:
+        if view.details.can_retract and kept_ms != inf:
+            yield f"{view.name} deletes old records, and so rows that stop changing: set its cleanup.policy to compact"
+        elif kept_ms < (catalog.sources_retention_ms(view) or 0):
+            yield (
+                f"{view.name} keeps records for less time than its sources do, and results have the times of their"
+                " sources: to keep the results of old records, raise its retention.ms"
             )
 
 
@@ -121,7 +176,9 @@ def _defined(
             refuse("a query that reads no topic")
         SpoolFiller(cluster, session, ReadingBounds((), None, None, None, None, False)).learn_types()
         sources = {
-            table: session.spools[topic].source(topic, is_latest=bool(LATEST.fullmatch(table)))
+            table: session.spools[topic].source(
+                topic, is_latest=bool(LATEST.fullmatch(table)), navigated=session.statement.navigated
+            )
             for table, topic in session.tables.items()
         }
         if keep_ms:
@@ -135,8 +192,21 @@ def _defined(
                 for table, source in sources.items()
             }
         partitions = max(cluster.partitions(list(session.spools)).values())
+        schemas = {table: session.spools[topic].schemas() for table, topic in session.tables.items()}
+        schemas |= {
+            table: SourceSchemas([], [], views[topic].primary_key)
+            for table, topic in session.tables.items()
+            if topic in views
+        }
         return definition_of(
-            statement.name, statement.query, sources, partitions, views, is_view=statement.verb == "create"
+            statement.name,
+            statement.query,
+            sources,
+            partitions,
+            views,
+            is_view=statement.verb == "create",
+            primary_key=statement.primary_key,
+            schemas=schemas,
         )
 
 
@@ -144,21 +214,30 @@ def _show(catalog: ViewCatalog, views: list[ViewDefinition], *, as_json: bool) -
     broken = catalog.broken(views)
     for name, reason in broken.items():
         click.echo(f"warning: {name} is broken: {reason}", err=True)
-    rows = [
-        {
-            "name": view.name,
-            "kind": "view" if view.is_view else "insert",
-            "state": "broken" if view.name in broken else catalog.state(view),
-            "group": view.application,
-            "query": view.query if as_json else " ".join(view.query.split()),
-        }
-        for view in views
-    ]
+    rows = []
+    for view in views:
+        try:
+            state, error = ("broken", broken[view.name]) if view.name in broken else _status(catalog, view)
+        except NotAuthorized:
+            state, error = catalog.state(view), ""
+        if state in ("running", "stopped"):
+            error = catalog.last_failure(view) or error
+        rows.append(
+            {
+                "name": view.name,
+                "kind": "view" if view.is_view else "insert",
+                "state": state,
+                "group": view.application,
+                "query": view.written_query if as_json else " ".join(view.written_query.split()),
+                "key": view.primary_key if as_json else ", ".join(view.primary_key),
+                "error": error,
+            }
+        )
     if as_json:
         for row in rows:
             show_json(row)
     else:
-        names = ("name", "kind", "state", "query")
+        names = ("name", "kind", "state", "query", "key", "error")
         show_table(names, [[row[name] for name in names] for row in rows])
 
 

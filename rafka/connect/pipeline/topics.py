@@ -25,7 +25,9 @@ from rafka.connect.settings import ByteSize, check_range
 from rafka.connect.typed.conversions import converted
 from rafka.connect.typed.embedded import read_embedded, write_embedded
 from rafka.connect.typed.link import link_reading, link_writing
+from rafka.connect.typed.view_keys import view_key
 from rafka.formats.datatypes import DataType
+from rafka.formats.table_header import TABLE_HEADER, header_for_rows, table_header
 from rafka.schemas.wire import ID_HEADERS
 
 if TYPE_CHECKING:
@@ -158,7 +160,8 @@ class TopicDecoder:
 
     `preferred` is the sink's format, which applies unless the settings name one. `is_link` says that the topic
     joins two connectors (see `typed/link.py`), and `is_copy` that the records go on to another topic. With
-    `types_protobuf`, Protobuf messages get a `value_schema`.
+    `types_protobuf`, Protobuf messages get a `value_schema`. With `types_rows`, a row with a table header gets the
+    types and the key that the header declares.
     """
 
     def __init__(
@@ -169,6 +172,7 @@ class TopicDecoder:
         is_link: bool = False,
         is_copy: bool = False,
         types_protobuf: bool = False,
+        types_rows: bool = False,
     ) -> None:
         registry = _registry_format(settings.registry, types_protobuf=types_protobuf)
         self._id_headers: list[str] = []
@@ -186,7 +190,9 @@ class TopicDecoder:
         self._format = settings.format or preferred
         self._key_format = settings.key_format or ("bytes" if preferred == "bytes" else "auto")
         self._value, self._key = reader(self._format, "value"), reader(self._key_format, "key")
-        self._is_link = is_link
+        self._is_link, self._types_rows = is_link, types_rows
+        self._keeps_table_header = is_copy and preferred == "bytes"
+        """Only an unchanged copy keeps the header, which would be wrong after a transform."""
         self._is_untyped = not (is_link or is_copy) and {self._format, self._key_format} <= READERS.keys()
 
     def at_once(self, polled: Sequence[RecordOrigin]) -> list[ConnectRecord] | None:
@@ -198,11 +204,22 @@ class TopicDecoder:
             return None
         try:
             keys = _read_each(self._key_format, [consumed.key for consumed in polled])
-            return untyped_records(
+            records = untyped_records(
                 polled, keys, _read_each(self._format, [consumed.value for consumed in polled])
             )
+            return [self._with_table_header(record) if record.headers else record for record in records]
         except RejectedRecord:
             return None
+
+    def _with_table_header(self, record: ConnectRecord) -> ConnectRecord:
+        """Return a record without its table header, and with what that header declares. Raises RejectedRecord."""
+        if self._keeps_table_header or (table := table_header(record.headers)) is None:
+            return record
+        key, value_type = record.key, record.value_schema
+        if self._types_rows:
+            key, value_type = view_key(key, table), value_type or table.row_type
+        headers = tuple(header for header in record.headers if header[0] != TABLE_HEADER)
+        return attrs.evolve(record, key=key, headers=headers, value_schema=value_type)
 
     def __call__(self, read: RecordOrigin) -> ConnectRecord:
         """Decode one record. Raises RejectedRecord."""
@@ -217,7 +234,7 @@ class TopicDecoder:
                 key, key_type = converted(link.key.convert, key), link.key.type
             if isinstance(value, dict):
                 value, value_type = converted(link.value.convert, value), link.value.type
-        return ConnectRecord(
+        record = ConnectRecord(
             value,
             key,
             topic,
@@ -228,6 +245,12 @@ class TopicDecoder:
             value_schema=value_type,
             key_schema=key_type,
         )
+        return self._with_table_header(record) if headers else record
+
+
+def _header_bytes(name: str, content: bytes | None) -> int:
+    """Return an upper bound: a character has at most 4 bytes in UTF-8, and each of the two lengths at most 5."""
+    return 4 * len(name) + len(content or b"") + 10
 
 
 class TopicEncoder:
@@ -276,6 +299,13 @@ class TopicEncoder:
             return to_bytes(write_embedded(content, declared))
         return self._registry.write(form, content, declared, f"{topic}-{side}")
 
+    def _table_header(self, record: ConnectRecord) -> tuple[str, bytes] | None:
+        """Return the header that keeps the types of a row which is written as plain JSON."""
+        is_plain_json = self._settings.format in ("auto", "json") and isinstance(record.value, dict)
+        if self._is_link or not is_plain_json or record.value_schema is None or table_header(record.headers):
+            return None
+        return header_for_rows(record.value_schema, record.key_schema)
+
     def __call__(self, record: ConnectRecord) -> EncodedRecord:
         """Encode one record. Raises RejectedRecord."""
         settings, key, value, headers = self._settings, record.key, record.value, record.headers
@@ -295,11 +325,12 @@ class TopicEncoder:
         value = self._bytes(value, record.value_schema, settings.format, topic, "value")
         size = len(key or b"") + len(value or b"")
         for name, content in headers:
-            # An upper bound: a character has at most 4 bytes in UTF-8, and each of the two lengths at most 5.
-            size += 4 * len(name) + len(content or b"") + 10
+            size += _header_bytes(name, content)
         if size > settings.max_record:
             raise RejectedRecord(f"its {size:,} bytes are more than max_record ({settings.max_record:,})")
         if key is None and settings.compact:
             raise RejectedRecord("it has no key, which a compacted topic needs")
+        if (table := self._table_header(record)) and size + _header_bytes(*table) <= settings.max_record:
+            headers = (*headers, table)
         partition = None if self._is_link else record.partition
         return EncodedRecord(topic, key, value, headers, record.timestamp, partition)

@@ -86,6 +86,7 @@ class ConnectTask:
             self.connector.format_for(self.settings),
             is_link=self.is_linked,
             types_protobuf=self.connector.takes_protobuf_types,
+            types_rows=self.connector.takes_table_headers,
         )
         return decode if self.connector.takes_types else lambda read: without_wrappers(decode(read))
 

@@ -2,19 +2,22 @@
 
 import re
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
+from math import inf
 from typing import Any, NamedTuple
 
 import attrs
 
 from rafka.client.blocking import Admin, Producer
-from rafka.client.errors import BrokerError, NotThere
+from rafka.client.errors import BrokerError, NotAuthorized, NotThere
 from rafka.client.positions import TopicAncestry, look_up_histories
+from rafka.client.reports.lineage.record import ProgramRecord, read_record
 from rafka.client.views import (
     VIEWS_TOPIC,
     ViewDefinition,
     read_definitions,
+    read_last_failure,
 )
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.net.compression import Compression
@@ -25,20 +28,28 @@ STOP_S = 90
 """How long DROP waits for the instances to stop. It is longer than a dead instance stays in its group."""
 _STATES = {"empty": "stopped", "dead": "stopped", "notready": "waiting"}
 """A query's state by that of its streams group, where it is not "running"."""
+_COMPACTED = {"cleanup.policy": "compact"}
 _GAP = r"(?:\s|--[^\n]*+|/\*.*?\*/)"
 """Matches one piece of white space or one comment. Each space in the patterns below stands for any number of them."""
 _NAME = r'(?P<name>"[^"]+"|[\w.-]+)'
+_COLUMN = r'"(?:[^"]|"")+"|\w+'
+_PRIMARY_KEY = (
+    rf"(?:primary key{_GAP}*+\((?P<key>(?:\s*+(?:{_COLUMN})\s*+,)*\s*+(?:{_COLUMN})\s*+)\){_GAP}*+)?"
+)
 _END = rf"(?:{_GAP}|;)*+\Z"
 _FORMS = {
-    "create": rf"create materialized view (?P<lenient>if not exists )?{_NAME} as\b(?P<query>.*)",
-    "insert": rf"insert into {_NAME}{_GAP}*+(?P<query>(?:\({_GAP}*+)*(?:select|from|with)\b.*)",
+    "create": rf"create materialized view (?P<lenient>if not exists )?{_NAME} {_PRIMARY_KEY}as\b(?P<query>.*)",
+    "insert": rf"insert into {_NAME}{_GAP}*+{_PRIMARY_KEY}(?P<query>(?:\({_GAP}*+)*(?:select|from|with)\b.*)",
     "drop": rf"drop (?:materialized )?view (?P<lenient>if exists )?{_NAME}{_END}",
     "stop": rf"drop insert into (?P<lenient>if exists )?{_NAME}{_END}",
     "show": rf"show (?:materialized )?views{_END}",
 }
 _ADVICE = {
     r"create or replace materialized": "CREATE OR REPLACE is not supported: DROP the view first",
-    r"create materialized": "write CREATE MATERIALIZED VIEW [IF NOT EXISTS] name AS SELECT …; name columns with AS",
+    r"create materialized": (
+        "write CREATE MATERIALIZED VIEW [IF NOT EXISTS] name [PRIMARY KEY (column, …)] AS SELECT …;"
+        " name columns with AS"
+    ),
     r"create (or replace )?view": "a view must be materialized: write CREATE MATERIALIZED VIEW",
     r"insert": "write INSERT INTO topic SELECT …, without a list of columns; for VALUES, use `rafka produce`",
 }
@@ -54,6 +65,7 @@ class ViewStatement(NamedTuple):
     query: str
     is_lenient: bool
     """Whether the statement has IF EXISTS or IF NOT EXISTS."""
+    primary_key: tuple[str, ...] = ()
 
 
 def view_statement(text: str) -> ViewStatement | None:
@@ -66,7 +78,11 @@ def view_statement(text: str) -> ViewStatement | None:
         if match := head(form):
             parts = match.groupdict()
             name, query = parts.get("name", "").strip('"'), parts.get("query", "").strip()
-            return ViewStatement(verb, name, query, bool(parts.get("lenient")))
+            key = tuple(
+                column[1:-1].replace('""', '"') if column.startswith('"') else column
+                for column in re.findall(_COLUMN, parts.get("key") or "")
+            )
+            return ViewStatement(verb, name, query, bool(parts.get("lenient")), key)
     for form, advice in _ADVICE.items():
         if head(form):
             raise RafkaError(advice)
@@ -89,14 +105,16 @@ class ViewCatalog:
         """Create a query's topics and store its definition. Of two views with one name, the first to create the
         topic wins.
         """
-        self._ensure(VIEWS_TOPIC, 1, "compact")
+        self._ensure(VIEWS_TOPIC, 1, _COMPACTED)
         if view.failed_topic in self._admin.list_topics():
             raise RafkaError(
                 f"there is a topic {view.failed_topic} already: {view.name} needs that name for records that fail"
             )
-        if not self._ensure(view.name, view.partitions, "compact" if view.is_view else "") and view.is_view:
+        is_table = view.is_view or bool(view.details and view.details.can_retract)
+        settings = _COMPACTED if is_table else self._retention_of_sources(view)
+        if not self._ensure(view.name, view.partitions, settings) and view.is_view:
             raise RafkaError(f"there is a topic {view.name} already: a view needs a name of its own")
-        self._ensure(view.failed_topic, 1, "")
+        self._ensure(view.failed_topic, 1, {})
         topics = {source.topic for source in view.sources.values()} | ({view.name} if view.is_view else set())
         deadline = time.monotonic() + STOP_S
         # A broker may not know of the new topic yet.
@@ -105,7 +123,38 @@ class ViewCatalog:
                 raise RafkaError(f"there is no topic {min(topics - histories.keys())}")
             time.sleep(0.2)
         ids = {topic: history.topic_id.hex() for topic, history in histories.items()}
-        self._write(view.name, attrs.evolve(view, topic_ids=ids).encode())
+        headers = [view.details.header()] if view.details else []
+        self._write(view.name, attrs.evolve(view, topic_ids=ids).encode(), headers)
+
+    def settings(self, topic: str) -> dict[str, str | None]:
+        """Return a topic's settings, or none if the topic is missing or the user may not see them."""
+        try:
+            return {name: entry.value for name, entry in self._admin.describe_configs(topic).items()}
+        except (NotAuthorized, NotThere):
+            return {}
+
+    def retention_ms(self, topic: str) -> float | None:
+        """Return the age at which a topic deletes records, which may be infinite; None if it is unknown."""
+        if not (settings := self.settings(topic)):
+            return None
+        retention_ms = int(settings.get("retention.ms") or -1)
+        return (
+            retention_ms if retention_ms >= 0 and "delete" in (settings.get("cleanup.policy") or "") else inf
+        )
+
+    def sources_retention_ms(self, view: ViewDefinition) -> float | None:
+        """Return the longest known retention among a query's sources."""
+        retentions = (self.retention_ms(source.topic) for source in view.sources.values())
+        return max((retention for retention in retentions if retention is not None), default=None)
+
+    def _retention_of_sources(self, view: ViewDefinition) -> dict[str, str]:
+        """Return the settings with which a topic keeps results, which have their sources' times, as long as those."""
+        retention_ms = self.sources_retention_ms(view)
+        return (
+            {}
+            if retention_ms is None
+            else {"retention.ms": "-1" if retention_ms == inf else str(retention_ms)}
+        )
 
     def drop(self, view: ViewDefinition) -> None:
         """Stop a query, and delete its state and its failures. A view's topic goes too."""
@@ -136,6 +185,20 @@ class ViewCatalog:
         """Return "running", "stopped", or "waiting" if the query's instances wait for its topics."""
         groups = {group.group_id: group.state.lower() for group in self._admin.list_groups()}
         return _STATES.get(groups.get(view.application, "empty"), "running")
+
+    def report(self, view: ViewDefinition) -> ProgramRecord | None:
+        """Return what a query's runner has last reported, if anything. Raises NotAuthorized."""
+        return self._admin.perform(
+            lambda cluster: read_record(cluster.topology, view.application), "the state of a view"
+        )
+
+    def last_failure(self, view: ViewDefinition) -> str:
+        """Return the error of the last record that a query has set aside, or "" if there is none to be seen."""
+        with suppress(NotAuthorized, NotThere):
+            return self._admin.perform(
+                lambda cluster: read_last_failure(cluster.topology, Compression(), view), view.failed_topic
+            )
+        return ""
 
     def broken(self, views: Collection[ViewDefinition]) -> dict[str, str]:
         """Return the reason for each query that cannot go on, because one of its topics has been replaced."""
@@ -178,21 +241,19 @@ class ViewCatalog:
                 raise
         return True
 
-    def _ensure(self, topic: str, partitions: int, policy: str) -> bool:
+    def _ensure(self, topic: str, partitions: int, settings: dict[str, str]) -> bool:
         """Create a topic, and return whether it is new."""
         if topic in self._admin.list_topics(internal=True):
             return False
         try:
-            self._admin.create_topic(
-                topic, partitions=partitions, configs={"cleanup.policy": policy} if policy else {}
-            )
+            self._admin.create_topic(topic, partitions=partitions, configs=settings)
         except BrokerError as error:
             if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
             return False
         return True
 
-    def _write(self, name: str, data: bytes | None) -> None:
+    def _write(self, name: str, data: bytes | None, headers: Sequence[tuple[str, bytes]] = ()) -> None:
         with Producer(self._bootstrap, **self._options) as producer:
-            producer.send(VIEWS_TOPIC, data, key=name.encode())
+            producer.send(VIEWS_TOPIC, data, key=name.encode(), headers=headers)
             producer.flush()

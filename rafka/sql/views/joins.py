@@ -18,6 +18,7 @@ from duckdb.sqltypes import DuckDBPyType
 from rafka.sql.columns import quoted
 from rafka.sql.statement import query_text, table_node
 from rafka.sql.views import steps
+from rafka.sql.views.keys import joined_keys, renamed_keys
 from rafka.sql.views.relations import FROM, KEY, PlanBuilder, ViewRelation, stored_relation
 from rafka.sql.views.syntax import SyntaxNode, conjuncts, has_class, reference, refuse, rewritten
 
@@ -58,7 +59,9 @@ class JoinedTables:
             self._names[alias] = {name.lower(): (name, hidden.get(name, name)) for name in relation.columns}
             more = "".join(f", {quoted(name)} AS {quoted(other)}" for name, other in hidden.items())
             query = f"SELECT *{more} FROM ({relation.query})"
-            self._relations[id(leaf)] = plan.on(relation, query, hidden=frozenset(hidden.values()))
+            qualified_keys = renamed_keys(relation.keys, dict(self._names[alias].values()))
+            keys = tuple(dict.fromkeys(relation.keys + qualified_keys))
+            self._relations[id(leaf)] = plan.on(relation, query, hidden=frozenset(hidden.values()), keys=keys)
         self.relation = self._joined(table)
 
     def unqualified(self, tree: Any) -> Any:
@@ -159,6 +162,7 @@ class JoinedTables:
             columns,
             can_retract=left.can_retract or right.can_retract or not only_grows,
             hidden=(left.hidden | right.hidden) & columns.keys(),
+            keys=joined_keys(left, right, table),
         )
 
     def _equalities(

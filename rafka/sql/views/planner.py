@@ -9,25 +9,47 @@ KEY is the hidden column by which rows are partitioned.
 """
 
 import secrets
+import time
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
 import attrs
 import duckdb
+from duckdb.sqltypes import DuckDBPyType
 
-from rafka.client.views import ANY_FIELD, APPLICATION_PREFIX, ViewDefinition, ViewLineage, ViewSource
+from rafka.client.views import (
+    ANY_FIELD,
+    APPLICATION_PREFIX,
+    SourceSchemas,
+    ViewDefinition,
+    ViewDetails,
+    ViewLineage,
+    ViewSource,
+)
 from rafka.core.errors import RafkaError
 from rafka.core.record.reader import Headers
+from rafka.formats.table_header import TableHeader
 from rafka.sql.carriers import Columns
 from rafka.sql.columns import literal, quoted
+from rafka.sql.declared import SchemaWatch
 from rafka.sql.records import SchemaReaders
 from rafka.sql.results import as_json, distinct_names, json_writer
 from rafka.sql.statement import SqlStatement, nodes_of, query_text
 from rafka.sql.views import steps
 from rafka.sql.views.aggregates import PartialAggregate, partial_aggregate
 from rafka.sql.views.joins import JoinedTables, alias_of
-from rafka.sql.views.relations import FROM, KEY, ROWS, PlanBuilder, ViewRelation, listed, stored_relation
+from rafka.sql.views.keys import can_be_key, grouped_by_key, header_type, renamed_keys, selected_keys
+from rafka.sql.views.relations import (
+    FROM,
+    KEY,
+    ROWS,
+    PlanBuilder,
+    UniqueKeys,
+    ViewRelation,
+    listed,
+    stored_relation,
+)
 from rafka.sql.views.syntax import (
     SyntaxNode,
     calls_of,
@@ -54,18 +76,29 @@ _METADATA_COLUMNS = ("_partition", "_offset", "_time", "_key", "_headers")
 class ViewPlanner:
     """The plan of one query. Creating it raises RafkaError if the query is invalid or unsupported.
 
-    `sources` describes each table of the query, by its name in lower case.
+    `sources` describes each table of the query, by its name in lower case. `details` has what is known of those tables'
+    keys and schemas. `record_bytes` is the size of the largest record that the query's topics take.
     """
 
     def __init__(
-        self, query: str, sources: Mapping[str, ViewSource], partitions: int, schemas: SchemaReaders | None
+        self,
+        query: str,
+        sources: Mapping[str, ViewSource],
+        partitions: int,
+        schemas: SchemaReaders | None,
+        *,
+        details: ViewDetails | None = None,
+        record_bytes: int = steps.RECORD_BYTES,
     ) -> None:
-        self._plan = plan = PlanBuilder(steps.BatchEvaluator(), partitions)
+        self._evaluator = steps.BatchEvaluator(record_bytes)
+        self._plan = plan = PlanBuilder(self._evaluator, partitions)
+        self._query_text, self._details = query, details
         self._sources, self._schemas = sources, schemas
         statement = SqlStatement(plan.database, query)
         volatile = plan.database.sql(
             "SELECT function_name FROM duckdb_functions() WHERE stability = 'VOLATILE'"
         )
+        self._text = statement.text
         column_names = {name.lower() for source in sources.values() for name in source.columns}
         check(statement.root, {name for (name,) in volatile.fetchall()} - {"error"}, column_names)
         self._root, self._aggregates = inlined(statement.root, {}), statement.aggregates
@@ -83,17 +116,52 @@ class ViewPlanner:
         self.columns = {name: str(kind) for name, kind in self._result.columns.items()}
         """The result's columns, with their SQL types."""
 
+    @property
+    def can_retract(self) -> bool:
+        """Whether result rows can change or disappear."""
+        return self._result.can_retract
+
+    def derived_keys(self, *, is_view: bool) -> list[tuple[str, ...]]:
+        """Return the unique keys of the result that can serve as its primary key."""
+        shown = self._shown(is_view=is_view)
+        return [
+            key for key in self._result.keys if all(name in shown and can_be_key(shown[name]) for name in key)
+        ]
+
+    def declared_key(self, names: Sequence[str], *, is_view: bool) -> tuple[str, ...]:
+        """Return the result's columns that a PRIMARY KEY clause names. Raises RafkaError."""
+        shown = self._shown(is_view=is_view)
+        columns = {column.lower(): column for column in shown}
+        for name in names:
+            if name.lower() not in columns:
+                raise RafkaError(f"the PRIMARY KEY names {name}, but the columns are {', '.join(shown)}")
+            if not can_be_key(kind := shown[columns[name.lower()]]):
+                refuse(f"a PRIMARY KEY with {name}, which has the type {kind}", "cast the column to VARCHAR")
+        return tuple(dict.fromkeys(columns[name.lower()] for name in names))
+
+    def keyed_query(self, key: tuple[str, ...]) -> str | None:
+        """Return the query rewritten so that its records have `key`, or None if they have that key already."""
+        if self._result.is_unique and key in self._result.keys:
+            return None
+        return grouped_by_key(self._text, self._result.columns, key)
+
+    def _shown(self, *, is_view: bool) -> dict[str, DuckDBPyType]:
+        """Return the columns that the records' values have."""
+        result = self._result
+        shown = {
+            name: kind for name, kind in result.columns.items() if is_view or name not in _METADATA_COLUMNS
+        }
+        if result.can_retract and "_key" in result.columns:
+            shown["_key"] = result.columns["_key"]
+        return shown
+
     def lineage(self, views: Mapping[str, ViewLineage]) -> ViewLineage:
         return lineage_of(self._root, self.columns, list(self._sources.values()), views)
 
     def topology(self, view: ViewDefinition) -> StreamTopology:
         """Return the topology that keeps the view's topic up to date."""
         plan, result = self._plan, self._result
-        shown = {
-            name: kind
-            for name, kind in result.columns.items()
-            if view.is_view or name not in _METADATA_COLUMNS
-        }
+        shown = self._shown(is_view=view.is_view)
         # Choose how the output records get their keys. `steps.write` explains the four modes.
         key, rows = "NULL", result.query
         if not view.is_view and "_key" in result.columns and not result.can_retract:
@@ -104,14 +172,16 @@ class ViewPlanner:
             keys = "content"
         else:
             keys = "serial" if view.is_view else "given"
-        if result.can_retract and "_key" in result.columns:
-            shown["_key"] = result.columns["_key"]
         if not shown:
             refuse("a query without a column for the value")
         cells = ", ".join(as_json(quoted(name), kind.id) for name, kind in shown.items())
-        evaluate = plan.evaluation(f"SELECT {key}, {cells} FROM ({rows})", result.stored)
+        evaluate = plan.row_evaluation(f"SELECT {key}, {cells} FROM ({rows})", result.stored)
         headers: Headers = (view.lineage.header(),)
-        build = partial(steps.write, evaluate, json_writer(list(shown), '"{}"'), keys, headers)
+        if view.details:
+            types = {name: header_type(kind) for name, kind in shown.items()}
+            headers += (TableHeader(types, tuple(view.primary_key) if result.can_retract else None).encode(),)
+        spell = json_writer(list(shown), '"{}"')
+        build = partial(steps.write, evaluate, spell, keys, headers, self._evaluator.row_bytes_max)
         ends = [plan.step(build, result.flow, store="copies").written(view.name, "text", "bytes")]
         failure_lineage = ViewLineage(
             view.lineage.topics, {"error": [ANY_FIELD], "input": [ANY_FIELD]}
@@ -157,7 +227,19 @@ class ViewPlanner:
 
     def _named(self, relation: ViewRelation, query: str, columns: Sequence[str] | Columns) -> ViewRelation:
         """Return a relation for a query over the same flow, with its columns renamed to `columns`."""
-        return self._plan.on(relation, f"SELECT * FROM ({query}) AS t({listed(columns)})", hidden=frozenset())
+        renaming = f"SELECT * FROM ({query}) AS t({listed(columns)})"
+        return self._plan.on(relation, renaming, hidden=frozenset())
+
+    def _watch(self, table: str) -> SchemaWatch | None:
+        if self._details is None or table not in self._details.schemas:
+            return None
+        # The query that runs may be a rewritten one, which names every column of the result.
+        mentioned = names_in(SqlStatement(self._plan.database, self._details.query).root)
+        source, known = self._sources[table], self._details.schemas[table]
+        named = [field for name, field in source.fields.items() if name.lower() in mentioned]
+        if not (source.is_latest and self._details.is_key_proven and self._details.query != self._query_text):
+            known = attrs.evolve(known, key=[])  # the result's key does not rely on this table's
+        return SchemaWatch(source, self._tables[table], known, self._details.created_ms, named)
 
     def _from(self, table: SyntaxNode) -> ViewRelation:
         if table["type"] == "SUBQUERY":
@@ -167,19 +249,26 @@ class ViewPlanner:
             # A store is needed to retract rows: the previous one of a key, or those that have become too old.
             store = "latest" if source.is_latest else "recent" if source.keep_ms else ""
             flow = self._plan.step(
-                partial(steps.read, source, columns, self._schemas),
+                partial(
+                    steps.read, source, columns, self._schemas, self._watch(name), self._evaluator.check_size
+                ),
                 read("stream", source.topic, "bytes", "bytes", None, None),
                 store=store,
             )
-            planned = stored_relation(flow, columns, can_retract=bool(store))
+            known = self._details.schemas.get(name) if self._details else None
+            key = tuple(known.key) if known else ()
+            has_key = source.is_latest and bool(key) and set(key) <= columns.keys()
+            planned = stored_relation(flow, columns, can_retract=bool(store), keys=(key,) if has_key else ())
         else:
             refuse(
                 f"{table.get('function', {}).get('function_name', table['type'])}() as a table",
                 "read a topic",
             )
-        return (
-            self._named(planned, planned.query, names) if (names := table["column_name_alias"]) else planned
-        )
+        if not table["column_name_alias"]:
+            return planned
+        renamed = self._named(planned, planned.query, table["column_name_alias"])
+        new_names = dict(zip(planned.columns, renamed.columns, strict=True))
+        return attrs.evolve(renamed, keys=renamed_keys(planned.keys, new_names))
 
     def _union(self, node: SyntaxNode, columns: Columns) -> ViewRelation:
         plan, flows = self._plan, []
@@ -189,7 +278,9 @@ class ViewPlanner:
             for position, (name, kind) in enumerate(columns.items(), 1)
         )
         for part in parts:
-            evaluate, _ = plan.keyed_rows(f"SELECT {cells} FROM ({part.query})", part.stored, key="NULL")
+            evaluate, _ = plan.keyed_row_evaluation(
+                f"SELECT {cells} FROM ({part.query})", part.stored, "NULL"
+            )
             flows.append(plan.step(partial(steps.transform, evaluate), part.flow))
         merged = plan.moved(plan.step(partial(steps.scatter, len(flows)), *flows))
         return stored_relation(merged, columns, can_retract=any(part.can_retract for part in parts))
@@ -199,7 +290,8 @@ class ViewPlanner:
             f"SELECT {listed(relation.columns)} FROM t GROUP BY {listed(relation.columns)}"
         )
         planned = self._grouped(node, relation, FROM, relation.columns)
-        return attrs.evolve(planned, can_retract=relation.can_retract)
+        # All columns together would make a poor primary key, since any of them may be NULL.
+        return attrs.evolve(planned, can_retract=relation.can_retract, keys=())
 
     def _select(self, node: SyntaxNode, columns: Columns) -> ViewRelation:
         table = node["from_table"]
@@ -219,9 +311,13 @@ class ViewPlanner:
                 refuse("OVER beside GROUP BY or an aggregate", "group in a subquery")
             return self._grouped(node, relation, alias, columns)
         if has_class(node, "WINDOW"):
-            return self._windowed(node, relation, alias, columns)
-        query = self._plan.select_text(_hiding(node, relation.hidden), alias, relation.query)
-        return self._named(relation, query, columns)
+            planned = self._windowed(node, relation, alias, columns)
+        else:
+            query = self._plan.select_text(_hiding(node, relation.hidden), alias, relation.query)
+            planned = self._named(relation, query, columns)
+        return attrs.evolve(
+            planned, keys=selected_keys(node["select_list"], relation, alias, planned.columns)
+        )
 
     def _keyed(
         self, node: SyntaxNode, relation: ViewRelation, alias: str, parts: list[SyntaxNode], clause: str
@@ -302,6 +398,7 @@ class ViewPlanner:
         node = node | {"select_list": _spelled_out(node["select_list"], column_names)}
         groups = without_aliases(self._groups(node), node["select_list"], column_names)
         keyed = self._keyed(node, relation, alias, groups, "GROUP BY")
+        keys = self._group_keys(groups, node["select_list"], alias, columns)
         calls = {
             plan.text(call): call
             for call in calls_of([node["select_list"], node["having"]], self._aggregates)
@@ -329,7 +426,23 @@ class ViewPlanner:
             node = node | rewritten({name: node[name] for name in ("select_list", "having")}, finish)
         key = f"coalesce(any_value({KEY}), {literal(steps.WHOLE)})"
         results = self._recomputed(node, alias, rows, columns, key, merge=merge, is_seeded=not groups)
-        return stored_relation(*results, can_retract=True, is_unique=True)
+        return stored_relation(*results, can_retract=True, is_unique=True, keys=keys)
+
+    def _group_keys(
+        self, groups: list[SyntaxNode], select: list[SyntaxNode], alias: str, columns: Columns
+    ) -> UniqueKeys:
+        """Return the result's column for each grouping expression, as a unique key, if the select list has them all."""
+
+        def normalized(node: SyntaxNode) -> SyntaxNode | None:
+            names = [name.lower() for name in node.get("column_names", ())]
+            is_qualified = len(names) > 1 and names[0] == alias.lower()
+            return node | {"column_names": names[1:] if is_qualified else names} if names else None
+
+        def text(expression: SyntaxNode) -> str:
+            return self._plan.text(rewritten(expression, normalized))
+
+        selected = dict(reversed(list(zip(map(text, select), columns, strict=False))))
+        return renamed_keys((tuple(map(text, groups)),), selected) if groups else ()
 
     def _partial_aggregate_of(
         self, call: SyntaxNode, node: SyntaxNode, rows: ViewRelation, alias: str
@@ -403,19 +516,33 @@ def definition_of(
     views: Mapping[str, ViewDefinition],
     *,
     is_view: bool,
+    primary_key: Sequence[str] = (),
+    schemas: Mapping[str, SourceSchemas] | None = None,
 ) -> ViewDefinition:
     """Return the definition of a continuous query, after checking that it can be planned. Raises RafkaError.
 
-    `views` are the existing views, which the query may read.
+    `views` are the existing views, which the query may read. `primary_key` is the key that the user has declared.
+    `schemas` says what is known of the source tables.
     """
-    planner = ViewPlanner(query, sources, partitions, None)
+    details = ViewDetails(query, time.time_ns() // 1_000_000, dict(schemas or {}))
+    planner = ViewPlanner(query, sources, partitions, None, details=details)
     lineage = planner.lineage({existing.name: existing.lineage for existing in views.values()})
     if name in lineage.topics:
         raise RafkaError(f"{name} would be written from its own records")
     if len(name) > NAME_CHARS_MAX:
         raise RafkaError(f"the name of a continuous query may have {NAME_CHARS_MAX} characters")
     application = f"{APPLICATION_PREFIX}{name}-{secrets.token_hex(4)}"
-    view = ViewDefinition(name, is_view, query, application, partitions, sources, planner.columns, lineage)
+    derived_keys = planner.derived_keys(is_view=is_view)
+    key = planner.declared_key(primary_key, is_view=is_view) or next(iter(derived_keys), ())
+    is_key_proven = not key or any(set(derived) <= set(key) for derived in derived_keys)
+    if key and (keyed_query := planner.keyed_query(key)):
+        query, planner = keyed_query, ViewPlanner(keyed_query, sources, partitions, None)
+    details = attrs.evolve(
+        details, key=list(key), is_key_proven=is_key_proven, can_retract=planner.can_retract
+    )
+    view = ViewDefinition(
+        name, is_view, query, application, partitions, sources, planner.columns, lineage, details=details
+    )
     try:
         checked_name(name, "The name")
         planner.topology(view)

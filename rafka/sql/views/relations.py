@@ -13,11 +13,20 @@ import attrs
 from duckdb.sqltypes import INTEGER, DuckDBPyType
 
 from rafka.serdes.plain import TEXT
-from rafka.sql.carriers import FLOATING, INTEGERS, Columns, packed, parts_of, unpacked, with_scalars
+from rafka.sql.carriers import (
+    FLOATING,
+    INTEGERS,
+    Columns,
+    packed,
+    parsed_rows,
+    parts_of,
+    unpacked,
+    with_scalars,
+)
 from rafka.sql.columns import literal, quoted
 from rafka.sql.statement import query_text, table_node
 from rafka.sql.views import steps
-from rafka.sql.views.steps import BatchEvaluator, Evaluation
+from rafka.sql.views.steps import BatchEvaluator, Evaluation, RowEvaluation
 from rafka.sql.views.syntax import SyntaxNode, has_class, refuse
 from rafka.streams.dsl.flow import Flow
 from rafka.streams.operators.operation import BATCH, Push, Wiring
@@ -28,6 +37,9 @@ ROWS = "__0"
 """The table name by which a relation's query refers to the rows of its flow."""
 FROM = "__from"
 """The name by which a rewritten SELECT refers to the query that has replaced its FROM clause."""
+
+UniqueKeys = tuple[tuple[str, ...], ...]
+"""Tuples of column names, each of which identifies a row."""
 
 
 @attrs.frozen
@@ -49,6 +61,8 @@ class ViewRelation:
     """The columns that `*` leaves out."""
     is_unique: bool = False
     """Whether no two rows have the same KEY. That column is in the flow, but not in the query's result."""
+    keys: UniqueKeys = ()
+    """The known unique keys among `columns`. With `is_unique`, a key here lists the parts of KEY in their order."""
 
 
 def listed(columns: Sequence[str] | Columns) -> str:
@@ -124,10 +138,10 @@ class PlanBuilder:
         query = f"SELECT {expression} FROM ({relation.query}) AS {quoted(alias)}"
         return next(iter(self.columns(query, relation.stored).values()))
 
-    def on(self, relation: ViewRelation, query: str, **changes: Any) -> ViewRelation:
+    def on(self, relation: ViewRelation, query: str, keys: UniqueKeys = (), **changes: Any) -> ViewRelation:
         """Return another query over the same flow."""
         columns = self.columns(query, relation.stored)
-        return attrs.evolve(relation, query=query, columns=columns, is_unique=False, **changes)
+        return attrs.evolve(relation, query=query, columns=columns, is_unique=False, keys=keys, **changes)
 
     def key(self, relation: ViewRelation, alias: str, parts: Sequence[SyntaxNode], clause: str) -> str:
         """Return the SQL that combines some expressions into one key, a JSON array. `clause` is for the error
@@ -144,6 +158,31 @@ class PlanBuilder:
     def evaluation(self, query: str, *tables: Columns) -> Evaluation:
         self.columns(query, *tables)  # a mistake shows now, and not at the first record
         return partial(self._evaluator.run, _over(tables, query, lambda index: f"${index + 1}::VARCHAR"))
+
+    def row_evaluation(self, query: str, table: Columns) -> RowEvaluation:
+        """Return the evaluation of a row-by-row query that can tell which input row each result comes from."""
+        cells = ", ".join(
+            f'CAST(__input.__row."{index}" AS {kind}) AS {quoted(name)}'
+            for index, (name, kind) in enumerate(table.items())
+        )
+
+        def traced(rows: str) -> str:
+            return (
+                f"SELECT __input.__index - 1, __result.* FROM unnest({parsed_rows(table, rows)})"
+                " WITH ORDINALITY AS __input(__row, __index),"
+                f" LATERAL (WITH {ROWS} AS (SELECT {cells}) SELECT * FROM ({query})) AS __result ORDER BY 1"
+            )
+
+        return RowEvaluation(
+            self.evaluation(query, table), partial(self._evaluator.run, traced("$1::VARCHAR"))
+        )
+
+    def keyed_row_evaluation(
+        self, query: str, table: Columns, key: str = KEY
+    ) -> tuple[RowEvaluation, Columns]:
+        """Like `keyed_rows`, for a row-by-row query."""
+        columns = self.columns(query, table)
+        return self.row_evaluation(f"SELECT {key}, {packed(columns)} FROM ({query})", table), columns
 
     def keyed_rows(self, query: str, *tables: Columns, key: str = KEY) -> tuple[Evaluation, Columns]:
         """Return the evaluation that gives the keys and the packed rows of a query, and the rows' columns."""
@@ -175,7 +214,7 @@ class PlanBuilder:
         self, relation: ViewRelation, key: str = KEY, *, is_whole: bool = False
     ) -> tuple[Flow, Columns]:
         """Repartition a relation's rows by one of its columns, and return the flow and its columns."""
-        evaluate, columns = self.keyed_rows(relation.query, relation.stored, key=key)
+        evaluate, columns = self.keyed_row_evaluation(relation.query, relation.stored, key)
         return self.moved(
             self.step(partial(steps.transform, evaluate), relation.flow), is_whole=is_whole
         ), columns

@@ -18,6 +18,7 @@ from rafka.client.views import APPLICATION_PREFIX, VIEWS_TOPIC, ViewDefinition
 from rafka.sql.records import SchemaReaders
 from rafka.sql.views.catalog import LOOK_S, ViewCatalog
 from rafka.sql.views.planner import ViewPlanner
+from rafka.sql.views.steps import RECORD_BYTES
 from rafka.streams.runtime.application import Application
 from rafka.streams.runtime.state_directory import remove_state
 
@@ -116,7 +117,15 @@ class ViewRunner:
 
     def _keep_running(self, view: ViewDefinition) -> None:
         if view.application not in self._running:
-            topology = ViewPlanner(view.query, view.sources, view.partitions, self._schemas).topology(view)
+            record_bytes = int(self._catalog.settings(view.name).get("max.message.bytes") or RECORD_BYTES)
+            topology = ViewPlanner(
+                view.query,
+                view.sources,
+                view.partitions,
+                self._schemas,
+                details=view.details,
+                record_bytes=record_bytes,
+            ).topology(view)
             application = Application(
                 topology, self._bootstrap, name=view.application, state_dir=self._state_dir, **self._options
             )

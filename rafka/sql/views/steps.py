@@ -16,14 +16,16 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from hashlib import blake2b
 from threading import Lock
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import duckdb
 
 from rafka.client.views import ViewSource
 from rafka.core.errors import RafkaError
 from rafka.core.record.reader import Headers
+from rafka.formats.table_header import table_header
 from rafka.sql.carriers import Columns, carrier_of
+from rafka.sql.declared import RowSchema, SchemaWatch
 from rafka.sql.records import (
     SchemaReaders,
     encode,
@@ -45,7 +47,10 @@ WHOLE = "[]"
 """The key of all rows in a step that has a single group."""
 EXPIRING_MAX = 20_000
 """The most expired rows that one wall-clock tick retracts."""
-_DATA_ERRORS = (duckdb.DataError, duckdb.InvalidInputException)
+RECORD_BYTES = 1_048_588
+"""Kafka's default for `max.message.bytes`."""
+_RECORD_OVERHEAD_BYTES = 500
+_LETTER_CHARS_MAX = 10_000
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
 RowChanges = dict[str, Counter[str]]
@@ -54,10 +59,42 @@ Evaluation = Callable[..., list[Any]]
 """Runs one query over tables, each given as its packed rows."""
 
 
-class BatchEvaluator:
-    """A database without tables, files or network, for the steps of one query."""
+class RowEvaluation(NamedTuple):
+    """Two ways to run a row-by-row query."""
 
-    def __init__(self) -> None:
+    plain: Evaluation
+    traced: Evaluation
+    """Slower, but begins each result with the index of the input row that it comes from."""
+
+
+class TimedChange(NamedTuple):
+    """A packed row with its weight, and the time of the record that has caused the change."""
+
+    key: str | None
+    row: str
+    weight: int
+    time: int
+
+
+class RowTooLarge(ValueError):
+    """A row does not fit into a record."""
+
+    def __init__(self, size: int) -> None:
+        super().__init__(f"a row of {size:,} bytes is too large for max.message.bytes")
+
+
+# Every query was bound when it was planned, so an error of these classes is caused by a value.
+_DATA_ERRORS = (duckdb.DataError, duckdb.ProgrammingError, duckdb.NotSupportedError, RowTooLarge)
+
+
+class BatchEvaluator:
+    """A database without tables, files or network, for the steps of one query.
+
+    `record_bytes` is the size of the largest record that the query's topics take.
+    """
+
+    def __init__(self, record_bytes: int = RECORD_BYTES) -> None:
+        self.row_bytes_max = record_bytes - _RECORD_OVERHEAD_BYTES
         settings: dict[str, Any] = {
             "threads": 1,
             "autoinstall_known_extensions": False,
@@ -68,8 +105,17 @@ class BatchEvaluator:
         self._lock = Lock()
 
     def run(self, query: str, *tables: Iterable[str]) -> list[Any]:
+        """Return the results of a query over tables of packed rows. Raises RowTooLarge and DuckDB's errors."""
         with self._lock:
-            return self.database.execute(query, [f"[{','.join(rows)}]" for rows in tables]).fetchall()
+            results = self.database.execute(query, [f"[{','.join(rows)}]" for rows in tables]).fetchall()
+        for result in results:
+            self.check_size("".join([cell for cell in result if type(cell) is str]))
+        return results
+
+    def check_size(self, row: str) -> None:
+        """Raise RowTooLarge if a row cannot be stored or sent."""
+        if 4 * len(row) > self.row_bytes_max and (size := len(row.encode())) > self.row_bytes_max:
+            raise RowTooLarge(size)
 
 
 def _digest(text: str) -> bytes:
@@ -120,13 +166,19 @@ class BatchStep:
     def __init__(self, wiring: Wiring, take: Callable[..., None], inputs: int = 1) -> None:
         self._wiring, self._take = wiring, take
         self._gathered: list[RowChanges] = [defaultdict(Counter) for _ in range(inputs)]
+        self._arrivals: list[TimedChange] = []
         self.time = 0
+        """The latest time in the batch."""
+        self.key_times: dict[str, int] = {}
+        """The latest time in the batch for each key."""
         self.pushes: list[Push] = [partial(self._gather, changes) for changes in self._gathered]
         wiring.context.after_batch.insert(0, self._end)  # operators are built from the last to the first
 
     def _gather(self, changes: RowChanges, key: str | None, change: tuple[str, int], time: int) -> None:
         changes[key or ""][change[0]] += change[1]
+        self._arrivals.append(TimedChange(key, *change, time))
         self.time = max(self.time, time)
+        self.key_times[key or ""] = max(self.key_times.get(key or "", 0), time)
 
     def _end(self) -> None:
         if any(self._gathered):
@@ -134,35 +186,89 @@ class BatchStep:
                 self._take(*self._gathered)
             except duckdb.Error as error:
                 raise RafkaError(str(error)) from None
-            self.time = 0
+            self.time, self.key_times, self._arrivals = 0, {}, []
             for changes in self._gathered:
                 changes.clear()
 
-    def emit(self, key: str | None, rows: Counter[str]) -> None:
+    def emit(self, rows: Counter[str], key: str) -> None:
+        """Forward the changed results of one key."""
         for row, weight in rows.items():
             if weight:
-                self._wiring.forward(key, (row, weight), self.time)
+                self._wiring.forward(None, (row, weight), self.key_times.get(key, self.time))
+
+    def row_by_row(self, evaluate: RowEvaluation) -> list[tuple[TimedChange, Sequence[Any]]]:
+        """Apply a query to each row of the batch, and return each result with the change that it comes from."""
+
+        def results(changes: Sequence[TimedChange]) -> list[Any]:
+            rows = [change.row for change in changes]
+            if len({change.time for change in changes}) == 1:
+                return [(changes[0], cells) for cells in evaluate.plain(rows)]
+            traced = evaluate.traced(rows)
+            if len({index for index, *_ in traced}) == len(traced):
+                return [(changes[index], cells) for index, *cells in traced]
+            # Tracing loses the order among the results of one row, as of `unnest`. The plain query has that order.
+            origins: dict[tuple[Any, ...], list[TimedChange]] = defaultdict(list)
+            for index, *cells in reversed(traced):
+                origins[tuple(cells)].append(changes[index])
+            return [
+                (origins[cells].pop() if origins[cells] else changes[-1], cells)
+                for cells in evaluate.plain(rows)
+            ]
+
+        changes = _netted(self._arrivals)
+        return [
+            result
+            for sign in (1, -1)
+            for result in self.sparing(results, [change for change in changes if change.weight == sign])
+        ]
 
     def sparing(self, evaluate: Callable[[Sequence[T]], list[Any]], items: Sequence[T]) -> list[Any]:
         """Evaluate items together. If that fails, bisect to find the items that fail, and send those to the FAILED
         port.
         """
-        try:
-            return evaluate(items) if items else []
-        except _DATA_ERRORS as error:
-            if len(items) > 1:
-                half = len(items) // 2
-                return self.sparing(evaluate, items[:half]) + self.sparing(evaluate, items[half:])
-            _set_aside(
-                self._wiring, str(error).partition("\n")[0], {"input": json.loads(str(items[0]))}, self.time
-            )
-            return []
+        return _bisected(evaluate, items, self.set_aside)
+
+    def set_aside(self, item: Any, error: Exception) -> list[Any]:
+        """Write the dead letter of a change, a packed row or a key, and return its results, which are none."""
+        text = item.row if isinstance(item, TimedChange) else str(item)
+        shown = json.loads(text) if len(text) <= _LETTER_CHARS_MAX else text[:_LETTER_CHARS_MAX]
+        _set_aside(self._wiring, str(error).partition("\n")[0], {"input": shown}, self.time)
+        return []
+
+
+def _bisected(
+    evaluate: Callable[[Sequence[T]], list[Any]],
+    items: Sequence[T],
+    on_error: Callable[[T, Exception], list[Any]],
+) -> list[Any]:
+    """Evaluate items together, or else in halves. `on_error` returns the results of an item that fails alone."""
+    try:
+        return evaluate(items) if items else []
+    except _DATA_ERRORS as error:
+        if len(items) == 1:
+            return on_error(items[0], error)
+    half = len(items) // 2
+    return _bisected(evaluate, items[:half], on_error) + _bisected(evaluate, items[half:], on_error)
+
+
+def _netted(changes: Sequence[TimedChange]) -> list[TimedChange]:
+    """Return changes in their order and with the weights 1 and -1, without those that cancel each other."""
+    remaining: Counter[tuple[str | None, str]] = Counter()
+    for key, row, weight, _ in changes:
+        remaining[key, row] += weight
+    kept: list[TimedChange] = []
+    for change in reversed(changes):
+        sign = 1 if change.weight > 0 else -1
+        count = min(abs(change.weight), max(sign * remaining[change.key, change.row], 0))
+        remaining[change.key, change.row] -= sign * count
+        kept += [change if change.weight == sign else change._replace(weight=sign)] * count
+    return kept[::-1]
 
 
 def _set_aside(wiring: Wiring, error: str, about: dict[str, Any], time: int) -> None:
     wiring.context.count_drop("failed", lambda: f"with {error:.200}")
     wiring.context.headers = ()
-    wiring.outputs.get(FAILED, discard)(None, encode({"error": error} | about), time)
+    wiring.outputs.get(FAILED, discard)(None, encode({"error": error[:_LETTER_CHARS_MAX]} | about), time)
 
 
 def _by_key(pairs: Iterable[tuple[str, str]]) -> RowChanges:
@@ -172,7 +278,14 @@ def _by_key(pairs: Iterable[tuple[str, str]]) -> RowChanges:
     return changes
 
 
-def read(source: ViewSource, columns: Columns, schemas: SchemaReaders | None, wiring: Wiring) -> list[Push]:
+def read(
+    source: ViewSource,
+    columns: Columns,
+    schemas: SchemaReaders | None,
+    watch: SchemaWatch | None,
+    check_size: Callable[[str], None],
+    wiring: Wiring,
+) -> list[Push]:
     """Build the operator that turns a topic's records into rows.
 
     In a `latest()` table, each record also retracts the previous row of its key.
@@ -200,8 +313,12 @@ def read(source: ViewSource, columns: Columns, schemas: SchemaReaders | None, wi
     }
     cells = [(column_keys[name], built_in[name]) for name in columns if name not in source.fields]
 
-    def row_of(data: bytes | None) -> str:
-        value = None if data is None else _value_of(data, context.headers, schemas, has_fields=bool(fields))
+    def row_of(data: bytes | None, time: int) -> str:
+        value, schema = _value_of(data, context.headers, schemas, has_fields=bool(fields))
+        if watch and schema and type(value) is dict:
+            watch.check(value, schema, time)
+        if watch and watch.key_fields and context.row and (key := context.row[0]):
+            watch.check_key(key_text(key, context.headers, "text", schemas))
         row = {column_key: cell(context.row, value) for column_key, cell in cells}
         if type(value) is dict:
             row |= {
@@ -209,14 +326,17 @@ def read(source: ViewSource, columns: Columns, schemas: SchemaReaders | None, wi
                 for column_key, field, carry in fields
                 if value.get(field) is not None
             }
-        return encode(row).decode()
+        check_size(text := encode(row).decode())
+        return text
 
     def push(key: bytes | None, data: bytes | None, time: int) -> None:
-        if (source.is_latest and key is None) or (source.keep_ms and time < source.start_ms):
+        if source.keep_ms and time < source.start_ms:
             return
         try:
-            row = None if source.is_latest and data is None else row_of(data)
-        except (ValueError, RecursionError) as error:
+            if source.is_latest and key is None:
+                raise ValueError("the record has no key, which latest() needs")  # noqa: TRY301
+            row = None if source.is_latest and data is None else row_of(data, time)
+        except (ValueError, OverflowError, RecursionError) as error:
             location = {
                 "topic": source.topic,
                 "partition": context.partition,
@@ -255,12 +375,20 @@ def _expiring(keep_ms: int, wiring: Wiring) -> Push:
     return push
 
 
-def _value_of(data: bytes, headers: Headers, schemas: SchemaReaders | None, *, has_fields: bool) -> Any:
+def _value_of(
+    data: bytes | None, headers: Headers, schemas: SchemaReaders | None, *, has_fields: bool
+) -> tuple[Any, RowSchema | None]:
+    """Return a record's decoded value, and what its schema or its table header declares."""
+    if data is None:
+        return None, None
     if (with_schema := framed(data, headers)) and (schemas or has_fields):
         if schemas is None:
             raise RafkaError("a record has a schema id: run the views with --registry")
-        return schemas.read(with_schema)[0]
-    return read_json(data, is_exact=True) if has_fields and looks_like_object(data) else None
+        value, declared = schemas.read(with_schema)
+        return value, RowSchema.of(declared)
+    if has_fields and looks_like_object(data):
+        return read_json(data, is_exact=True), RowSchema.of(table_header(headers))
+    return None, None
 
 
 def _coming_and_going(changes: RowChanges) -> tuple[list[str], list[str]]:
@@ -269,21 +397,24 @@ def _coming_and_going(changes: RowChanges) -> tuple[list[str], list[str]]:
     return coming, [row for rows in changes.values() for row in (-rows).elements()]
 
 
-def _signed(changes: RowChanges) -> list[tuple[int, list[str]]]:
+def _signed(changes: RowChanges) -> list[tuple[int, RowChanges]]:
     """Return the added rows with the sign 1, and then the retracted rows with the sign -1."""
-    return list(zip((1, -1), _coming_and_going(changes), strict=True))
+    return [
+        (1, {key: +rows for key, rows in changes.items()}),
+        (-1, {key: -rows for key, rows in changes.items()}),
+    ]
 
 
-def transform(evaluate: Evaluation, wiring: Wiring) -> list[Push]:
+def transform(evaluate: RowEvaluation, wiring: Wiring) -> list[Push]:
     """Build the operator that applies a row-by-row query. The query returns a key and a packed row for each result."""
 
-    def take(changes: RowChanges) -> None:
-        results: RowChanges = defaultdict(Counter)
-        for sign, input_rows in _signed(changes):
-            for key, row in step.sparing(evaluate, input_rows):
-                results[key][row] += sign
-        for key, rows in results.items():
-            step.emit(key, rows)
+    def take(_: RowChanges) -> None:
+        results = [
+            TimedChange(key, row, change.weight, change.time)
+            for change, (key, row) in step.row_by_row(evaluate)
+        ]
+        for change, count in Counter(_netted(results)).items():
+            wiring.forward(change.key, (change.row, count * change.weight), change.time)
 
     step = BatchStep(wiring, take)
     return step.pushes
@@ -340,7 +471,7 @@ def recompute(
                     bag.change(key, rows)
         rows_by_key = _by_key(step.sparing(over, keys))
         for key in keys:
-            step.emit(None, results.replace(key, rows_by_key[key]))
+            step.emit(results.replace(key, rows_by_key[key]), key)
 
     def seed(wall_ms: int) -> None:
         if not store.number(b"seeded", 0):
@@ -361,15 +492,17 @@ def join(evaluate: Evaluation, is_inner: bool, wiring: Wiring) -> list[Push]:
     """
     left, right = (StoredBags(wiring.store.raw, side) for side in (b"0", b"1"))
 
-    def rows_of(bag: StoredBags, changes: RowChanges) -> list[str]:
-        return [row for key in changes for row in bag.rows(key).elements()]
+    def rows_of(bag: StoredBags, changes: RowChanges) -> RowChanges:
+        return {key: bag.rows(key) for key in changes}
 
     def take(on_left: RowChanges, on_right: RowChanges) -> None:
-        result: Counter[str] = Counter()
+        results: RowChanges = defaultdict(Counter)
 
-        def add(sign: int, lefts: list[str], rights: list[str]) -> None:
-            for _, row in evaluate(lefts, rights) if lefts and (rights or not is_inner) else ():
-                result[row] += sign
+        def add(sign: int, lefts: RowChanges, rights: RowChanges) -> None:
+            # A retraction repeats the failures of the addition that it undoes, which have been reported.
+            report = step.set_aside if sign > 0 else lambda *_: []
+            for key, row in _joined(evaluate, lefts, rights, report, is_inner=is_inner):
+                results[key][row] += sign
 
         # First join the right changes with the old left rows. An inner join needs only the changes. Any other join
         # retracts the results with the old right rows, and adds those with the new ones.
@@ -385,10 +518,44 @@ def join(evaluate: Evaluation, is_inner: bool, wiring: Wiring) -> list[Push]:
             add(sign, lefts, partners)
         for key, rows in on_left.items():
             left.change(key, rows)
-        step.emit(None, result)
+        for key, rows in results.items():
+            step.emit(rows, key)
 
     step = BatchStep(wiring, take, 2)
     return step.pushes
+
+
+def _joined(
+    evaluate: Evaluation,
+    lefts: RowChanges,
+    rights: RowChanges,
+    report: Callable[[str, Exception], list[Any]],
+    *,
+    is_inner: bool,
+) -> list[Any]:
+    """Join the rows of each key, and call `report` with the rows for which the join fails.
+
+    An inner join then lacks only the pairs that fail. Any other join lacks all results of the left row, which depend on
+    all right rows together.
+    """
+
+    def of_keys(keys: Sequence[str]) -> list[Any]:
+        return evaluate(*([row for key in keys for row in side[key].elements()] for side in (lefts, rights)))
+
+    def of_failed_key(key: str, _error: Exception) -> list[Any]:
+        partners = list(rights[key].elements())
+
+        def of_failed_row(row: str, error: Exception) -> list[Any]:
+            if not is_inner:
+                return report(row, error)
+            return _bisected(
+                partial(evaluate, [row]), partners, lambda partner, cause: report(f"[{row},{partner}]", cause)
+            )
+
+        return _bisected(lambda rows: evaluate(rows, partners), list(lefts[key].elements()), of_failed_row)
+
+    keys = [key for key, rows in lefts.items() if rows and (rights[key] or not is_inner)]
+    return _bisected(of_keys, keys, of_failed_key)
 
 
 def scatter(inputs: int, wiring: Wiring) -> list[Push]:
@@ -399,7 +566,12 @@ def scatter(inputs: int, wiring: Wiring) -> list[Push]:
 
 
 def write(
-    evaluate: Evaluation, spell: Callable[[Any], str], keys: str, headers: Headers, wiring: Wiring
+    evaluate: RowEvaluation,
+    spell: Callable[[Any], str],
+    keys: str,
+    headers: Headers,
+    bytes_max: int,
+    wiring: Wiring,
 ) -> list[Push]:
     """Build the operator that writes result rows as JSON. `evaluate` returns a key and the cells of each row.
 
@@ -412,19 +584,22 @@ def write(
     """
     context, store = wiring.context, wiring.store
 
-    def take(changes: RowChanges) -> None:
-        records: list[tuple[str | None, str | None]] = []
-        for sign, rows in _signed(changes):
-            for key, *cells in step.sparing(evaluate, rows):
-                text = spell(cells)
-                records.append(
-                    (key if keys in ("unique", "given") else numbered(text, sign), text if sign > 0 else None)
-                )
-        if keys == "unique":
-            records = list(dict(reversed(records)).items())  # a row that comes replaces the one that goes
+    header_bytes = sum(len(name) + len(content or b"") for name, content in headers)
+
+    def take(_: RowChanges) -> None:
+        records: list[tuple[str | None, bytes | None, int]] = []
+        for change, (key, *cells) in step.row_by_row(evaluate):
+            value = (text := spell(cells)).encode()
+            if (size := header_bytes + len((key or "").encode()) + len(value)) > bytes_max:
+                step.set_aside(change, RowTooLarge(size))
+                continue
+            record_key = key if keys in ("unique", "given") else numbered(text, change.weight)
+            records.append((record_key, value if change.weight > 0 else None, change.time))
+        if keys == "unique":  # a row that comes replaces the one that goes
+            records = list({record[0]: record for record in reversed(records)}.values())
         context.headers = headers
-        for key, value in records:
-            wiring.forward(key, None if value is None else value.encode(), step.time)
+        for record in records:
+            wiring.forward(*record)
         context.headers = ()
 
     def numbered(text: str, sign: int) -> str:

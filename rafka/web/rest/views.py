@@ -31,7 +31,8 @@ async def list_views(call: RestCall) -> JsonObject:
             "View",
             ("topics", view.name),
             view_name=view.name,
-            query=view.query,
+            query=view.written_query,
+            primary_key=view.primary_key,
             columns=[{"name": name, "type": kind} for name, kind in view.columns.items()],
             rows=call.link("views", view.name, "rows"),
         )

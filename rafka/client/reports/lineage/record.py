@@ -184,6 +184,21 @@ def newest_record(offsets: OffsetFetchResponseGroup) -> ProgramRecord | None:
     return max(records, key=lambda record: record.reported_ms, default=None)
 
 
+def read_record(topology: Topology, group_id: str) -> Steps[ProgramRecord | None]:
+    """Return the stored record of the program with this consumer group, if it has one. Raises ClientError."""
+    group = record_group(group_id)
+    node = yield from find_coordinator(topology, group)
+    fetched = yield from call(offset_fetch_request(topology, group, None), OffsetFetchResponse, node=node)
+    (offsets,) = fetched.groups
+    check(offsets.error_code, f"the offsets of group {group}", resource=group)
+    if (record := newest_record(offsets)) is None:
+        return None
+    metadata = yield from call(metadata_request(None), MetadataResponse)
+    return with_names(
+        record, {topic_tag(topic.topic_id): topic.name for topic in metadata.topics if topic.name}
+    )
+
+
 def _must_last(group_id: str, record: ProgramRecord) -> bool:
     """Whether a record must outlive `offsets.retention.minutes`, as the copies that its program has written do.
 

@@ -23,9 +23,12 @@ from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.fields import NUMBER, text_of_field
 from rafka.connect.records import UPDATE_HEADER, ConnectRecord, fields_of
 from rafka.connect.settings import suggestion
+from rafka.connect.typed.view_keys import PrimaryKey, RowId
 from rafka.formats.datatypes import INTEGER_BITS, DataType, type_of_values
 
 COLUMNS_MAX = 1000
+ROW_ID_COLUMN = "_row"
+"""The key column of a table that follows a view without a primary key."""
 COMPARABLE = {*INTEGER_BITS, "string", "uuid"}
 """The kinds of key columns for which `_identity` reliably recognises two spellings of the same value."""
 
@@ -102,6 +105,8 @@ class TableWriter:
     def fields(self, record: ConnectRecord) -> dict[str, Any]:
         """Return a record's fields with those of its key, and note the new ones. Raises RejectedRecord."""
         value, key = record.value, record.key
+        if isinstance(key, PrimaryKey | RowId):
+            key = self._key_of_view(key, is_deletion=value is None)
         fields = value if type(value) is dict else {} if value is None else fields_of(record)
         if isinstance(key, dict):
             if not key.keys() <= fields.keys():
@@ -120,6 +125,26 @@ class TableWriter:
             if unknown and (self._shape is None or self._settings.new_fields != "ignore"):
                 self._note(record, fields, unknown)
         return fields
+
+    def _key_of_view(self, key: PrimaryKey | RowId, *, is_deletion: bool) -> dict[str, Any] | None:
+        """Return the key by which a row of a view is written. Raises RejectedRecord."""
+        key_columns = self._settings.key or (self._shape.key if self._shape else ())
+        is_chosen = len(self._settings.key) == 1 or key_columns == (ROW_ID_COLUMN,)
+        if is_chosen and key_columns[0].casefold() not in map(str.casefold, key.columns):
+            # The key column is none of the view's, so it holds the record's key itself.
+            return {key_columns[0]: key.text if isinstance(key, PrimaryKey) else str(key)}
+        if isinstance(key, PrimaryKey):
+            return key
+        if self._settings.mode == "insert":
+            return None
+        if self._shape is None and not key_columns:
+            return {ROW_ID_COLUMN: str(key)}
+        if is_deletion:
+            raise RejectedRecord(
+                f"its view has no primary key, so it cannot say which row of {self._name} to delete:"
+                " create the view with PRIMARY KEY (…), or let the sink create the table without the setting key"
+            )
+        return None
 
     def _note(self, record: ConnectRecord, fields: dict[str, Any], unknown: list[str]) -> None:
         """Remember a record's fields that have no column, so that `follow` adds them. Raises RejectedRecord.

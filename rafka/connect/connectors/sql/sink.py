@@ -34,7 +34,7 @@ class UpsertSink(SinkConnector, ABC):
 
     errors: type[Exception]
     """The base class of the database library's errors."""
-    takes_types = True
+    takes_types = takes_table_headers = True
     batch_records, batch_bytes = 5000, 4 << 20
     _database: SqlDatabase | None = None
 
