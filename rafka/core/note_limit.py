@@ -3,8 +3,11 @@
 Each kind of line has its own allowance for a period, so a flood of one kind hides no other. Within a kind, one
 source (a client, a group or a topic) gets only a part of the allowance, so it does not hide the other sources either.
 At the end of a period, one more line for each kind says how many were suppressed.
+
+`LineAllowance` does the counting, also for the warnings about connections and for denied requests.
 """
 
+from collections.abc import Hashable
 from typing import Final
 
 from rafka.core.effects import Note
@@ -40,13 +43,30 @@ class LimitedNote:
 
 
 @mutable
-class _KindCounts:
-    """The lines of one kind in the current period."""
+class LineAllowance:
+    """The log lines of one kind or source that were written and suppressed in the current period."""
 
-    written: int = 0
-    written_by_source: dict[str, int] = field(factory=dict)
-    """Has no entry for a source whose lines were all suppressed, which bounds its size."""
-    suppressed: int = 0
+    until: MonoNs = MonoNs(0)
+    """The end of the period, for an owner that uses `renew`."""
+    lines: dict[Hashable, None] = field(factory=dict)
+    left_out: int = 0
+    """The number of lines that were suppressed."""
+
+    def renew(self, now: MonoNs) -> int:
+        """Begin a new period if the last has ended. Return how many lines that one has suppressed, or else 0."""
+        if now < self.until:
+            return 0
+        left_out = self.left_out
+        self.until, self.lines, self.left_out = MonoNs(now + PERIOD_NS), {}, 0
+        return left_out
+
+    def admit(self, lines_max: int, content: Hashable = None) -> bool:
+        """Count a line, and return whether to write it. A line that repeats the `content` of another is suppressed."""
+        if len(self.lines) >= lines_max or content in self.lines:
+            self.left_out += 1
+            return False
+        self.lines[len(self.lines) if content is None else content] = None
+        return True
 
 
 @mutable
@@ -56,20 +76,21 @@ class NoteLimit:
     period_end: MonoNs = MonoNs(0)
     is_muted: bool = False
     """Set to replay a recording of a release that wrote none of these lines."""
-    _counts: dict[str, _KindCounts] = field(factory=dict)
+    _kinds: dict[str, LineAllowance] = field(factory=dict)
+    _sources: dict[tuple[str, str], LineAllowance] = field(factory=dict)
+    """By kind and source. It has no entry for a source whose lines were all suppressed, which bounds its size."""
 
     def admit(self, note: LimitedNote) -> Note | None:
         """Count a line, and return it with its texts clipped. Return None if the line is suppressed."""
-        counts = self._counts.get(note.name)
-        if counts is None:
-            counts = self._counts[note.name] = _KindCounts()
-        source = clipped(note.source)
-        source_lines = counts.written_by_source.get(source, 0)
-        if counts.written >= KIND_LINES_MAX or source_lines >= SOURCE_LINES_MAX:
-            counts.suppressed += 1
+        kind = self._kinds.setdefault(note.name, LineAllowance())
+        source_key = note.name, clipped(note.source)
+        source = self._sources.get(source_key) or LineAllowance()
+        if not source.admit(SOURCE_LINES_MAX):
+            kind.left_out += 1
             return None
-        counts.written += 1
-        counts.written_by_source[source] = source_lines + 1
+        if not kind.admit(KIND_LINES_MAX):
+            return None
+        self._sources[source_key] = source
         fields = {
             key: clipped(content) if isinstance(content, str) else content
             for key, content in note.fields.items()
@@ -78,20 +99,15 @@ class NoteLimit:
 
     def admit_first(self, name: str) -> bool:
         """Count a line of a kind that is written only once in a period, and return whether it is the first."""
-        counts = self._counts.setdefault(name, _KindCounts())
-        if counts.written:
-            counts.suppressed += 1
-            return False
-        counts.written = 1
-        return True
+        return self._kinds.setdefault(name, LineAllowance()).admit(1)
 
     def begin_period(self, now: MonoNs) -> list[Note]:
         """Renew all allowances, and return the lines that say what the last period has suppressed."""
         summaries = [
-            Note("info", SUPPRESSED, {"kind": name, "count": counts.suppressed})
-            for name, counts in self._counts.items()
-            if counts.suppressed
+            Note("info", SUPPRESSED, {"kind": name, "count": kind.left_out})
+            for name, kind in self._kinds.items()
+            if kind.left_out
         ]
-        self._counts = {}
+        self._kinds, self._sources = {}, {}
         self.period_end = MonoNs(now + PERIOD_NS)
         return summaries

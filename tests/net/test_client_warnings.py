@@ -1,7 +1,8 @@
 """Warnings about one client are rate-limited, and do not hide those about others."""
 
+from rafka.core.note_limit import PERIOD_NS
 from rafka.core.types import MonoNs
-from rafka.net.client_warnings import ADDRESSES_MAX, LINES_MAX, PERIOD_NS, ClientWarnings
+from rafka.net.client_warnings import ADDRESSES_MAX, LINES_MAX, ClientWarnings
 
 MINUTE = PERIOD_NS
 

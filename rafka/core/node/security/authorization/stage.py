@@ -31,6 +31,7 @@ from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import AccessPolicy, RequestAccess, RequestDeniedError
 from rafka.core.node.security.authorization.records import ConnectionGrants, RecordAccess
 from rafka.core.node.security.authorization.rules import ACCESS_RULES
+from rafka.core.note_limit import LineAllowance
 from rafka.core.plain_produce import PRODUCE, PlainProduce
 from rafka.core.security.acl.authorizer import Authorizer
 from rafka.core.security.acl.decision import AccessDecision, DefaultRule
@@ -46,7 +47,6 @@ _WAITING_READS: Final = {API_KEYS["DescribeTransactions"]} | {
     if rule.has(CONCURRENT) and rule.family in (Family.GROUP, Family.PARTITION)
 }
 """The reads whose responses may wait, so that the ACLs can change before they are sent."""
-_LOG_PERIOD_NS: Final = 60_000_000_000
 _LOGGED_MAX: Final = 20
 """The distinct denials that are logged in a period."""
 _LOGGED_LENGTH_MAX: Final = 300
@@ -76,8 +76,7 @@ class AuthorizationStage:
         self.records = RecordAccess(self.policy, clients)
         self._cleared_at = -1
         """The `changed_at` of the ACLs by which `RequestStages.cleared` was filled."""
-        self._logged: dict[tuple[str, ...], None] = {}
-        self._logged_until = 0
+        self._denial_lines = LineAllowance()
         self._checking: Requested | None = None
         """The request that is being authorized, so that a logged denial can name it."""
 
@@ -218,10 +217,6 @@ class AuthorizationStage:
             self._log(decision, now)
 
     def _log(self, denial: AccessDecision, now: Now) -> None:
-        if now.mono >= self._logged_until:
-            self._logged, self._logged_until = {}, now.mono + _LOG_PERIOD_NS
-        if len(self._logged) >= _LOGGED_MAX:
-            return
         advice = (
             "; a node's principal belongs in super.users" if denial.rule is DefaultRule.NOT_LOADED else ""
         )
@@ -232,8 +227,8 @@ class AuthorizationStage:
             "resource": f"{denial.resource_type.label}:{denial.name[:_LOGGED_LENGTH_MAX]}",
             "reason": f"{denial.rule}{advice}",
         }
-        if (key := tuple(fields.values())) not in self._logged:
-            self._logged[key] = None
+        self._denial_lines.renew(now.mono)
+        if self._denial_lines.admit(_LOGGED_MAX, tuple(fields.values())):
             if (groups := denial.client.groups) != ():
                 fields["groups"] = "unknown" if groups is None else ", ".join(groups)[:_LOGGED_LENGTH_MAX]
             if self._checking is not None:
