@@ -293,9 +293,10 @@ class Outbox:
     def note_failure(self, level: str, name: str, cause: object, /, **fields: object) -> None:
         """Log a failed operation. If `cause` is a full disk, which fails every retry, do so only once in a period."""
         is_full = isinstance(cause, StorageError | Failed) and cause.errno in DISK_FULL
-        if not is_full or self.note_limit.admit_first(name):
+        is_limited = is_full and not self.note_limit.is_muted  # earlier releases logged every failure
+        if not is_limited or self.note_limit.admit_first(name):
             self.note(level, name, **fields)
-        if is_full:
+        if is_limited:
             self.alarms.set(self.report_suppressed, self.note_limit.period_end)
 
     def report_suppressed(self, now: Now) -> None:
