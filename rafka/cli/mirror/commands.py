@@ -322,7 +322,7 @@ def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
 
 @mirror.command(
     short_help="Show what a move would take along.",
-    examples=["rafka mirror check east", "rafka mirror check east --from-config east.properties --json"],
+    examples=["rafka mirror check east", "rafka mirror check east --from-profile prod --json"],
 )
 @with_name
 @with_topics

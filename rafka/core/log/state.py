@@ -416,6 +416,24 @@ class LogState:
         """The number of segments."""
         return len(self.segments)
 
+    @property
+    def last_base_offset(self) -> int:
+        """The offset at which the last segment begins; all records before it are in rolled segments."""
+        return self.segments[-1].base_offset if self.segments else self.log_end_offset
+
+    @property
+    def dirty_bytes(self) -> int:
+        """The size of the segments, including the active one, that have records which no cleaning has seen."""
+        dirty_segments = (
+            segment for segment in self.segments if self.end_of(segment) > self.first_dirty_offset
+        )
+        return sum(segment.size_bytes for segment in dirty_segments)
+
+    @property
+    def newest_timestamp(self) -> int:
+        """The largest timestamp in the local segments; -1 when there is none."""
+        return max((segment.max_timestamp for segment in self.segments), default=-1)
+
     def summaries(self) -> list[SegmentSummary]:
         """Describe the segments, oldest first. All but the last are closed."""
         return [SegmentSummary(segment.base_offset, segment.size_bytes) for segment in self.segments]

@@ -295,7 +295,7 @@ class LogManager:
         """Return the range of an overgrown log whose rolled segments are all cleanable, or of expired markers."""
         for partition in self._coordinator_logs.overgrown():
             candidate = self._cleanable(partition.log, now)
-            rolled_end = partition.log.segments[-1].base_offset
+            rolled_end = partition.log.last_base_offset
             if candidate is not None and candidate.dirty_bytes and candidate.end_offset >= rolled_end:
                 return candidate
         expiry_ms = self.out.expiry_clock.time(now)

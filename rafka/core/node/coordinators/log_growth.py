@@ -48,7 +48,7 @@ class CoordinatorLogs:
             partition
             for topic in COMPACTED_TOPICS
             for partition in (self.partitions.by_name(topic) or {}).values()
-            if partition.log.segments and partition.log.config.cleanup_compact
+            if partition.log.segment_count and partition.log.config.cleanup_compact
         ]
 
     def overgrown(self) -> list[Partition]:
@@ -90,10 +90,10 @@ class CoordinatorLogs:
         transaction or a failure keeps the cleaner away.
         """
         logs = [partition.log for partition in self.overgrown()]
-        is_urgent = sum(map(_dirty_bytes, logs)) >= URGENT_BYTES
+        is_urgent = sum(log.dirty_bytes for log in logs) >= URGENT_BYTES
         is_round_due = is_urgent or now.mono >= self._next_roll_at
         for log in logs:
-            has_dirty_rolled = len(log.segments) > 1 and log.first_dirty_offset < log.segments[-1].base_offset
+            has_dirty_rolled = log.segment_count > 1 and log.first_dirty_offset < log.last_base_offset
             if is_round_due and not has_dirty_rolled and roll.roll_if_possible(log, now):
                 self._next_roll_at = now.mono + ROLL_INTERVAL_NS
             roll.finish_roll(log, now)
@@ -106,9 +106,4 @@ def _has_absent_replica(key: TopicIdPartition, image: Image) -> bool:
 
 
 def _is_overgrown(log: Log, allowance_bytes: int) -> bool:
-    return _dirty_bytes(log) > max(allowance_bytes, log.size_bytes * log.config.min_cleanable_dirty_ratio)
-
-
-def _dirty_bytes(log: Log) -> int:
-    """Return the size of the segments that have records which no cleaning has seen."""
-    return sum(segment.size_bytes for segment in log.segments if log.end_of(segment) > log.first_dirty_offset)
+    return log.dirty_bytes > max(allowance_bytes, log.size_bytes * log.config.min_cleanable_dirty_ratio)

@@ -28,7 +28,7 @@ class CopyLag:
         The copy is as recent as its newest record or as the mirror's consistent point, whichever is later. If it has
         neither, the lag is measured from now.
         """
-        known_ms = max([point_ms, *(segment.max_timestamp for segment in log.segments)])
+        known_ms = max(point_ms, log.newest_timestamp)
         age_ms = max(now.wall - known_ms, 0) if known_ms >= 0 else 0
         return cls(now.mono - age_ms * MS)
 

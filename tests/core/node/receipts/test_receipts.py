@@ -269,7 +269,7 @@ def test_a_tree_starts_at_the_first_intact_offset_and_anew_after_it_was_off():
     world.wait(31_000)
     assert files(world)
     assert alter(world.connect(), receipts="off") is None
-    for key in "xzz":
+    for key in "xzw":
         keyed(world, key)
     world.wait(2000)
     assert (files(world), world.node.context.services["receipts"].trees) == ({}, {})
