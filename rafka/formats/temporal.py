@@ -7,6 +7,8 @@ import re
 from datetime import date
 
 DAY_S = 86_400
+LIKELY_SECONDS = range(10**8, 10**10)
+"""As seconds since 1970, these numbers are in the years 1973 to 2286. As milliseconds, they are all in 1970."""
 _EPOCH = date(1970, 1, 1).toordinal()
 _ERA_YEARS, _ERA_DAYS = 400, 146_097
 """The Gregorian calendar repeats after 400 years, so any year can be mapped into the range of Python's `date`."""

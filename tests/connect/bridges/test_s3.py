@@ -132,6 +132,17 @@ def test_columns_folders_and_misfits(bucket):
     assert [one.value for one in harness.dead_letters] == [b'{"c":"warm"}', b"[1]"]
 
 
+def test_seconds_in_a_timestamp_column_cause_one_warning(bucket):
+    columns = {"seconds": "timestamp", "fractions": "timestamp", "millis": "timestamp", "count": "integer"}
+    harness = SinkHarness(S3Sink, bucket | {"columns": columns}, "p")
+    seconds = 1_772_400_000
+    harness.write(
+        [{"seconds": seconds, "fractions": seconds + 0.5, "millis": seconds * 1000, "count": seconds}] * 2
+    )
+    assert [line.split()[4] for line in harness.log if "1970" in line] == ["seconds", "fractions"]
+    assert [(row["seconds"].year, row["millis"].year) for row in rows(bucket)] == [(1970, 2026)] * 2
+
+
 def test_a_transforms_times_and_ids_become_text_without_quotes():
     columns, cells = {"declared": "text"}, {"declared": UUID(int=1), "at": datetime(2026, 1, 2, tzinfo=UTC)}
     assert table(parquet_file([typed_row(cells, columns)], columns)).to_pylist() == [

@@ -6,12 +6,12 @@ from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Literal
 
+from rafka.formats.temporal import LIKELY_SECONDS
+
 TimestampUnit = Literal["s", "ms", "us", "ns"]
 
 TIME_MS = range(-62_135_596_800_000, 253_402_300_800_000)
 """The years 1 to 9999."""
-LIKELY_SECONDS = range(10**8, 10**10)
-"""As seconds, these numbers are in the years 1973 to 2286. As milliseconds, they are in the first months of 1970."""
 _TO_MICROSECONDS = {"s": 6, "ms": 3, "us": 0, "ns": -3}
 """For each unit, the power of ten that turns a number into microseconds."""
 _BEYOND_MICROSECONDS = re.compile(r"(?<=[.,]\d{6})\d+", re.ASCII)

@@ -18,6 +18,7 @@ from rafka.connect.records import to_json
 from rafka.connect.typed.conversions import MISFITS
 from rafka.formats.datatypes import DataType
 from rafka.formats.strict_json import ExactFloat
+from rafka.formats.temporal import LIKELY_SECONDS
 
 ParquetType = Literal["boolean", "integer", "double", "text", "json", "timestamp", "date"]
 EXACT_IN_DOUBLE = 1 << 53
@@ -52,6 +53,11 @@ def _timestamp(content: Any) -> datetime:
         return EPOCH + timedelta(milliseconds=content)
     when = content if isinstance(content, datetime) else datetime.fromisoformat(content)
     return when.replace(tzinfo=when.tzinfo or UTC).astimezone(UTC)
+
+
+def looks_like_seconds(content: Any) -> bool:
+    """Return whether a value for a timestamp column is a number that probably counts seconds, not milliseconds."""
+    return type(content) in (int, float, ExactFloat) and LIKELY_SECONDS.start <= content < LIKELY_SECONDS.stop
 
 
 def _date(content: Any) -> date:

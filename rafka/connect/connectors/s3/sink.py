@@ -25,7 +25,7 @@ from rafka.connect.connectors.endpoints import header_text
 from rafka.connect.connectors.s3.arrow import EPOCH
 from rafka.connect.connectors.s3.errors import connector_errors
 from rafka.connect.connectors.s3.manifest import PartitionManifest, check_conditions
-from rafka.connect.connectors.s3.parquet import ParquetType, parquet_file, typed_row
+from rafka.connect.connectors.s3.parquet import ParquetType, looks_like_seconds, parquet_file, typed_row
 from rafka.connect.pipeline.field_types import without_wrappers
 from rafka.connect.records import to_json
 from rafka.connect.settings import check_range
@@ -90,6 +90,7 @@ class S3Sink(SinkConnector):
         self.batch_records, self.batch_bytes = settings.max_records, settings.max_bytes
         self.batch_s = settings.every.total_seconds()
         self._columns = settings.columns | (METADATA if settings.metadata else {})
+        self._unwarned_timestamps = [name for name, kind in settings.columns.items() if kind == "timestamp"]
         with connector_errors():
             self._store = settings.store()
         self._manifests: dict[TopicPartition, PartitionManifest] = {}
@@ -175,7 +176,18 @@ class S3Sink(SinkConnector):
             if len(names.union(content)) > COLUMNS_MAX:
                 raise RejectedRecord(f"its fields would give a file more than {COLUMNS_MAX} columns")
             names.update(content)
-        return typed_row(content, self._columns)
+        row = typed_row(content, self._columns)
+        self._warn_of_seconds(content)
+        return row
+
+    def _warn_of_seconds(self, fields: Mapping[str, Any]) -> None:
+        """Log once for each timestamp column that it has received a number that looks like seconds."""
+        for name in [name for name in self._unwarned_timestamps if looks_like_seconds(fields.get(name))]:
+            self._unwarned_timestamps.remove(name)
+            self.context.log(
+                f"numbers in the column {name} were stored as milliseconds, which puts them in 1970: "
+                "if they count seconds, multiply them by 1000 in a transform"
+            )
 
     def _file(self, typed_rows: list[tuple[Any, DataType | None]]) -> bytes:
         rows, schemas = zip(*typed_rows, strict=True)
