@@ -10,17 +10,23 @@ from rafka.client.mirrors.failover import NeedsForce, fail_over, promote
 from rafka.client.mirrors.groups import GroupCommit, committed_groups, set_offsets
 from rafka.client.mirrors.omissions import need_no_earlier_records
 from rafka.client.mirrors.rejoin import rejoin
+from rafka.client.mirrors.reversal import reversal_findings
 from rafka.client.mirrors.rewind import reverse
 from rafka.client.mirrors.status import alter_mirror
+from rafka.client.network.discovery import fetch_metadata
 from rafka.client.offsets import TopicPartition
 from rafka.client.positions import look_up_histories
 from rafka.client.script import call
+from rafka.core.api.cut_logs_request import CutLogsRequest
+from rafka.core.api.cut_logs_response import CutLogsResponse
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.init_producer_id_response import InitProducerIdResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
+from rafka.core.security.acl.model import ResourceType
 from rafka.sim.clients.library_driver import WALL_MS
 from tests.mirrors.pair import CODECS, cut, sites
+from tests.mirrors.test_groups_and_acls import AUTHORIZED, reading
 
 FIRST = TopicPartition("t", 0)
 EAGERLY_COMPACTED = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "segment.ms": "100"}
@@ -103,6 +109,18 @@ def test_a_drill_is_undone_without_copying_again_and_without_changing_the_source
     assert west.write("t", (b"k", b"refused")) is ErrorCode.POLICY_VIOLATION
 
 
+def test_a_drill_is_undone_although_the_source_hides_a_group_from_the_operator():
+    east, west = sites(1, 1, **AUTHORIZED | {"super.users": "", "allow.everyone.if.no.acl.found": "true"})
+    east.admin("create_topic", "t")
+    east.write("t", b"a")
+    commit(east, "payroll", FIRST, GroupCommit(1))
+    east.admin("create_acls", [reading("payroll", ResourceType.GROUP)])
+    west.follow(east)
+    west.has("t", 1)
+    west.drive(fail_over("m", is_drill=True))
+    assert undo(west, east).cuts == {FIRST: 1}
+
+
 def test_a_transaction_that_a_drill_has_aborted_is_open_again_as_at_the_source():
     east, west = mirrored()
     east.transact("shop", "t", b"open", None)
@@ -164,6 +182,57 @@ def test_a_consistent_failover_returns_records_and_groups_to_the_point():
     assert (done.groups, done.saved) == (["newcomers", "readers"], {"later.unmirrored": 1, "t.unmirrored": 3})
     assert west.values("later.unmirrored") == [b"output"]
     assert not isinstance(west.write("t", (b"k", b"writable")), ErrorCode)
+
+
+def test_a_failback_does_not_skip_the_work_that_a_consistent_failover_has_discarded():
+    east, west = mirrored(interval=ONE_POINT)
+    commit(east, "readers", FIRST, GroupCommit(2))
+    west.until(lambda: commits(west)["readers"].offset == 2)
+    west.drive(fail_over_consistently("m", CODECS))
+    commit(east, "only in the east", FIRST, GroupCommit(2))
+
+    findings = east.drive(reversal_findings("m", {}, ()), west)
+    assert [finding.name for finding in findings if "moved back" in finding.detail] == ["readers"]
+    assert east.drive(reverse("m", following(west), (), CODECS), west).groups == ["readers"]
+    east.drive(promote("m"), west)
+
+    assert {name: kept.offset for name, kept in commits(east).items()} == {
+        "readers": 1,
+        "only in the east": 2,
+    }
+    assert not east.status().topics[0].is_consistent
+
+
+def test_a_reversal_after_a_promotion_leaves_a_group_that_has_stayed_at_the_source():
+    east, west = mirrored()
+    west.drive(promote("m"), east)
+    commit(east, "readers", FIRST, GroupCommit(2))
+    assert east.drive(reverse("m", following(west), (), CODECS), west).groups == []
+    assert commits(east)["readers"].offset == 2
+
+
+def test_slow_cuts_that_a_client_asks_for_without_pause_leave_commits_most_of_the_time():
+    (east,) = sites(2)
+    east.admin("create_topic", "t")
+    east.transact("shop", "t", b"a", "commit")
+    for name, host in zip("ab", east.hosts, strict=True):
+        east.world.sites.place(name, [host.name])
+    east.world.sites.connect("a", "b", round_trip_ms=40)
+
+    def cut_ms():
+        began_ns = east.world.time_ns
+
+        def script(topology):
+            yield from fetch_metadata([], topology)
+            return (yield from call(CutLogsRequest(), CutLogsResponse, node=1, timeout_ms=10_000))
+
+        assert not east.script(script).error_code
+        return (east.world.time_ns - began_ns) // 10**6
+
+    cut_ms()
+    east.world.pass_time(5000)
+    after_rest, without_rest = cut_ms(), cut_ms()  # in simulated time
+    assert without_rest > 3 * after_rest
 
 
 def test_a_repartition_topic_keeps_the_records_that_were_unread_at_the_point():

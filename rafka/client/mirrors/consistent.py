@@ -92,7 +92,7 @@ def fail_over_consistently(
     # An offset that the mirror had sent before it was paused may have arrived since.
     changed += yield from groups.restore()
     # Nothing is separated from its offsets, so pipelines have no more to report than after a promotion.
-    topics = yield from fail_over(name, is_promotion=True, is_drill=is_drill)
+    topics = yield from fail_over(name, is_promotion=True, is_drill=is_drill, is_consistent=True)
     return ConsistentFailover(topics, status.point_ms, saved, sorted(set(changed)), deleted)
 
 

@@ -75,12 +75,18 @@ def chosen(status: MirrorStatus, names: Sequence[str], *states: str) -> list[Mir
 
 
 def fail_over(
-    name: str, topics: Sequence[str] = (), *, is_promotion: bool = False, is_drill: bool = False
+    name: str,
+    topics: Sequence[str] = (),
+    *,
+    is_promotion: bool = False,
+    is_drill: bool = False,
+    is_consistent: bool = False,
 ) -> MirrorProcedure[list[MirrorTopicStatus]]:
     """Stop following the source, and return the topics once they take writes. Without `topics`, all fail over.
 
     `is_promotion` says that everything has been copied, so that pipelines need not report a possible loss.
     With `is_drill`, the topics keep all copied records until `rejoin` undoes the failover.
+    `is_consistent` says that the topics have been truncated to a consistent point, which `reverse` must know.
     """
     if is_drill:
         yield from need_drills()
@@ -94,6 +100,7 @@ def fail_over(
         wanted,
         is_promotion=is_promotion,
         is_drill=is_drill,
+        is_to_point=is_consistent,
     )
     while True:
         status = yield from status_of(name, revision=revision)

@@ -1,12 +1,14 @@
 """What a promotion or a truncation of mirrored topics must do about the groups of the target cluster ("here")."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from rafka.client.errors import ClientError
 from rafka.client.group.requests import find_coordinator
+from rafka.client.mirrors.groups import CommittedGroup, GroupCommit, GroupCommits, set_offsets
 from rafka.client.mirrors.inventory import InventoriedGroup, group_progress
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, offsets_of
+from rafka.client.mirrors.status import MirrorTopicStatus
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.groups import SHARE
@@ -63,6 +65,49 @@ def _behind(
         for partition, offset in group.offsets.items()
         if partition in ends and local[group_id].offsets.get(partition, 0) < min(offset, ends[partition])
     }
+
+
+def progress_since_point(
+    mirror: Mirror, stopped: Sequence[MirrorTopicStatus]
+) -> MirrorProcedure[dict[str, dict[TopicPartition, int]]]:
+    """Return the offsets of the mirror's consumer groups in the cluster that took over, by group id.
+
+    They are only returned for the topics that failed over to a consistent point.
+    """
+    if not (topics := {topic.name for topic in stopped if topic.is_consistent}):
+        return {}
+    return {
+        group_id: {
+            partition: offset for partition, offset in group.offsets.items() if partition.topic in topics
+        }
+        for group_id, group in (yield from at(SOURCE, group_progress)).items()
+        if mirror.groups.selects(group_id) and group.group_type != SHARE and not group.is_hidden
+    }
+
+
+def discard_commits_after_point(
+    mirror: Mirror, stopped: Sequence[MirrorTopicStatus]
+) -> MirrorProcedure[list[str]]:
+    """Move the groups of the former source back to where they are in the cluster that took over.
+
+    A consistent failover has discarded the output of all work after the point. A group that kept its higher offset
+    here would skip that work after a failback, and the mirror never lowers an offset that a consumer has committed.
+    Return the groups that have changed. Raises ClientError if one of them has members.
+    """
+    if not (progress := (yield from progress_since_point(mirror, stopped))):
+        return []
+
+    def wanted_for(group_id: str, group: CommittedGroup) -> GroupCommits:
+        if (offsets := progress.get(group_id)) is None:
+            return group.commits
+        return {
+            partition: commit if commit.offset <= offsets[partition] else GroupCommit(offsets[partition])
+            for partition, commit in group.commits.items()
+            if partition in offsets
+        }
+
+    topics = [topic.name for topic in stopped if topic.is_consistent]
+    return (yield from at(TARGET, set_offsets, topics, (), wanted_for))
 
 
 def move_share_groups_back(

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection, Mapping
 from typing import Final, NamedTuple
 
-from rafka.client.errors import BrokerError, ClientError, check
+from rafka.client.errors import BrokerError, ClientError, NotAuthorized, check
 from rafka.client.group.requests import commit_request, offset_fetch_request, read_offsets
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -57,8 +57,14 @@ def need_coordinators() -> Steps[None]:
             )
 
 
-def committed_groups(topology: Topology, topics: Collection[str]) -> Steps[dict[str, CommittedGroup]]:
-    """Return all groups but the share groups, by their ids."""
+def committed_groups(
+    topology: Topology, topics: Collection[str], *, skips_hidden: bool = False
+) -> Steps[dict[str, CommittedGroup]]:
+    """Return all groups but the share groups, by their ids.
+
+    Whoever may describe the cluster is shown all groups, but not necessarily their offsets. Such a group is left out
+    with `skips_hidden`, and otherwise raises NotAuthorized.
+    """
     yield from need_coordinators()
     yield from fetch_metadata(sorted(topics), topology)
     groups = {}
@@ -66,7 +72,12 @@ def committed_groups(topology: Topology, topics: Collection[str]) -> Steps[dict[
         listed = yield from call(ListGroupsRequest(), ListGroupsResponse, node=node)
         check(listed.error_code, "the groups")
         for group in (group for group in listed.groups if group.group_type != "share"):
-            commits = yield from _commits_of(topology, node, group.group_id)
+            try:
+                commits = yield from _commits_of(topology, node, group.group_id)
+            except NotAuthorized:
+                if skips_hidden:
+                    continue
+                raise
             groups[group.group_id] = CommittedGroup(
                 {partition: commit for partition, commit in commits.items() if partition.topic in topics},
                 has_members=group.group_state not in _WITHOUT_MEMBERS,

@@ -191,7 +191,7 @@ def _restore_groups(
     and the selected groups that only this cluster has.
     """
     # With a prefix, a group of the same name here is another region's own.
-    at_source = {} if mirror.prefix else (yield from at(SOURCE, committed_groups, names))
+    at_source = {} if mirror.prefix else (yield from at(SOURCE, committed_groups, names, skips_hidden=True))
     own_groups: set[str] = set()
 
     def wanted_for(group_id: str, group: CommittedGroup) -> GroupCommits:

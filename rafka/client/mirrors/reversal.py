@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.failover import chosen, need_no_drill
 from rafka.client.mirrors.findings import FOLLOWS, STAYS, MoveFinding, MoveOutcome
+from rafka.client.mirrors.group_moves import progress_since_point
 from rafka.client.mirrors.inventory import ItemKind, cluster_acls, group_progress, topic_names
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, at, offsets_of, settings_of, status_of
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, describe_mirrors
@@ -136,14 +137,19 @@ def reversal_findings(
         for partition in topic.partitions
     }
     if cuts:
-        findings += yield from _beyond_cuts(cuts)
+        findings += yield from _beyond_cuts(cuts, (yield from progress_since_point(mirror, stopped)))
     if stopped:
         findings += _acl_findings((yield from _plan_acls(original, settings, topics)))
     return findings
 
 
-def _beyond_cuts(cuts: dict[TopicPartition, int]) -> MirrorProcedure[list[MoveFinding]]:
-    """Return the findings about the records here that the other cluster lacks, and the groups that have read them."""
+def _beyond_cuts(
+    cuts: dict[TopicPartition, int], progress: Mapping[str, Mapping[TopicPartition, int]]
+) -> MirrorProcedure[list[MoveFinding]]:
+    """Return the findings about the records here that the other cluster lacks, and the groups that have read them.
+
+    `progress` has the groups' offsets in the other cluster, if that has failed over to a consistent point.
+    """
     ends = yield from at(TARGET, offsets_of, {partition.topic for partition in cuts})
     findings = [
         MoveFinding(
@@ -159,6 +165,13 @@ def _beyond_cuts(cuts: dict[TopicPartition, int]) -> MirrorProcedure[list[MoveFi
         if group.has_members and group.offsets.keys() & cuts.keys():
             detail = "it has members here, so it does not get the other cluster's offsets: stop its consumers"
             findings.append(MoveFinding(ItemKind.GROUP, group_id, MoveOutcome.REPEATS, detail))
+        elif group_id in progress and any(
+            offset > progress[group_id].get(partition, -1)
+            for partition, offset in group.offsets.items()
+            if partition in cuts
+        ):
+            detail = "it is moved back to its offsets in the other cluster first"
+            findings.append(MoveFinding(ItemKind.GROUP, group_id, FOLLOWS, detail))
         elif any(offset > cuts.get(partition, offset) for partition, offset in group.offsets.items()):
             findings.append(
                 MoveFinding(ItemKind.GROUP, group_id, FOLLOWS, "it is moved back to the cut first")

@@ -16,7 +16,7 @@ from rafka.client.batches.produce import produce_request
 from rafka.client.errors import BrokerError, ClientError, check
 from rafka.client.group.requests import commit_request, offset_fetch_request, read_offsets
 from rafka.client.mirrors.failover import chosen
-from rafka.client.mirrors.group_moves import move_share_groups_back
+from rafka.client.mirrors.group_moves import discard_commits_after_point, move_share_groups_back
 from rafka.client.mirrors.groups import need_coordinators
 from rafka.client.mirrors.procedure import (
     POLL_MS,
@@ -68,7 +68,7 @@ from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.core.config.topic import MIRRORING, RECEIPTS, STOPPED, kinds_in
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, MirrorAction, MirrorFact
+from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, Mirror, MirrorAction, MirrorFact
 from rafka.core.metadata.topics.names import LENGTH_MAX
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import Codecs
@@ -164,6 +164,7 @@ def reverse(
     if stopped:
         yield from hand_over(source_mirror, settings, topics)
         yield from freeze(TARGET, [stopped_topic.name for stopped_topic in stopped], [])
+    moved = yield from discard_commits_after_point(Mirror(name, source_mirror.settings), stopped)
     yield from _lower_cuts(cuts, stopped)
     names = [stopped_topic.name for stopped_topic in stopped]
     histories = (yield from at(SOURCE, look_up_histories, names)) if names else {}
@@ -178,7 +179,7 @@ def reverse(
         )
         for stopped_topic in stopped
     ]
-    return (yield from _rewind(name, rewound, cuts, codecs, can_compare=True))
+    return Rewinding({}, {}, moved).then((yield from _rewind(name, rewound, cuts, codecs, can_compare=True)))
 
 
 def need_able_to_follow(names: list[str]) -> MirrorProcedure[None]:

@@ -139,6 +139,11 @@ class MirrorTopicStatus:
         """
         return self.partitions[0].facts[MirrorFact.EPOCH][0]
 
+    @property
+    def is_consistent(self) -> bool:
+        """Whether a stopped topic has failed over to a consistent point."""
+        return MirrorFact.CONSISTENT in self.partitions[0].facts
+
 
 @value
 class MirrorStatus:

@@ -316,9 +316,11 @@ def _fail_over(topic: TopicImage, image: Image, request: AlterMirrorRequest) -> 
         raise _Refused(f"The replicas of {topic.name} are still being truncated.")
     epoch = max(partition.leader_epoch for partition in topic.partitions) + FAILOVER_EPOCHS
     marks = {MIRROR_STATE: STOPPING} | ({MIRROR_DRILL: "true"} if request.is_drill else {})
+    is_consistent = request.is_to_point and is_available(MIRROR_RECOVERY, image)
     return [
         *config_changes(TOPIC, topic.name, {}, marks),
         fact_record(topic.name, 0, MirrorFact.EPOCH, [epoch]),
+        *([fact_record(topic.name, 0, MirrorFact.CONSISTENT, [1])] if is_consistent else []),
         *([] if request.is_promotion else failover_records(image, topic.name, epoch)),
         *(with_epoch(topic, partition, epoch) for partition in topic.partitions),
     ]

@@ -113,6 +113,8 @@ class MirrorFact(StrEnum):
     """1: the topic's legal hold was copied from the source. The first partition has it for the whole topic."""
     POINT = "point"
     """The partition's offsets in the mirror's consistent point, as a `PointRange`."""
+    CONSISTENT = "consistent"
+    """1: the topic has failed over to a consistent point. The first partition has it for the whole topic."""
 
 
 NOTICES: Final = (

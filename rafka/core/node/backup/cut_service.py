@@ -24,6 +24,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.capabilities import MIRROR_RECOVERY, node_without
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node import channels
+from rafka.core.node.backup.cutter import HOLD_NS
 from rafka.core.node.backup.round import ClusterCut, Round
 from rafka.core.node.context import NodeContext
 from rafka.core.node.request_group import RequestGroup
@@ -31,7 +32,12 @@ from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Uuid
 
 REST_NS: Final = 100 * MS
-"""The least time between two rounds, so that no client can hold commits back all the time."""
+"""The least time between two rounds."""
+REST_FACTOR: Final = 4
+"""A round is followed by a rest this many times as long as it may have held commits back.
+
+However often clients ask, this broker's rounds therefore hold commits back for at most a fifth of the time.
+"""
 GROUPS_A_REQUEST: Final = 200
 
 
@@ -45,6 +51,7 @@ class CutService:
         self._served: list[Requested] = []
         """The requests that the current round will answer."""
         self._round: Round | None = None
+        self._began_ns = 0
         self._rest_until = 0
         self._requests: RequestGroup[int] = RequestGroup()
         """The requests to group coordinators, by the id of their receiver."""
@@ -71,6 +78,7 @@ class CutService:
             node.out.alarms.set(self._begin, MonoNs(self._rest_until))
             return
         self._served, self._waiting = self._waiting, []
+        self._began_ns = now.mono
         if (old_node := node_without(MIRROR_RECOVERY, node.image)) is not None:
             self._fail(f"node {old_node} runs an older version", now)
             return
@@ -147,7 +155,7 @@ class CutService:
         self._node.out.effects += (Reply(event.conn, event.correlation, response) for event in self._served)
         self._served = []
         self._round = None
-        self._rest_until = now.mono + REST_NS
+        self._rest_until = now.mono + max(REST_NS, REST_FACTOR * min(now.mono - self._began_ns, HOLD_NS))
         self._begin(now)
 
 
