@@ -121,6 +121,16 @@ def test_a_drill_is_undone_although_the_source_hides_a_group_from_the_operator()
     assert undo(west, east).cuts == {FIRST: 1}
 
 
+def test_health_reports_a_drill_and_rejoin_names_the_saved_records_that_are_copied_again():
+    east, west = mirrored(interval=ONE_POINT)
+    east.write("t", b"after the point")
+    west.has("t", 3)
+    west.drive(fail_over_consistently("m", CODECS, is_drill=True))
+    assert ["rafka mirror rejoin m" in line for line in west.admin("cluster_health").mirrors] == [True]
+    assert undo(west, east).duplicates == ["t.unmirrored"]
+    assert not any("drill" in line for line in west.admin("cluster_health").mirrors)
+
+
 def test_a_transaction_that_a_drill_has_aborted_is_open_again_as_at_the_source():
     east, west = mirrored()
     east.transact("shop", "t", b"open", None)
@@ -194,6 +204,7 @@ def test_a_failback_does_not_skip_the_work_that_a_consistent_failover_has_discar
     findings = east.drive(reversal_findings("m", {}, ()), west)
     assert [finding.name for finding in findings if "moved back" in finding.detail] == ["readers"]
     assert east.drive(reverse("m", following(west), (), CODECS), west).groups == ["readers"]
+    assert commits(east)["readers"] == GroupCommit(1, 0, "at a")
     east.drive(promote("m"), west)
 
     assert {name: kept.offset for name, kept in commits(east).items()} == {

@@ -184,7 +184,7 @@ def show_rewound(name: str, done: Rewinding, more: dict[str, object] | None = No
     for topic, count in done.saved.items():
         click.echo(f"saved {count} records {'' if done.saved_whole else 'that the source lacks '}in {topic}")
     for group in done.groups:
-        click.echo(f"moved the group {printable(group)} back to the cut")
+        click.echo(f"moved the group {printable(group)} back")
 
 
 def show_rejoined(name: str, done: Rejoining, *, as_json: bool) -> None:
@@ -196,6 +196,10 @@ def show_rejoined(name: str, done: Rejoining, *, as_json: bool) -> None:
                     f"these {kind} do not follow the source, and stay: {', '.join(names)}. Delete those of a drill"
                 ]
             )
+    warn(
+        f"the records that --consistent saved in {topic} are copied from the source again: do not replay them"
+        for topic in done.duplicates
+    )
     if as_json:
         partitions = [
             {

@@ -5,7 +5,7 @@ from typing import Final
 
 from rafka.client.errors import ClientError
 from rafka.client.group.requests import find_coordinator
-from rafka.client.mirrors.groups import CommittedGroup, GroupCommit, GroupCommits, set_offsets
+from rafka.client.mirrors.groups import CommittedGroup, GroupCommits, committed_groups, set_offsets
 from rafka.client.mirrors.inventory import InventoriedGroup, group_progress
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, offsets_of
 from rafka.client.mirrors.status import MirrorTopicStatus
@@ -69,20 +69,15 @@ def _behind(
 
 def progress_since_point(
     mirror: Mirror, stopped: Sequence[MirrorTopicStatus]
-) -> MirrorProcedure[dict[str, dict[TopicPartition, int]]]:
-    """Return the offsets of the mirror's consumer groups in the cluster that took over, by group id.
+) -> MirrorProcedure[dict[str, GroupCommits]]:
+    """Return the commits of the mirror's consumer groups in the cluster that took over, by group id.
 
     They are only returned for the topics that failed over to a consistent point.
     """
     if not (topics := {topic.name for topic in stopped if topic.is_consistent}):
         return {}
-    return {
-        group_id: {
-            partition: offset for partition, offset in group.offsets.items() if partition.topic in topics
-        }
-        for group_id, group in (yield from at(SOURCE, group_progress)).items()
-        if mirror.groups.selects(group_id) and group.group_type != SHARE and not group.is_hidden
-    }
+    groups = yield from at(SOURCE, committed_groups, topics, skips_hidden=True)
+    return {group_id: group.commits for group_id, group in groups.items() if mirror.groups.selects(group_id)}
 
 
 def discard_commits_after_point(
@@ -98,12 +93,12 @@ def discard_commits_after_point(
         return []
 
     def wanted_for(group_id: str, group: CommittedGroup) -> GroupCommits:
-        if (offsets := progress.get(group_id)) is None:
+        if (theirs := progress.get(group_id)) is None:
             return group.commits
         return {
-            partition: commit if commit.offset <= offsets[partition] else GroupCommit(offsets[partition])
+            partition: commit if commit.offset <= theirs[partition].offset else theirs[partition]
             for partition, commit in group.commits.items()
-            if partition in offsets
+            if partition in theirs
         }
 
     topics = [topic.name for topic in stopped if topic.is_consistent]

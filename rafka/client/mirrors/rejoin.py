@@ -25,6 +25,7 @@ from rafka.client.mirrors.procedure import (
     MirrorSide,
     Patience,
     at,
+    existing_topics,
     freeze,
     offsets_of,
     partitions_of,
@@ -37,6 +38,7 @@ from rafka.client.mirrors.rewind import (
     need_able_to_follow,
     replicated_ends,
     save_lost,
+    saved_name,
     truncate_logs,
 )
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus
@@ -71,6 +73,8 @@ class Rejoining:
     """The groups with offsets in the topics that the mirror would copy if the source had them."""
     own_topics: list[str] = field(factory=list)
     """This cluster's own topics, whose names the mirror would need if the source had such topics."""
+    duplicates: list[str] = field(factory=list)
+    """The topics in which a consistent failover may have saved records that are now copied again."""
 
 
 def rejoin(name: str, topics: Sequence[str], codecs: Codecs, now_ms: int) -> MirrorProcedure[Rejoining]:
@@ -97,6 +101,8 @@ def rejoin(name: str, topics: Sequence[str], codecs: Codecs, now_ms: int) -> Mir
     ends = yield from _settled_ends(names, cuts)
     recopied = yield from _damaged(status, stopped, now_ms)
     groups, own_groups = yield from _restore_groups(mirror, names, cuts)
+    saved_names = [saved_name(topic.name) for topic in stopped if topic.is_consistent]
+    duplicates = sorted((yield from at(TARGET, existing_topics, saved_names))) if saved_names else []
     kept_records = {topic.name for topic in stopped if not topic.is_drill}
     lost = {
         partition: PartitionCut(cut) for partition, cut in cuts.items() if partition.topic in kept_records
@@ -111,7 +117,7 @@ def rejoin(name: str, topics: Sequence[str], codecs: Codecs, now_ms: int) -> Mir
     ]
     cuts |= dict.fromkeys(recopied, 0)
     yield from truncate_logs(name, followed, cuts, is_rejoin=True)
-    return Rejoining(cuts, recopied, saved, groups, own_groups, own_topics)
+    return Rejoining(cuts, recopied, saved, groups, own_groups, own_topics, duplicates)
 
 
 def _need_same_history(

@@ -9,6 +9,7 @@ from rafka.client.errors import ClientError
 from rafka.client.mirrors.failover import chosen, need_no_drill
 from rafka.client.mirrors.findings import FOLLOWS, STAYS, MoveFinding, MoveOutcome
 from rafka.client.mirrors.group_moves import progress_since_point
+from rafka.client.mirrors.groups import GroupCommits
 from rafka.client.mirrors.inventory import ItemKind, cluster_acls, group_progress, topic_names
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, at, offsets_of, settings_of, status_of
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, describe_mirrors
@@ -144,7 +145,7 @@ def reversal_findings(
 
 
 def _beyond_cuts(
-    cuts: dict[TopicPartition, int], progress: Mapping[str, Mapping[TopicPartition, int]]
+    cuts: dict[TopicPartition, int], progress: Mapping[str, GroupCommits]
 ) -> MirrorProcedure[list[MoveFinding]]:
     """Return the findings about the records here that the other cluster lacks, and the groups that have read them.
 
@@ -166,7 +167,7 @@ def _beyond_cuts(
             detail = "it has members here, so it does not get the other cluster's offsets: stop its consumers"
             findings.append(MoveFinding(ItemKind.GROUP, group_id, MoveOutcome.REPEATS, detail))
         elif group_id in progress and any(
-            offset > progress[group_id].get(partition, -1)
+            partition not in progress[group_id] or offset > progress[group_id][partition].offset
             for partition, offset in group.offsets.items()
             if partition in cuts
         ):

@@ -487,7 +487,7 @@ def save_lost(
     stable = yield from at(TARGET, offsets_of, names, LATEST, READ_COMMITTED)
     counts: dict[str, int] = {}
     for partition, cut in cuts.items():
-        saved = _saved_name(partition.topic)
+        saved = saved_name(partition.topic)
         offset = max(starts[partition], min([cut.offset, *cut.aborted.values()]))
         while offset < ends[partition]:
             batches = yield from at(TARGET, read_from, partition, offset, int(offset < stable[partition]))
@@ -514,7 +514,7 @@ def save_lost(
     return counts
 
 
-def _saved_name(topic: str) -> str:
+def saved_name(topic: str) -> str:
     """Return the name of the topic for a topic's saved records. A checksum keeps shortened names apart."""
     if len(topic + SAVED_SUFFIX) <= LENGTH_MAX:
         return topic + SAVED_SUFFIX
@@ -546,13 +546,13 @@ def _create_saved(topology: Topology, topic: str) -> Steps[None]:
     configs |= {"max.message.bytes": str(INT32_MAX), "message.timestamp.type": "CreateTime"}
     configs |= {f"message.timestamp.{side}.max.ms": str(INT64_MAX) for side in ("before", "after")}
     configs |= {ENCRYPTION_KEY: key} if key else {}
-    wanted.name = _saved_name(topic)
+    wanted.name = saved_name(topic)
     wanted.configs = [CreatableTopicConfig(name=name, value=text) for name, text in configs.items()]
     yield from _create(topology, wanted)
 
 
 def _produce(topology: Topology, origin: TopicPartition, batch: bytearray) -> Steps[None]:
-    name = _saved_name(origin.topic)
+    name = saved_name(origin.topic)
     yield from fetch_metadata([name], topology)
     count = len(topology.topics[name].leaders)
     partition = TopicPartition(name, origin.partition % max(count, 1))

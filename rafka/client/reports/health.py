@@ -153,7 +153,12 @@ def _mirror_problems(prober: BrokerProber, versions: Mapping[int, ApiVersionsRes
         f"mirror {mirror.name}: {line}" for mirror in mirrors for line in (*mirror.problems, *mirror.notices)
     ]
     paused = [mirror.name for mirror in mirrors if mirror.state == PAUSED and mirror.followed]
-    return lines + [f"mirror {name}: it is paused until `rafka mirror resume {name}`" for name in paused]
+    lines += (f"mirror {name}: it is paused until `rafka mirror resume {name}`" for name in paused)
+    drilled = [mirror.name for mirror in mirrors if any(topic.is_drill for topic in mirror.topics)]
+    return lines + [
+        f"mirror {name}: the topics of its drill are not copied until `rafka mirror rejoin {name}`"
+        for name in drilled
+    ]
 
 
 def _quorum(metadata: MetadataResponse) -> Steps[tuple[bool, QuorumStatus | None]]:

@@ -51,14 +51,7 @@ class RecoverySteps:
         return int((offsets or {}).get(BUSY, 0))
 
     def promote(self) -> None:
-        """Promote once the application has passed the offset that the standby has kept from its own time as writer."""
-        self._operator.wait(
-            lambda: (
-                ""
-                if self._counter_offset(self._operator.standby) <= self._counter_offset(self._operator.writer)
-                else "it is behind"
-            )
-        )
+        """Promote the standby, as in other runs."""
         self._operator.promote()
 
     def outage(self) -> None:
