@@ -226,7 +226,8 @@ class MirrorOperator:
         """
         status = self.standby.status()
         is_cut = all(MirrorFact.REWIND not in partition.facts for _, partition in status.followed)
-        return "" if is_cut and len(status.followed) == len(PLACES) else "the rewind goes on"
+        # A topic that a drill has created is mirrored too, once its cluster has become the writer.
+        return "" if is_cut and status.followed_by_place.keys() >= set(PLACES) else "the rewind goes on"
 
     def problems(self, cluster: OperatedCluster) -> list[str]:
         """Return the problems of a cluster's mirror."""
