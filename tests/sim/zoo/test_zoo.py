@@ -31,6 +31,7 @@ from rafka.sim.zoo.hunt import (
 )
 from rafka.sim.zoo.registry import planted
 from rafka.sim.zoo.table import as_dict, lines, markdown
+from tests.sim.seed_search import search
 
 ROOT = Path(__file__).parents[3]
 PACKAGE = ROOT / "rafka"
@@ -97,15 +98,25 @@ def test_ci_hunts_a_bug_for_every_checker_that_is_not_listed_as_an_exception() -
     assert checkers - {KNOWN[name].caught_by for name in IN_CI} <= CHECKERS_OUTSIDE_CI
 
 
-@pytest.mark.parametrize(("name", "invariant"), [("S21", "LO2"), ("G02b", "GR3"), ("T26", "LO2")])
-def test_the_history_checkers_confirm_the_ledger(name, invariant) -> None:
+@pytest.mark.parametrize(
+    ("name", "invariant", "word"),
+    [
+        ("T26", "LO2", "read"),
+        ("G02b", "GR3", "committed"),
+        ("T26", "LO2", "acknowledged"),
+        pytest.param("S21", "LO2", "was", marks=pytest.mark.long),  # few seeds expose it
+    ],
+)
+def test_the_history_checkers_confirm_the_ledger(name, invariant, word) -> None:
     """A record read, an offset fetched, an acknowledgement: each broke a promise, and ended its run."""
-    for seed in seeds_from(KNOWN[name]):
+
+    def is_confirmed(seed):
         with planted(BUGS[name]):
             outcome = run(seed, profile_for(BUGS[name]), time_ms=TIME_MS)
-        if outcome.violation.startswith(invariant) and history_violation(outcome):
-            return
-    pytest.fail("the offline checkers saw nothing")
+        violation = outcome.violation
+        return violation.startswith(invariant) and f" {word} " in violation and history_violation(outcome)
+
+    assert search(seeds_from(KNOWN[name]), is_confirmed)
 
 
 def test_nearly_all_of_the_zoo_is_recorded() -> None:
