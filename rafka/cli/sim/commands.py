@@ -131,7 +131,8 @@ class _SimGroup(LazyGroup):
     "time_ms",
     type=click.IntRange(min=0),
     help="How long faults last, in virtual ms.  "
-    "[default: the profile's: 10000, stretch 4000, mirrors 3000, protocol 3000, topologies 2500, exhaustive 300]",
+    "[default: the profile's: 10000, hanging-disk 6000, stretch 4000, mirrors 3000, protocol 3000, "
+    "topologies 2500, exhaustive 300]",
 )
 @click.option(
     "--clients",
