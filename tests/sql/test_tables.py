@@ -18,6 +18,7 @@ from rafka.sql.declared import RowSchema
 from rafka.sql.views.catalog import view_statement
 from rafka.sql.views.planner import ViewPlanner, definition_of
 from rafka.streams import TestDriver
+from rafka.streams.errors import ProcessingFailed
 
 COLUMNS = {
     "orders": {
@@ -240,6 +241,26 @@ def test_a_view_stops_at_a_schema_that_it_cannot_follow(types, row, message):
     new_types = {name: kind for name, kind in (ORDER_TYPES | types).items() if kind}
     with pytest.raises(Exception, match=message):
         running.send("orders", [{"id": 1} | row], types=new_types)
+
+
+@pytest.mark.xfail(
+    strict=True,
+    raises=ProcessingFailed,
+    reason="a view keeps the scale that its decimals had at its creation",
+)
+def test_a_view_continues_when_a_decimal_gains_places():
+    running = RunningView("SELECT customer, sum(total) FROM latest(orders) GROUP BY ALL")
+    running.send("orders", [{"id": 1, "customer": 7, "total": "9.50"}], types=ORDER_TYPES)
+    wider = ORDER_TYPES | {"total": "decimal(12,4)"}
+    running.send("orders", [{"id": 2, "customer": 7, "total": "0.0049"}], types=wider)
+    assert running.table == {"[7]": (7, 9.5049)}
+
+
+def test_a_text_column_of_a_view_ignores_the_type_in_a_table_header():
+    running = RunningView("SELECT id, note FROM latest(orders)")
+    row = {"id": 1, "note": "2026-01-31T10:00:00Z"}
+    running.send("orders", [row], types=ORDER_TYPES | {"note": "timestamptz(6)"})
+    assert running.table == {"[1]": (1, "2026-01-31T10:00:00Z")}
 
 
 def test_a_keyed_view_follows_a_dropped_column_but_not_a_new_key():
