@@ -6,6 +6,7 @@ DuckDB converts every value to text, so no value passes through a Python type th
 import re
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, wait
+from itertools import chain, repeat
 from threading import Thread
 from typing import TypeVar
 
@@ -43,6 +44,16 @@ def as_json(column: str, kind: str) -> str:
         not_finite = f"WHEN isnan({column}) THEN 'NaN' WHEN isinf({column}) THEN to_json({column})::VARCHAR"
         return f"CASE {not_finite} ELSE {column}::VARCHAR END"
     return f"to_json({_as_text(column, kind) if kind.startswith('timestamp') else column})::VARCHAR"
+
+
+def _as_record_string(column: str, kind: str) -> str:
+    """Return the expression for a decimal, a time or a timestamp as a database source spells it in JSON."""
+    if kind == "decimal":
+        return as_json(column, kind)
+    iso = f"replace({column}::VARCHAR, ' ', 'T')"
+    if kind == "time with time zone":
+        return f"regexp_replace({iso}, '([-+][0-9][0-9])$', '\\1:00')"
+    return f"regexp_replace({iso}, '[+]00$', 'Z')"
 
 
 def json_writer(names: Sequence[str], not_finite: str = "null") -> Callable[[TextRow], str]:
@@ -95,9 +106,15 @@ def _csv_text(text: str) -> str:
 
 
 class QueryResult:
-    """The result of a query. Nothing is cached: each method that returns rows runs the query again."""
+    """The result of a query. Nothing is cached: each method that returns rows runs the query again.
 
-    def __init__(self, database: DuckDBPyConnection, relation: DuckDBPyRelation) -> None:
+    `strings` says for each column whether to print its decimals and times as the strings that a pipeline writes.
+    """
+
+    def __init__(
+        self, database: DuckDBPyConnection, relation: DuckDBPyRelation, strings: Sequence[bool] = ()
+    ) -> None:
+        self._strings = strings
         self._database = database
         self._relation = relation
         self._kinds: list[str] = [kind.id for kind in relation.types]
@@ -105,7 +122,7 @@ class QueryResult:
         """The column names, made distinct."""
 
     def first(self, count: int) -> "QueryResult":
-        return QueryResult(self._database, self._relation.limit(count))
+        return QueryResult(self._database, self._relation.limit(count), self._strings)
 
     def count(self) -> int:
         return int(self._run(self._relation.count("*").fetchall)[0][0])
@@ -133,7 +150,14 @@ class QueryResult:
 
     def _pages(self, spell: Callable[[str, str], str]) -> Iterator[Sequence[TextRow]]:
         """Run the query, and yield its rows in pages. `spell` returns the SQL for a column's text, given its type."""
-        columns = ", ".join(spell(f"#{position}", kind) for position, kind in enumerate(self._kinds, 1))
+        columns = ", ".join(
+            spell(_as_record_string(f"#{position}", kind), "varchar")
+            if is_string and kind.startswith(("decimal", "time"))
+            else spell(f"#{position}", kind)
+            for position, (kind, is_string) in enumerate(
+                zip(self._kinds, chain(self._strings, repeat(False)), strict=False), 1
+            )
+        )
         # A relation would compute all rows before its first, whatever the limit of memory.
         cursor = self._run(lambda: self._database.execute(self._relation.project(columns).sql_query()))
         while page := self._run(lambda: cursor.fetchmany(PAGE_ROWS)):

@@ -5,7 +5,7 @@ Its columns are inferred from the records. All files are in one temporary direct
 """
 
 import os
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Container, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from difflib import get_close_matches
 from glob import glob
@@ -23,6 +23,7 @@ from rafka.sql.records import SchemaReaders
 from rafka.sql.results import QueryResult
 from rafka.sql.spool import SpoolFormat, TopicSpool
 from rafka.sql.statement import LATEST, SqlStatement
+from rafka.sql.text_columns import fewest_text_columns, used_as_text
 
 THREAD_BYTES = 250_000_000
 """The memory that one of DuckDB's threads needs to read and sort, however little data there is."""
@@ -95,6 +96,8 @@ class SqlSession:
         """The spool of each topic."""
         self.tables: dict[str, str] = {}
         """The topic behind each table of the query, by the table's name in lower case."""
+        self.text_columns: set[str] = set()
+        """The columns that the query reads as text, despite their table headers. Names are in lower case."""
 
     def choose_topics(
         self, topics: Collection[str], choices: TableChoices, views: Mapping[str, ViewDefinition]
@@ -127,21 +130,50 @@ class SqlSession:
             return False
         return True
 
+    def choose_text_columns(self) -> None:
+        """Set `text_columns` for the columns that are known so far."""
+        if not (types := self._typed_strings()):
+            self.text_columns = set()
+            return
+        as_text = used_as_text(self._database, self.statement.root, types)
+        if not self._column_types(as_text):
+            as_text |= fewest_text_columns(types, lambda more: bool(self._column_types(as_text | more)))
+        self.text_columns = as_text
+
+    def _typed_strings(self) -> dict[str, str]:
+        return {name: kind for spool in self.spools.values() for name, kind in spool.typed_strings().items()}
+
     def result(self) -> QueryResult:
         """Return the query's result over what the spools hold. It is computed as it is fetched."""
-        with suppress(duckdb.BinderException, UnknownField):
-            return self._bound(has_untyped_nulls=False)
-        # A field that has only been null was taken for text, but the query may use it as a number or an object.
-        return self._bound(has_untyped_nulls=True)
+        self.choose_text_columns()
+        types = self._typed_strings()
+        # A result column that is text without the headers is still printed as a string, for the scripts that parse it.
+        strings = [kind == "VARCHAR" for kind in self._column_types(types)] if types else []
+        return QueryResult(self._database, self._relation(self.text_columns), strings)
 
-    def _bound(self, *, has_untyped_nulls: bool) -> QueryResult:
+    def _column_types(self, as_text: Container[str]) -> list[str]:
+        """Return the types of the result if some columns are read as text, or none if the query then does not bind."""
+        try:
+            return [str(kind) for kind in self._relation(as_text).types]
+        except (duckdb.Error, UnknownField):
+            return []
+
+    def _relation(self, as_text: Container[str]) -> duckdb.DuckDBPyRelation:
+        with suppress(duckdb.BinderException, UnknownField):
+            return self._bound(as_text, has_untyped_nulls=False)
+        # A field that has only been null was taken for text, but the query may use it as a number or an object.
+        return self._bound(as_text, has_untyped_nulls=True)
+
+    def _bound(self, as_text: Container[str], *, has_untyped_nulls: bool) -> duckdb.DuckDBPyRelation:
         """Define each table as a view of its spool, and bind the query to those views. Raises UnknownField."""
         for table, topic in self.tables.items():
             is_latest = bool(LATEST.fullmatch(table))
-            select = self.spools[topic].select(has_untyped_nulls=has_untyped_nulls, is_latest=is_latest)
+            select = self.spools[topic].select(
+                has_untyped_nulls=has_untyped_nulls, is_latest=is_latest, as_text=as_text
+            )
             self._database.execute(f"CREATE OR REPLACE VIEW {quoted(table)} AS {select}")
         try:
-            return QueryResult(self._database, self._database.sql(self.statement.text))
+            return self._database.sql(self.statement.text)
         except duckdb.BinderException as error:
             if any(phrase in str(error) for phrase in _UNKNOWN_FIELD):
                 raise UnknownField(str(error)) from None

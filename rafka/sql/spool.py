@@ -61,6 +61,7 @@ _NULL = '"NULL"'
 _LATEST_TIME = 253_402_300_799_999
 """The end of the year 9999 in ms. A later timestamp becomes NULL."""
 _LINE_BYTES_LEAST = 1 << 20
+_STRING_KINDS = ("decimal", "date", "time", "timestamp")
 _LOSSES = {
     "value": " with a schema id and no columns: give --registry, with the registry that has the schema",
     "object": " that cannot be read as JSON, and so without columns: see _value",
@@ -98,6 +99,8 @@ class TopicSpool:
         self._shape = ValueShape()
         self._shape.add(dict.fromkeys(form.types))
         self._declared: set[RowSchema] = set()
+        self._typed_strings: set[str] = set()
+        """The fields that are strings in JSON, and to which a table header gives another type."""
         self._key_fields: tuple[str, ...] | None = None
         """The fields that each sampled record's key has repeated from its value; None before the first record."""
         self.keyless = 0
@@ -190,13 +193,20 @@ class TopicSpool:
             value, has_schema = None, False
         if type(value) is dict:
             table = table_header(headers) if headers and not (has_schema or self._form.is_view) else None
+            line["f"] = fields = value
             if table:
                 self._declare(RowSchema.of(table))
-                value = with_header_types(value, data, table)
-            line["f"] = fields = value
+                fields = with_header_types(value, data, table)
+                strings = {name: field for name, field in value.items() if type(field) is str}
+                line["f"] = fields | strings  # a column that is read as text keeps the record's spelling
+                self._typed_strings.update(
+                    name
+                    for name, declared in table.row_type.fields
+                    if declared.kind in _STRING_KINDS and (name in strings or value.get(name) is None)
+                )
             if self._carriers:
                 line["d"] = self._carried(value if has_schema else read_json(data, is_exact=True))
-                fields = {name: field for name, field in value.items() if name not in self._carriers}
+                fields = {name: field for name, field in fields.items() if name not in self._carriers}
             self._shape.add(fields)
             if not self._wants_text:
                 return
@@ -262,11 +272,25 @@ class TopicSpool:
             fields[name] = field
         return fields
 
-    def source(self, topic: str, *, is_latest: bool, navigated: Container[str] = ()) -> ViewSource:
+    def typed_strings(self) -> dict[str, str]:
+        """Return the type of each column that would be text without table headers, by its name in lower case."""
+        types = {
+            name.lower(): self._shape.fields[field].sql(has_maps=True)
+            for name, field in self._fields().items()
+            if field in self._typed_strings and field not in self._form.types
+        }
+        return {name: kind for name, kind in types.items() if kind != "VARCHAR"}
+
+    def _is_text(self, column: str, field: str, as_text: Container[str]) -> bool:
+        return field in self._typed_strings and column.lower() in as_text
+
+    def source(
+        self, topic: str, *, is_latest: bool, navigated: Container[str] = (), as_text: Container[str] = ()
+    ) -> ViewSource:
         """Return the table with the types that it has now, for a continuous query.
 
         A field that is declared as JSON stays JSON, so that later documents lose nothing, unless it is among the
-        `navigated` names, which the query needs as structs.
+        `navigated` names, which the query needs as structs. `as_text` is as in `select`.
         """
         built_in = OWN_TYPES | {"_key": KEY_TYPES[self._form.key]}
         fields = self._fields()
@@ -275,23 +299,30 @@ class TopicSpool:
         for name, field in fields.items():
             if field in declared:
                 columns[name] = str(declared[field])
+            elif self._is_text(name, field, as_text):
+                columns[name] = "VARCHAR"
             elif self._shape.fields[field].is_declared_json and name.lower() not in navigated:
                 columns[name] = "JSON"
             else:
                 columns[name] = self._shape.fields[field].sql(has_maps=True)
         return ViewSource(topic, columns, fields, self._form.key, is_latest or self._form.is_view)
 
-    def select(self, *, has_untyped_nulls: bool = False, is_latest: bool = False) -> str:
+    def select(
+        self, *, has_untyped_nulls: bool = False, is_latest: bool = False, as_text: Container[str] = ()
+    ) -> str:
         """Return the query for the table.
 
         A field that has only ever been null is VARCHAR, or an untyped NULL with `has_untyped_nulls`. With
-        `is_latest`, the table has only the last record of each key.
+        `is_latest`, the table has only the last record of each key. The `typed_strings` that `as_text` names are
+        VARCHAR.
         """
         built_in = _OWN_COLUMNS | {"_key": f"CAST(line.k AS {KEY_TYPES[self._form.key]})"}
         columns = {name: built_in[name] for name in self._built_in_names()}
         for name, field in self._fields().items():
             if field in self._form.types:
                 columns[name] = uncarried(f"line.d -> {_pointer(field)}", self._form.types[field])
+            elif self._is_text(name, field, as_text):
+                columns[name] = _extraction(_pointer(field), "VARCHAR", is_lenient=False)
             else:
                 kind = self._shape.fields[field].sql(_NULL if has_untyped_nulls else "VARCHAR")
                 columns[name] = _extraction(

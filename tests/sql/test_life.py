@@ -248,6 +248,32 @@ def test_a_captured_table_keeps_its_key_and_types_until_a_view_cannot_follow(tmp
             assert "the column total of sales now has 4 decimal places" in warnings_of(broker, "FROM large")
 
 
+def test_a_query_that_treats_captured_columns_as_text_keeps_its_result():
+    paid = "2026-01-31T10:00:00Z"
+    with rafka.testing.broker() as broker:
+        broker.create_topic("sales", 1)
+        capture(broker, [(1, "9.50", b"{}"), (2, "100.00", b"{}")])
+        for query, row in {
+            "SELECT total, day, paid FROM sales ORDER BY total LIMIT 1": ["9.50", "2026-01-31", paid],
+            "SELECT substr(paid, 1, 13), max(total) FROM sales GROUP BY ALL": ["2026-01-31T10", "100.00"],
+            "SELECT count(*) FROM sales WHERE paid LIKE '2026-%Z' AND total > 50": [1],
+            "SELECT DISTINCT year(strptime(day, '%Y-%m-%d')), length(paid) FROM sales": [2026, 20],
+            "SELECT count(*) FROM sales WHERE day >= '2026-01' AND paid <> ''": [2],
+            "SELECT DISTINCT paid::VARCHAR FROM sales": [paid],
+            "SELECT DISTINCT 'at ' || paid FROM sales": [f"at {paid}"],
+            "SELECT sum(total::DECIMAL(9, 2)) FROM sales": [109.5],
+        }.items():
+            assert sql(broker, query) == [row], query
+        assert "uses paid as text" in warnings_of(broker, "SELECT left(paid, 4), total, day FROM sales")
+        assert warnings_of(broker, "FROM sales WHERE day = '2026-01-31'") == ""
+        assert "lower(BIGINT)" in sql(broker, "SELECT lower(id) FROM sales", code=1)
+        view = (
+            "CREATE MATERIALIZED VIEW v AS SELECT left(paid, 7) AS month, max(total) FROM sales GROUP BY ALL"
+        )
+        assert "uses paid as text" in warnings_of(broker, view)
+        assert [row[1] for row in sql(broker, "DESCRIBE v")] == ["VARCHAR", "DECIMAL(38,2)"]
+
+
 def test_the_target_of_an_insert_keeps_its_results_and_doubtful_queries_get_warnings():
     with (
         rafka.testing.broker() as broker,

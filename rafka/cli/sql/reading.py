@@ -171,6 +171,13 @@ class SpoolFiller:
             spool.fix_types()
 
     def _warn_of_values(self) -> None:
+        self._session.choose_text_columns()
+        if names := ", ".join(sorted(self._session.text_columns)):
+            self._warn(
+                f"text {names}",
+                f"the query uses {names} as text, so the type in the table header is ignored:"
+                " to choose a type yourself, give --column FIELD=TYPE",
+            )
         for topic, spool in self._session.spools.items():
             for about, problem in spool.warnings():
                 self._warn(f"{about} {topic}", f"{topic} has {problem}")

@@ -177,7 +177,10 @@ def _defined(
         SpoolFiller(cluster, session, ReadingBounds((), None, None, None, None, False)).learn_types()
         sources = {
             table: session.spools[topic].source(
-                topic, is_latest=bool(LATEST.fullmatch(table)), navigated=session.statement.navigated
+                topic,
+                is_latest=bool(LATEST.fullmatch(table)),
+                navigated=session.statement.navigated,
+                as_text=session.text_columns,
             )
             for table, topic in session.tables.items()
         }
