@@ -68,13 +68,15 @@ def test_the_ends_of_a_log(timed, version):
     assert place(listed(timed, LATEST, version)) == (4, -1)
 
 
-@pytest.mark.parametrize("timestamp", [LATEST, EARLIEST, 1000])
+@pytest.mark.parametrize("timestamp", [LATEST, 1000])
 def test_a_failed_log_reports_no_end_offset(timed, timestamp):
     timed.world.disk.fail("sync", errno.EIO)
     records = bytes(build_batch([Record(None, b"lost")], timestamp=5000))
     (refused,) = timed.writer.ask(producing(timed.id, records)).responses[0].partition_responses
     assert refused.error_code == ErrorCode.KAFKA_STORAGE_ERROR
     assert listed(timed, timestamp).error_code == ErrorCode.KAFKA_STORAGE_ERROR
+    # The committed records stay readable, so a consumer must be able to find their start.
+    assert place(listed(timed, EARLIEST)) == (0, -1)
 
 
 @pytest.mark.parametrize(

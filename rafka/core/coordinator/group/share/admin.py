@@ -5,8 +5,6 @@ Each request is therefore parked, that is, kept unanswered, while `StatePartitio
 the change. A callback then builds the response. After an error the request can be repeated.
 """
 
-from functools import partial
-
 from rafka.core.api import alter_share_group_offsets_response as altered
 from rafka.core.api import delete_share_group_offsets_response as deleted
 from rafka.core.api.alter_share_group_offsets_request import AlterShareGroupOffsetsRequest
@@ -22,6 +20,7 @@ from rafka.core.coordinator.group.share.operation import ShareOperation
 from rafka.core.coordinator.group.share.state_partitions import StatePartitions
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
+from rafka.core.machine import bind
 from rafka.core.shape import mutable
 from rafka.core.share.state import NO_START_OFFSET
 from rafka.core.types import ZERO_UUID, Uuid
@@ -50,7 +49,7 @@ class ShareGroupAdmin:
             if 0 <= partition.partition_index < len(topic.partitions)
         }
         raise_epoch(self.states.store, group, update)  # fences an earlier reset that is still under way
-        self.states.initialize(group, offsets, event, partial(self._altered, client), update)
+        self.states.initialize(group, offsets, event, bind(self._altered, client), update)
 
     def delete_offsets(
         self,
@@ -66,7 +65,7 @@ class ShareGroupAdmin:
             group,
             requested_ids.intersection(group.topics_with_state()),
             event,
-            partial(self._offsets_deleted, client),
+            bind(self._offsets_deleted, client),
             update,
         )
 
@@ -75,9 +74,7 @@ class ShareGroupAdmin:
     ) -> None:
         """Delete all state of a group, and then the group."""
         group = self._begin(event, group_id, update)
-        self.states.delete(
-            group, group.topics_with_state(), event, partial(self._group_deleted, client), update
-        )
+        self.states.delete(group, group.topics_with_state(), event, bind(self._group_deleted, client), update)
 
     def _begin(
         self, event: Requested, group_id: str, update: GroupUpdate, *, may_create: bool = False
