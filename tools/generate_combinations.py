@@ -99,6 +99,7 @@ def page() -> str:
         "## Kinds in one topic",
         kinds_table(),
         "## Operations",
+        "Each column describes the original topic. In a mirror, restore or fork, *the result* is the copy.",
         operations_table(),
         "## States and readers",
         f"Unless a reason below names a state, the tables apply to a topic in any of these states: {states}.",

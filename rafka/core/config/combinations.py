@@ -118,8 +118,8 @@ class Conflict(NamedTuple):
 
 
 FOLLOWS_SOURCE: Final = (
-    "follows the source of the mirror {mirror}: "
-    "change it there, or add it to the mirror's topic.properties.exclude."
+    "is copied by the mirror {mirror}: "
+    "change the setting in the source cluster, or add it to the mirror's topic.properties.exclude."
 )
 """The end of the refusal to change a setting that a mirror copies."""
 _STAYS_DISKLESS: Final = (
@@ -174,7 +174,7 @@ CONFLICTS: Final = (
         TopicKind.FORK,
         TopicOperation.TIERING_OFF,
         _CONFIG,
-        "A fork keeps remote.storage.enable=true: delete it instead.",
+        "A fork must keep remote.storage.enable=true: delete the fork if you no longer need it.",
     ),
     Conflict(
         TopicKind.TIERED,
@@ -216,13 +216,13 @@ CONFLICTS: Final = (
         TopicKind.MIRRORED,
         TopicOperation.HOLD_OFF,
         _POLICY,
-        f"A legal hold that came from the source {FOLLOWS_SOURCE}",
+        f"This topic's legal.hold {FOLLOWS_SOURCE}",
     ),
     Conflict(
         TopicKind.HELD,
         TopicOperation.ERASE,
         _POLICY,
-        "The topic is under a legal hold. Whoever may lift it sets legal.hold=false.",
+        "The topic is under a legal hold. To lift the hold, an authorized user must set legal.hold=false.",
     ),
     Conflict(TopicKind.TENANT, TopicOperation.PROMOTE, None, _NOT_MIRRORED),
     Conflict(TopicKind.TENANT, TopicOperation.FAIL_BACK, None, _NOT_MIRRORED),

@@ -49,7 +49,8 @@ def erase_records(request: EraseRecordsRequest, context: ControllerContext) -> C
         passed_on = erasure_records(image, fork, inherited(wanted))
         if passed_on and image.own_config(fork.name).get(LEGAL_HOLD) == "true":
             message = (
-                f"Its fork {fork.name} is under a legal hold. Whoever may lift it sets {LEGAL_HOLD}=false."
+                f"Its fork {fork.name} is under a legal hold. "
+                f"To lift the hold, an authorized user must set {LEGAL_HOLD}=false on the fork."
             )
             return _refused(Refusal(ErrorCode.POLICY_VIOLATION, message))
         records += passed_on

@@ -220,7 +220,7 @@ def test_what_cannot_be_forked_is_refused_with_the_remedy():
     assert "already exists" in fork(world, "plain")
     assert fork(world) is None
     off = {"remote_storage_enable": "false", "remote_log_delete_on_disable": "true"}
-    assert "delete it instead" in alter(world.connect(), "copy", **off)
+    assert "delete the fork" in alter(world.connect(), "copy", **off)
     assert "Unknown topic config" in alter(world.connect(), "plain", fork_of="jobs")
     assert world.alter(remote_log_copy_disable="true", local_retention_bytes="-2") is None
     assert "remove its remote.log.copy.disable" in fork(world, "other")
