@@ -545,14 +545,14 @@ class ReplicaManager:
         partition = truncation.partition
         # The truncation did not take place, and the log is intact. A later response decides what follows.
         if error in (NOT_COPIED, START_PASSED):
-            self.on_leadership(self._apply_deferred(partition, now), now)
-            if partition in self._fetcher_of:
-                self._fetcher_of[partition].delay(partition, now)
+            self._resume_after_backoff(partition, now)
             return
         partition.once_committed = min(partition.once_committed, partition.log.log_end_offset)
-        if error is not None:  # the truncation failed, and retries would never end
+        if error is not None:  # the log must be copied again, which waits until no election needs it
             partition.log.mark_damaged()
-        elif not truncation.is_restart and partition.following is not None:
+            self._resume_after_backoff(partition, now)
+            return
+        if not truncation.is_restart and partition.following is not None:
             partition.following.truncated()
         elif partition.following is not None:
             partition.following.restarted()
@@ -561,6 +561,12 @@ class ReplicaManager:
                 offset = partition.log.log_end_offset
                 fetcher.append(partition, partition.following, truncation.given, offset, now)
         self.on_leadership(self._apply_deferred(partition, now), now)
+
+    def _resume_after_backoff(self, partition: Partition, now: Now) -> None:
+        """Pause fetching after a failed truncation, because the leader would at once ask for the same one."""
+        self.apply_role(partition, now)  # comes first, because it clears the fetcher's backoff
+        if partition in self._fetcher_of:
+            self._fetcher_of[partition].delay(partition, now)
 
     def _start_raised(self, partition: Partition, refusal: object, _now: Now) -> None:
         self._raising.pop(partition, None)
