@@ -111,7 +111,7 @@ def test_what_the_node_had_and_then_has_not_is_found(life, monkeypatch):
         if self.lives:
             for name, inode in self.disk.files.items():
                 if name.startswith("t0-0/") and name.endswith(".log"):
-                    inode.data[-20:] = b""
+                    del inode.data[len(inode.data) // 2 :]  # the very last bytes may not be durable yet
         honest(self)
 
     monkeypatch.setattr(ForkedWorld, "start", start)
