@@ -44,6 +44,7 @@ from rafka.io.drivers.selection import DriverChoice
 from rafka.io.entropy import SystemEntropy
 from rafka.io.recorder import FLUSH_NS, FlightRecorder
 from rafka.io.recording_files import BUFFER_BYTES, SegmentFiles
+from rafka.observe.tally import Tally
 from rafka.sim.world.broker import IDENTITY
 
 HEADER = RecordingHeader(
@@ -277,6 +278,8 @@ def test_a_directory_that_cannot_be_used_is_refused_at_once(tmp_path):
 
 def test_a_broker_starts_without_a_recording_where_the_volume_is_full(tmp_path, monkeypatch):
     class Driver:
+        tally = Tally()
+
         def run(self, machine, data_dir, tls):
             assert not isinstance(machine, FlightRecorder)
             return 0
