@@ -84,7 +84,7 @@ def summary(cluster: ConnectionPool, name: str) -> tuple[int | None, int | None]
     except Unavailable:
         raise
     except RafkaError as error:  # one group that may not be read must not hide the others
-        click.echo(f"warning: {error}", err=True)
+        click.echo(printable(f"warning: {error}"), err=True)
         report = None
     if report is None:
         return None, None
@@ -183,7 +183,7 @@ def show_group(name: str, report: GroupLag, *, as_json: bool) -> None:
     if described.type == "classic":
         del facts["type"]  # scripts count on the lines of version 0.1.0
     for fact, text in facts.items():
-        click.echo(f"{fact:<12} {'-' if text is None else text}")
+        click.echo(printable(f"{fact:<12} {'-' if text is None else text}"))
     if described.type == SHARE:
         show_shared(report)
     elif rows:
@@ -228,7 +228,7 @@ def delete(*, names: tuple[str, ...], bootstrap: str, as_json: bool) -> None:
     if as_json:
         show_json({"deleted": gone})
     elif gone:
-        click.echo(f"deleted {', '.join(gone)}")
+        click.echo(printable(f"deleted {', '.join(gone)}"))
     for result in results:
         check(result.error_code, result.group_id, None)
 

@@ -173,6 +173,22 @@ def test_the_plain_description_has_facts_and_a_row_for_each_partition(billing):
     ]
 
 
+def test_a_client_s_group_name_and_assignor_cannot_command_the_terminal(billing):
+    name = "a\n\x1b]0;title\x07"
+    group = DescribedGroup(group_id=name, group_state="Stable", protocol_data="b\rc")
+    billing.answers["ListGroupsRequest"] = ListGroupsResponse(groups=[ListedGroup(group_id=name)])
+    billing.answers["DescribeGroupsRequest"] = DescribeGroupsResponse(groups=[group])
+    assert ask(billing, "describe", "--all").stdout.splitlines()[:3] == [
+        r"group        a\n\x1b]0;title\x07",
+        "state        Stable",
+        r"assignor     b\rc",
+    ]
+    refused = DescribedGroup(group_id=name, error_code=30)  # GROUP_AUTHORIZATION_FAILED
+    billing.answers["DescribeGroupsRequest"] = DescribeGroupsResponse(groups=[refused])
+    (warning,) = ask(billing, "list", "--lag").stderr.splitlines()
+    assert r"a\n\x1b]0;title\x07" in warning
+
+
 def test_a_group_that_is_not_of_consumers_has_no_partitions_to_show(billing):
     connect = DescribedGroup(
         group_id="billing",
