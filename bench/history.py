@@ -128,10 +128,10 @@ def prepare(temp: Path) -> bytes:
     broker = Rafka(temp, "fsync", "auto", SETTINGS)
     try:
         topic = CreatableTopic(name="t", num_partitions=PARTITIONS, replication_factor=1)
-        (created,) = ask(broker, CreateTopicsRequest(topics=[topic], timeout_ms=30_000), 7).topics
+        (created,) = ask(broker.bootstrap, CreateTopicsRequest(topics=[topic], timeout_ms=30_000), 7).topics
         for key_type, key in enumerate(["g", "tx", "g:AAAAAAAAAAAAAAAAAAAAAQ:0"]):
             request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
-            while ask(broker, request, 6).coordinators[0].error_code:
+            while ask(broker.bootstrap, request, 6).coordinators[0].error_code:
                 time.sleep(0.05)
         return created.topic_id
     finally:
@@ -173,17 +173,17 @@ def start(temp: Path, topic_id: bytes, *, waits_until_idle: bool = False) -> flo
 
 def has_loaded(broker: Rafka, topic_id: bytes) -> bool:
     topics = [ReadStateSummaryData(topic_id=topic_id, partitions=[PartitionData(partition=0)])]
-    summary = ask(broker, ReadShareGroupStateSummaryRequest(group_id="g", topics=topics), 0)
+    summary = ask(broker.bootstrap, ReadShareGroupStateSummaryRequest(group_id="g", topics=topics), 0)
     return not (
         summary.results[0].partitions[0].error_code
-        or ask(broker, ListGroupsRequest(), 4).error_code
-        or ask(broker, ListTransactionsRequest(), 0).error_code
+        or ask(broker.bootstrap, ListGroupsRequest(), 4).error_code
+        or ask(broker.bootstrap, ListTransactionsRequest(), 0).error_code
     )
 
 
-def ask(broker: Rafka, request, version: int):
+def ask(address: str, request, version: int):
     key = API_KEYS[type(request).__name__.removesuffix("Request")]
-    host, _, port = broker.bootstrap.rpartition(":")
+    host, _, port = address.rpartition(":")
     with socket.create_connection((host, int(port))) as wire, wire.makefile("rb") as responses:
         wire.sendall(
             request_bytes(request, api_key=key, version=version, correlation_id=1, client_id="bench")
