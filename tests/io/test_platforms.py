@@ -8,18 +8,19 @@ from tests.cli.process import ENVIRONMENT, rafka, running
 
 NOT_ON_MACOS = """
     os.eventfd os.fdatasync os.posix_fallocate os.posix_fadvise os.preadv os.pwritev os.sched_getaffinity os.sendfile
-    os.splice os.pipe2 select.epoll select.POLLRDHUP socket.MSG_MORE socket.SOCK_NONBLOCK fcntl.F_OFD_SETLK
+    os.O_DIRECT os.splice os.pipe2 select.epoll select.POLLRDHUP socket.MSG_MORE socket.SOCK_NONBLOCK fcntl.F_OFD_SETLK
 """
 NOT_ON_WINDOWS = """
     os.pread os.pwrite os.statvfs os.O_DIRECTORY os.O_CLOEXEC os.geteuid select.poll signal.SIGHUP fcntl.fcntl
 """
 REMOVAL = """
 import platform, shutil, sys, trio  # trio and shutil choose their own calls when they are imported
-import select, types
+import os, select, types
 
 own = types.ModuleType("select")  # trio keeps the real one
 vars(own).update(vars(select))
 sys.modules["select"] = own
+shutil.os = types.SimpleNamespace(**vars(os))  # shutil.disk_usage exists everywhere, but needs statvfs here
 for dotted in {names!r}.split():
     module, name = dotted.split(".")
     delattr(__import__(module), name)
