@@ -120,6 +120,19 @@ def test_the_backups_store_gets_no_key_of_the_live_store_and_is_named_in_errors(
     assert any("does nothing without remote.storage.url" in warning for warning in alone.warnings)
 
 
+def test_health_is_qualified_if_only_the_backup_has_the_wrong_store(tmp_path, start):
+    live, vault, other = new_stores(tmp_path, "live", "vault", "other")
+    settings = QUICK | {"remote.storage.url": live}
+    node, at = start(MonitoredNode(tmp_path / "node", settings | {"backup.storage.url": vault}))
+    rafka("backup", "enable", "--every", "100ms", *at)
+    rafka("backup", "status", "--wait", PATIENCE, *at)
+    assert rafka("health", *at).startswith("healthy: ")
+    node.kill()
+    _, at = start(MonitoredNode(tmp_path / "node", settings | {"backup.storage.url": other}))
+    until(lambda: "names another store" in rafka("health", *at), "health names the store")
+    assert rafka("health", *at).startswith("healthy, but a broker has the wrong store for the backup: ")
+
+
 @pytest.mark.long
 def test_a_node_moves_to_another_store_once_the_objects_are_copied(tmp_path, start):
     old, new = new_stores(tmp_path, "old", "new")

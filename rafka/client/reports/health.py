@@ -20,7 +20,7 @@ from rafka.client.reports.quorum import QuorumStatus, describe_quorum
 from rafka.client.reports.receipts import ReceiptIncident, receipt_incidents
 from rafka.client.reports.replication import UnhealthyPartition, reassignments, unhealthy_partitions
 from rafka.client.reports.service_failures import ServiceFailure, service_failures
-from rafka.client.reports.storage.backup import backup_notices
+from rafka.client.reports.storage.backup import backup_notices, running_backup
 from rafka.client.reports.storage.description import StorageReport, ask_for_storage
 from rafka.client.script import Steps
 from rafka.core.api.api_versions_response import ApiVersionsResponse
@@ -79,6 +79,8 @@ class ClusterHealth:
     """The age of the last restore point, and what delays the next. A late one leaves the cluster healthy too."""
     failed_services: Sequence[ServiceFailure] = ()
     """They leave the cluster healthy, because the repair of such a bug needs a rolling upgrade."""
+    has_wrong_backup_store: bool = False
+    """Whether a broker has another store than the one in which the backup began. `backup` names the broker."""
 
     @property
     def is_healthy(self) -> bool:
@@ -105,7 +107,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     prober.silent.update(silent)
     mirrors = yield from _mirror_problems(prober, versions)
     storage = yield from ask_for_storage(prober, versions, only_tiered=True)
-    backup = yield from backup_notices(prober, versions)
+    backup = yield from running_backup(prober, versions)
     faults = yield from service_faults(prober, metadata.topics, brokers)
     unreachable = {
         broker.node_id: (broker.host, broker.port)
@@ -135,7 +137,8 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         racks=racks,
         store=[f"object store, {line}" for line in StorageReport(storage).problems()],
         failed_services=service_failures(storage),
-        backup=backup,
+        backup=[] if backup is None else backup_notices(backup),
+        has_wrong_backup_store=backup is not None and bool(backup.store_problem),
     )
 
 

@@ -56,6 +56,8 @@ def caveats(health: ClusterHealth) -> list[str]:
         phrases.append("records may have been lost")
     if health.store:
         phrases.append("the object store has problems")
+    if health.has_wrong_backup_store:
+        phrases.append("a broker has the wrong store for the backup")
     return phrases
 
 

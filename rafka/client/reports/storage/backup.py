@@ -36,14 +36,19 @@ def describe_backup(topology: Topology) -> Steps[DescribeBackupResponse]:
     return description
 
 
-def backup_notices(prober: BrokerProber, versions: Mapping[int, ApiVersionsResponse]) -> Steps[list[str]]:
-    """Return the lines for a health report if the cluster is backed up."""
+def running_backup(
+    prober: BrokerProber, versions: Mapping[int, ApiVersionsResponse]
+) -> Steps[DescribeBackupResponse | None]:
+    """Return the description of the backup for a health report, or None if the cluster is not backed up."""
     answers = yield from _ask(prober, versions)
     description = _coordinators(
         {node: response for node, response in answers.items() if not response.error_code}
     )
-    if description is None or not description.is_enabled:
-        return []
+    return description if description is not None and description.is_enabled else None
+
+
+def backup_notices(description: DescribeBackupResponse) -> list[str]:
+    """Return the lines about a backup for a health report."""
     return [f"backup: {line}" for line in (backup_text(description), *backup_warnings(description))]
 
 
