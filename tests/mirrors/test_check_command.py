@@ -65,8 +65,24 @@ def test_the_report_names_what_stays_behind_also_without_the_source(operators, t
     assert west.json("mirror", "list")[0]["state"] == "mirroring"
 
     assert "warning: stays behind: user other" in west("mirror", "promote", "dr", *login).stderr
+    west.broker.create_user("newcomer", "only-the-brokers-know")
     assert outcomes(east.json("mirror", "reverse", "dr", "--from-config", west.path, "--dry-run")) == {
-        ("topic", "orders"): "follows"
+        ("topic", "orders"): "follows",
+        ("group", "billing"): "follows",
+        ("user", "admin"): "follows",
+        ("user", "rafka-node"): "follows",
+        ("user", "app"): "follows",
+        ("user", "newcomer"): "stays behind",
     }
     assert east.json("mirror", "list") == []
     assert "only-the-brokers-know" not in east.said + west.said
+
+
+def test_a_strict_check_passes_between_two_secure_clusters(operators):  # noqa: F811
+    east, west = operators
+    west("mirror", "create", "dr", "--from-config", east.path)
+    until(lambda: west.json("mirror", "list")[0]["lag_seconds"] is not None, "the mirror has caught up")
+    assert (
+        "user admin: a super user"
+        in west("mirror", "check", "dr", "--from-config", east.path, "--strict").stdout
+    )

@@ -13,7 +13,7 @@ def test_a_failover_names_the_age_of_the_copy_and_the_groups_that_may_repeat_wor
         with Admin(east.bootstrap) as admin:
             admin.alter_group_offsets("behind", {("orders", 0): 1})
             admin.alter_group_offsets("level", {("orders", 0): 2})
-        standby(f"mirror create east --from {east.bootstrap}")
+        standby(f"mirror create east --from {east.bootstrap} --set consistent.interval.ms=200")
         until(lambda: west.committed("level") == {("orders", 0): 2}, "one group has followed")
         until(lambda: west.committed("behind"), "the other group has followed")
         assert "omit --topic" in standby("mirror failover east --consistent --topic orders", 2).stderr
@@ -22,6 +22,14 @@ def test_a_failover_names_the_age_of_the_copy_and_the_groups_that_may_repeat_wor
         assert (drill["drill"], drill["groups_that_may_repeat"]) == (True, ["behind"])
         assert drill["lag_seconds"] is not None
         assert "following the source again: orders" in standby("mirror rejoin east").stdout
+
+        until(
+            lambda: standby.json("mirror describe east")["point_age_seconds"] is not None, "a point is copied"
+        )
+        consistent = standby("mirror failover east --drill --consistent").stdout
+        assert "as of the consistent point" in consistent
+        assert "known to be complete" not in consistent
+        standby("mirror rejoin east")
 
         failover = standby("mirror failover east")
         assert "the copy was last known to be complete" in failover.stdout

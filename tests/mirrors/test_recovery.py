@@ -7,6 +7,7 @@ import pytest
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.consistent import fail_over_consistently
 from rafka.client.mirrors.failover import NeedsForce, fail_over, promote
+from rafka.client.mirrors.findings import MoveOutcome
 from rafka.client.mirrors.groups import GroupCommit, committed_groups, set_offsets
 from rafka.client.mirrors.omissions import need_no_earlier_records
 from rafka.client.mirrors.rejoin import rejoin
@@ -203,15 +204,36 @@ def test_a_failback_does_not_skip_the_work_that_a_consistent_failover_has_discar
 
     findings = east.drive(reversal_findings("m", {}, ()), west)
     assert [finding.name for finding in findings if "moved back" in finding.detail] == ["readers"]
-    assert east.drive(reverse("m", following(west), (), CODECS), west).groups == ["readers"]
+    (removal,) = (finding for finding in findings if finding.outcome is MoveOutcome.REMOVED)
+    assert (removal.name, "t-0 at 2" in removal.detail) == ("only in the east", True)
+    done = east.drive(reverse("m", following(west), (), CODECS), west)
+    assert done.groups == ["only in the east", "readers"]
     assert commits(east)["readers"] == GroupCommit(1, 0, "at a")
     east.drive(promote("m"), west)
 
-    assert {name: kept.offset for name, kept in commits(east).items()} == {
-        "readers": 1,
-        "only in the east": 2,
-    }
+    assert {name: kept.offset for name, kept in commits(east).items()} == {"readers": 1}
     assert not east.status().topics[0].is_consistent
+
+
+def test_a_reversal_names_the_groups_that_it_cannot_move_back_to_the_point():
+    east, west = sites(1, 1, **AUTHORIZED | {"super.users": "", "allow.everyone.if.no.acl.found": "true"})
+    east.admin("create_topic", "t")
+    east.write("t", b"a")
+    west.follow(east, consistent_interval_ms=ONE_POINT)
+    west.until(lambda: point_ends(west) == [1])
+    west.drive(fail_over_consistently("m", CODECS))
+    west.admin("create_acls", [reading("hidden", ResourceType.GROUP)])
+    for group in ("hidden", "excluded", "new"):
+        commit(east, group, FIRST, GroupCommit(1))
+    settings = following(west) | {"groups.exclude": "excluded"}
+
+    findings = east.drive(reversal_findings("m", settings, ()), west)
+    assert [finding.name for finding in findings if finding.outcome is MoveOutcome.STAYS] == [
+        "excluded",
+        "hidden",
+    ]
+    assert east.drive(reverse("m", settings, (), CODECS), west).groups == ["new"]
+    assert commits(east).keys() == {"excluded", "hidden"}
 
 
 def test_a_reversal_after_a_promotion_leaves_a_group_that_has_stayed_at_the_source():

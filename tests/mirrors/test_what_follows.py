@@ -4,8 +4,10 @@ import pytest
 
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.failover import fail_over, promote
-from rafka.client.mirrors.findings import MoveOutcome, program_findings
-from rafka.client.mirrors.inventory import group_progress
+from rafka.client.mirrors.findings import MoveOutcome, findings_without_source, program_findings
+from rafka.client.mirrors.forecast import compare_after_reversal
+from rafka.client.mirrors.inventory import ClusterInventory, group_progress, take_inventory
+from rafka.client.mirrors.procedure import MirrorSide
 from rafka.client.mirrors.reversal import reversal_findings
 from rafka.client.reports.lineage.graph import LineageEdge, LineageGraph, LineageNode, topic_node_id
 from rafka.client.script import call
@@ -24,6 +26,7 @@ from rafka.core.metadata.mirrors.model import Mirror, MirrorAction
 from rafka.core.node.mirrors.copier import PartitionCopier
 from rafka.core.node.mirrors.rounds import Rounds
 from rafka.core.security.acl.model import Acl, AclOperation, AclPermission, ResourceType
+from rafka.core.shape import evolve
 from rafka.sim.random_streams import RandomStream
 from tests.mirrors.pair import cut, sites
 from tests.mirrors.test_following import FIRST, act, mirrored
@@ -219,6 +222,90 @@ def test_what_the_other_cluster_has_removed_is_removed_or_named_by_a_reversal():
     follow_back(east, west)
     west.admin("delete_acls", [late])
     assert acls(east) == {kept, denial, unselected}
+
+
+def permission(principal, operation, kind=ResourceType.TOPIC, name="*"):
+    return Acl(
+        f"User:{principal}", operation, kind, "kafka-cluster" if kind is ResourceType.CLUSTER else name
+    )
+
+
+@pytest.mark.parametrize("operator", ["ANONYMOUS", "*"])
+def test_a_reversal_locks_out_neither_its_operator_nor_the_nodes_nor_the_mirror(operator):
+    """The operator is no super user, and has the permission on the topic by name or as one of all users."""
+    east, west = sites(1, 1, **AUTHORIZED | {"super.users": "", "allow.everyone.if.no.acl.found": "true"})
+    east.admin("create_topic", "t")
+    on_cluster = {
+        "ANONYMOUS": AclOperation.ALL,
+        "node": AclOperation.CLUSTER_ACTION,
+        "copier": AclOperation.DESCRIBE,
+    }
+    of_operator, of_node, of_copier, of_leaver = (
+        permission(principal, AclOperation.ALL) for principal in (operator, "node", "copier", "leaver")
+    )
+    cluster_acls = {permission(who, operation, ResourceType.CLUSTER) for who, operation in on_cluster.items()}
+    east.admin("create_acls", [*sorted(cluster_acls), of_operator, of_node, of_copier, of_leaver])
+    west.follow(east, acls_enable="true")
+    west.until(lambda: of_copier in acls(west))
+    west.drive(fail_over("m"))
+    west.admin("create_acls", [permission("ANONYMOUS", AclOperation.ALL, name="t")])
+    west.admin("delete_acls", [of_operator, of_node, of_leaver])
+    east.admin("create_topic", "t.unmirrored")
+    east.write("t", b"never copied")
+
+    assert follow_back(east, west).saved == {"t.unmirrored": 1}
+
+    west.admin("delete_acls", [of_copier])
+    remaining = acls(east)
+    assert remaining >= {*cluster_acls, of_node, of_copier}
+    assert (of_operator in remaining, of_leaver in remaining) == (operator != "*", False)
+
+
+def test_a_reversal_predicts_what_its_mirror_copies_and_leaves_behind():
+    east, west = sites(1, 1, **AUTHORIZED)
+    east.admin("create_topic", "t")
+    set_password(east, "ann", "first")
+    east.admin("alter_client_quotas", {"user": "ann"}, {"producer_byte_rate": 1000})
+    selection = {"topics_exclude": "private", "users_include": "ann|new", "groups_exclude": "local"}
+    west.follow(east, acls_enable="true", quotas_enable="true", **selection)
+    west.until(lambda: len(entities(west)) == 2)
+    west.drive(fail_over("m"))
+    west.admin("create_topic", "new", configs={"flush.ms": "1000", "retention.ms": "86400000"})
+    west.admin("create_topic", "private")
+    west.admin("create_acls", [reading("new"), reading("private")])
+    west.admin("alter_client_quotas", {"user": "ann"}, {"producer_byte_rate": 2000})
+    for name in ("ann", "new", "other"):
+        set_password(west, name, "second")
+    for group in ("readers", "local"):
+        west.admin("alter_group_offsets", group, {FIRST: 0})
+
+    def outcomes(comparison):
+        return {(finding.kind, finding.name): finding.outcome for finding in comparison.findings()}
+
+    predicted = east.drive(compare_after_reversal("m", {}, ()), west)
+    assert {name for (_, name), outcome in outcomes(predicted).items() if outcome != MoveOutcome.FOLLOWS} == {
+        "private",
+        "new flush.ms=1000",
+        "local",
+        "other",
+        str(reading("private")),
+    }
+    follow_back(east, west)
+    east.world.pass_time(3000)
+    actual = evolve(predicted, target=east.drive(take_inventory(MirrorSide.TARGET, predicted.moved)))
+    assert outcomes(actual) == outcomes(predicted)
+
+
+def test_without_the_source_group_settings_do_not_count_as_following_if_the_mirror_may_not_read_them():
+    east, west = sites(1, 1, **AUTHORIZED | {"super.users": "", "allow.everyone.if.no.acl.found": "true"})
+    rights = (AclOperation.ALTER, AclOperation.CLUSTER_ACTION)
+    east.admin("create_acls", [permission("ANONYMOUS", right, ResourceType.CLUSTER) for right in rights])
+    west.follow(east)
+    west.until(lambda: west.status().notices)
+    findings = findings_without_source(west.status(), [], ClusterInventory(), "it is down")
+    assert [finding.outcome for finding in findings if finding.kind == "group settings"] == [
+        MoveOutcome.STAYS
+    ]
 
 
 def test_an_outage_is_logged_once(monkeypatch):

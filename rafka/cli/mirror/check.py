@@ -1,7 +1,7 @@
 """The report of what follows a move between a mirror's clusters, for `rafka mirror check` and the dry runs."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import click
@@ -22,8 +22,10 @@ from rafka.client.mirrors.findings import (
     mirror_findings,
     program_findings,
 )
+from rafka.client.mirrors.forecast import compare_after_reversal
 from rafka.client.mirrors.inventory import ClusterInventory, ItemKind, take_inventory
 from rafka.client.mirrors.procedure import MirrorSide
+from rafka.client.mirrors.reversal import reversal_findings
 from rafka.client.mirrors.status import MirrorStatus
 from rafka.core.config.topic import MIRRORING
 from rafka.core.errors import RafkaError
@@ -52,13 +54,43 @@ def move_findings(
     except (RafkaError, click.UsageError) as error:
         return [*mirror_findings(status), *_target_findings(clusters, status, topics, str(error))]
     target = _target_inventory(clusters, [topic.name for topic in moved.values()])
+    copied = {topic.name.removeprefix(mirror.prefix) for topic in status.topics}
+    comparison = MoveComparison(mirror, moved, copied, source, target, is_whole=not topics, waits=waits)
+    return [*mirror_findings(status), *_with_programs(clusters, comparison)]
+
+
+def findings_of_reversal(
+    clusters: MirrorClusters,
+    name: str,
+    settings: Mapping[str, str | None],
+    topics: Sequence[str],
+    timeout_s: float,
+) -> list[MoveFinding]:
+    """Return what `reverse` does here, and what a failback would then take along or leave behind.
+
+    Raises RafkaError if the mirror cannot be reversed, but not if the clusters cannot be compared.
+    """
+    changes = clusters.run(reversal_findings(name, settings, topics), timeout_s)
+    try:
+        comparison = clusters.run(compare_after_reversal(name, settings, topics), ANSWER_TIMEOUT_S)
+    except RafkaError as error:
+        return [*changes, MoveFinding(ItemKind.MIRROR, name, MoveOutcome.UNKNOWN, str(error))]
+    outcomes = {(finding.kind, finding.name): finding.outcome for finding in changes}
+
+    def is_news(finding: MoveFinding) -> bool:
+        outcome = outcomes.get((finding.kind, finding.name))
+        return outcome is None or finding.outcome not in (outcome, MoveOutcome.FOLLOWS)
+
+    return [*changes, *filter(is_news, _with_programs(clusters, comparison))]
+
+
+def _with_programs(clusters: MirrorClusters, comparison: MoveComparison) -> list[MoveFinding]:
+    """Return the findings of a comparison, and those about the programs that run against the source."""
     with credentials.using(clusters.source.security):
         graph = known_lineage(clusters.source.servers)
-    copied = [topic.name.removeprefix(mirror.prefix) for topic in status.topics]
     return [
-        *mirror_findings(status),
-        *MoveComparison(status, mirror, moved, source, target, is_whole=not topics, waits=waits).findings(),
-        *program_findings(graph, mirror, moved, copied),
+        *comparison.findings(),
+        *program_findings(graph, comparison.mirror, comparison.moved, comparison.copied),
     ]
 
 
@@ -96,7 +128,7 @@ def _target_findings(
     """Return what the target alone can tell about a move. `reason` says why the source is not read."""
     moved = chosen(status, topics, MIRRORING)
     target = _target_inventory(clusters, [topic.name for topic in moved])
-    return list(findings_without_source(Mirror(status.name, status.settings), moved, target, reason))
+    return list(findings_without_source(status, moved, target, reason))
 
 
 def _target_inventory(clusters: MirrorClusters, topics: Sequence[str]) -> ClusterInventory:

@@ -17,6 +17,7 @@ from rafka.cli.lazy import LazyGroup
 from rafka.cli.mirror.check import (
     findings_after,
     findings_json,
+    findings_of_reversal,
     move_findings,
     point_findings,
     show_findings,
@@ -51,7 +52,6 @@ from rafka.client.mirrors.findings import FOLLOWS
 from rafka.client.mirrors.inventory import ItemKind
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, status_of
 from rafka.client.mirrors.rejoin import rejoin as undo_failover
-from rafka.client.mirrors.reversal import reversal_findings
 from rafka.client.mirrors.status import MirrorStatus, alter_mirror, describe_mirrors, stores_failovers
 from rafka.client.mirrors.verify import PartitionComparison
 from rafka.client.mirrors.verify import verify as compare
@@ -535,7 +535,8 @@ def failover(
             report = plain_report(clusters, before, stopped)
         programs = programs_at(clusters, before, topics, with_source=False)
         findings = findings_after(clusters, before, topics, with_source=False)
-    report = report.joined(lag_report(before, stopped)).joined(drill_report(before, stopped))
+    report = report.joined(lag_report(before, stopped, is_consistent=consistent))
+    report = report.joined(drill_report(before, stopped))
     show_stopped(
         name,
         stopped,
@@ -612,7 +613,7 @@ def reverse(  # noqa: PLR0913 – the options of a command
     settings = source_settings(source) | _settings(rate, pairs)
     with clusters_of(bootstrap, source) as clusters:
         earlier_records = omissions.need_no_earlier_records(name, topics, int(time.time() * 1000))
-        findings = clusters.run(reversal_findings(name, settings, topics), timeout)
+        findings = findings_of_reversal(clusters, name, settings, topics, timeout)
         if dry_run:
             show_findings(name, findings, as_json=as_json, is_dry_run=True)
         clusters.run(_checked([earlier_records], force=force), timeout)

@@ -32,8 +32,13 @@ class FailoverReport(NamedTuple):
         )
 
 
-def lag_report(before: MirrorStatus, stopped: Sequence[MirrorTopicStatus]) -> FailoverReport:
-    """Say how old the copy is. `before` is the mirror's status just before the failover."""
+def lag_report(
+    before: MirrorStatus, stopped: Sequence[MirrorTopicStatus], *, is_consistent: bool
+) -> FailoverReport:
+    """Say how old the copy is. `before` is the mirror's status just before the failover.
+
+    After a consistent failover, the age of the point counts instead, which `consistent_report` gives.
+    """
     progress = {(topic.name, partition.index): partition for topic, partition in before.followed}
     pairs = [
         (progress[topic.name, partition.index], partition.cut_offset)
@@ -42,13 +47,18 @@ def lag_report(before: MirrorStatus, stopped: Sequence[MirrorTopicStatus]) -> Fa
         if (topic.name, partition.index) in progress
     ]
     lag = sum(max(partition.source_end_offset - cut, 0) for partition, cut in pairs)
-    warnings = [f"the source had at least {lag} offsets more"] if lag else []
+    more = f"{counted(lag, 'offset')} after the point" if is_consistent else f"{lag} offsets more"
+    warnings = [f"the source had at least {more}"] if lag else []
     lag_ms = max((partition.lag_ms for partition, _ in pairs), default=-1)
     if lag_ms < 0:
         return FailoverReport({"known_lag": lag, "lag_seconds": None}, warnings=warnings)
-    seconds = round(lag_ms / 1000, 1)
+    seconds = max(
+        round(lag_ms / 1000, 1), 0.1 if lag else 0.0
+    )  # a copy that lacks records is not complete now
     line = f"the copy was last known to be complete {seconds} s ago: newer records and topics may be missing"
-    return FailoverReport({"known_lag": lag, "lag_seconds": seconds}, [line], warnings)
+    return FailoverReport(
+        {"known_lag": lag, "lag_seconds": seconds}, [] if is_consistent else [line], warnings
+    )
 
 
 def drill_report(before: MirrorStatus, stopped: Sequence[MirrorTopicStatus]) -> FailoverReport:

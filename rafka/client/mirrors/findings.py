@@ -22,6 +22,13 @@ from rafka.core.shape import value
 from rafka.formats.units import counted
 
 _PROTECTIONS: Final = ("encryption.key", "legal.hold")
+_OBSTACLES: Final = {
+    ItemKind.GROUP_SETTINGS: ("group settings do not follow", "group settings follow only after"),
+    ItemKind.USER: ("users: ",),
+    ItemKind.QUOTA: ("quotas: ",),
+    ItemKind.ACL: ("ACLs: ",),
+}
+"""The beginnings of the brokers' reports that a mirror cannot copy a kind of item."""
 
 
 class MoveOutcome(StrEnum):
@@ -55,10 +62,11 @@ class MoveFinding(NamedTuple):
 class MoveComparison:
     """Compares both clusters of a mirror, for a move of some of its topics."""
 
-    status: MirrorStatus
     mirror: Mirror
-    moved: Mapping[str, MirrorTopicStatus]
+    moved: Collection[str]
     """The topics that move, by their names at the source."""
+    copied: Collection[str]
+    """All topics of the mirror, by their names at the source."""
     source: ClusterInventory
     target: ClusterInventory
     is_whole: bool
@@ -90,11 +98,10 @@ class MoveComparison:
         return TopicPartition(self.mirror.prefix + partition.topic, partition.partition)
 
     def _topics(self) -> Iterator[MoveFinding]:
-        copied = {topic.name for topic in self.status.topics}
         for name in self.source.topic_names:
             if name in self.moved:
                 yield MoveFinding(ItemKind.TOPIC, name, FOLLOWS)
-            elif self.is_whole and self.mirror.prefix + name not in copied:
+            elif self.is_whole and name not in self.copied:
                 yield MoveFinding(ItemKind.TOPIC, name, STAYS, self._why_not_copied(name))
 
     def _why_not_copied(self, topic: str) -> str:
@@ -208,6 +215,10 @@ class MoveComparison:
                 yield MoveFinding(ItemKind.USER, name, STAYS, f"cannot log in here: {remedy}")
             elif credentials == self.target.users[name]:
                 yield MoveFinding(ItemKind.USER, name, FOLLOWS)
+            elif f"User:{name}" in self.target.super_users:
+                yield MoveFinding(
+                    ItemKind.USER, name, FOLLOWS, "a super user, with this cluster's own password"
+                )
             else:
                 yield MoveFinding(ItemKind.USER, name, UNKNOWN, "exists here, but the password may differ")
 
@@ -238,7 +249,7 @@ class MoveComparison:
     def _schemas(self) -> Iterator[MoveFinding]:
         if SCHEMAS_TOPIC not in self.source.topic_names:
             return
-        if all(topic.name != self.mirror.prefix + SCHEMAS_TOPIC for topic in self.status.topics):
+        if SCHEMAS_TOPIC not in self.copied:
             detail = "the schema ids in the copied records mean nothing to a registry of this cluster"
             yield MoveFinding(ItemKind.SCHEMAS, SCHEMAS_TOPIC, STAYS, detail)
         elif self.mirror.prefix:
@@ -257,9 +268,10 @@ def mirror_findings(status: MirrorStatus) -> Iterator[MoveFinding]:
 
 
 def findings_without_source(
-    mirror: Mirror, moved: Collection[MirrorTopicStatus], target: ClusterInventory, reason: str
+    status: MirrorStatus, moved: Collection[MirrorTopicStatus], target: ClusterInventory, reason: str
 ) -> Iterator[MoveFinding]:
     """Yield what the target alone can tell. `reason` says why the source was not read."""
+    mirror = Mirror(status.name, status.settings)
     yield MoveFinding(ItemKind.MIRROR, mirror.name, UNKNOWN, f"only this cluster was checked: {reason}")
     for topic in moved:
         yield MoveFinding(ItemKind.TOPIC, topic.name, FOLLOWS)
@@ -282,8 +294,12 @@ def findings_without_source(
         ItemKind.TENANT: False,
         ItemKind.SCHEMAS: mirror.selects_topic(SCHEMAS_TOPIC),
     }
+    reports = (*status.own_problems, *status.own_notices)
     for kind, is_copied in is_copied_by_kind.items():
-        if is_copied:
+        obstacle = next((line for line in reports if line.startswith(_OBSTACLES.get(kind, ()))), "")
+        if is_copied and obstacle:
+            yield MoveFinding(kind, "*", STAYS, f"the mirror reports: {obstacle}")
+        elif is_copied:
             yield MoveFinding(kind, "*", FOLLOWS, "as far as the mirror had copied them")
         else:
             yield MoveFinding(kind, "*", STAYS, "the mirror does not copy them, if the source has any")

@@ -1,11 +1,17 @@
 """What a promotion or a truncation of mirrored topics must do about the groups of the target cluster ("here")."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
 from rafka.client.errors import ClientError
 from rafka.client.group.requests import find_coordinator
-from rafka.client.mirrors.groups import CommittedGroup, GroupCommits, committed_groups, set_offsets
+from rafka.client.mirrors.groups import (
+    CommittedGroup,
+    GroupCommits,
+    committed_groups,
+    describable_groups,
+    set_offsets,
+)
 from rafka.client.mirrors.inventory import InventoriedGroup, group_progress
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, offsets_of
 from rafka.client.mirrors.status import MirrorTopicStatus
@@ -68,28 +74,39 @@ def _behind(
 
 
 def progress_since_point(
-    mirror: Mirror, stopped: Sequence[MirrorTopicStatus]
+    is_mirrored: Callable[[str], bool], stopped: Sequence[MirrorTopicStatus]
 ) -> MirrorProcedure[dict[str, GroupCommits]]:
     """Return the commits of the mirror's consumer groups in the cluster that took over, by group id.
 
-    They are only returned for the topics that failed over to a consistent point.
+    They are only returned for the topics that failed over to a consistent point. A group that only this cluster has
+    made its first commit after the point, and is returned without commits. A group that the user may not describe in
+    the other cluster is left out.
     """
     if not (topics := {topic.name for topic in stopped if topic.is_consistent}):
         return {}
     groups = yield from at(SOURCE, committed_groups, topics, skips_hidden=True)
-    return {group_id: group.commits for group_id, group in groups.items() if mirror.groups.selects(group_id)}
+    progress = {group_id: group.commits for group_id, group in groups.items() if is_mirrored(group_id)}
+    local = yield from at(TARGET, committed_groups, topics, skips_hidden=True)
+    if unlisted := [
+        group_id
+        for group_id, group in sorted(local.items())
+        if group.commits and is_mirrored(group_id) and group_id not in progress
+    ]:
+        progress |= {group_id: {} for group_id in (yield from at(SOURCE, describable_groups, unlisted))}
+    return progress
 
 
 def discard_commits_after_point(
-    mirror: Mirror, stopped: Sequence[MirrorTopicStatus]
+    is_mirrored: Callable[[str], bool], stopped: Sequence[MirrorTopicStatus]
 ) -> MirrorProcedure[list[str]]:
     """Move the groups of the former source back to where they are in the cluster that took over.
 
     A consistent failover has discarded the output of all work after the point. A group that kept its higher offset
     here would skip that work after a failback, and the mirror never lowers an offset that a consumer has committed.
-    Return the groups that have changed. Raises ClientError if one of them has members.
+    Offsets that the other cluster lacks are deleted. Return the groups that have changed. Raises ClientError if one
+    of them has members.
     """
-    if not (progress := (yield from progress_since_point(mirror, stopped))):
+    if not (progress := (yield from progress_since_point(is_mirrored, stopped))):
         return []
 
     def wanted_for(group_id: str, group: CommittedGroup) -> GroupCommits:

@@ -1,6 +1,7 @@
 """Reads and sets the offsets of all consumer groups of a cluster, for the procedures that truncate mirrored topics."""
 
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from rafka.client.errors import BrokerError, ClientError, NotAuthorized, check
@@ -84,6 +85,16 @@ def committed_groups(
                 has_had_members=bool(group.protocol_type),
             )
     return groups
+
+
+def describable_groups(_topology: Topology, group_ids: Collection[str]) -> Steps[list[str]]:
+    """Return those of the groups that the user may describe, whether or not they exist."""
+    describable = []
+    for group_id in group_ids:
+        with suppress(NotAuthorized):
+            yield from _coordinator_of(group_id)
+            describable.append(group_id)
+    return describable
 
 
 def _commits_of(topology: Topology, node: int, group_id: str) -> Steps[GroupCommits]:

@@ -27,9 +27,10 @@ from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
 from rafka.core.config import resolve
+from rafka.core.config.security.authorization import SUPER_USERS
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.metadata.features import release_of, supported_in, versions_request
-from rafka.core.metadata.image import GROUP, TOPIC
+from rafka.core.metadata.image import BROKER, GROUP, TOPIC
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.quota.entity import entity_of, entity_text
 from rafka.core.security.acl.model import Acl, AclFilter
@@ -89,6 +90,8 @@ class ClusterInventory:
     group_settings: OverridesByName = field(factory=dict)
     users: Mapping[str, frozenset[tuple[int, bytes]]] = field(factory=dict)
     """The mechanism and the salt of each credential. Equal salts show that one credential is a copy of the other."""
+    super_users: Sequence[str] = ()
+    """The principals of the super users, if the user may read the brokers' settings."""
     acls: frozenset[Acl] = frozenset()
     quotas: Mapping[str, Mapping[str, float]] = field(factory=dict)
     """By the text of the entity."""
@@ -115,6 +118,7 @@ def take_inventory(side: MirrorSide, topics: Collection[str]) -> MirrorProcedure
     ends = yield from read(ItemKind.RECORDS, lambda topology: offsets_of(topology, existing))
     group_settings = yield from read(ItemKind.GROUP_SETTINGS, _group_settings)
     users = yield from read(ItemKind.USER, _users)
+    super_users = (yield from read(ItemKind.USER, _super_users)) if users else None
     acls = yield from read(ItemKind.ACL, cluster_acls)
     quotas = yield from read(ItemKind.QUOTA, _quotas)
     tenants = yield from read(ItemKind.TENANT, _tenants)
@@ -125,6 +129,7 @@ def take_inventory(side: MirrorSide, topics: Collection[str]) -> MirrorProcedure
         groups=groups or {},
         group_settings=group_settings or {},
         users=users or {},
+        super_users=super_users or (),
         acls=acls or frozenset(),
         quotas=quotas or {},
         tenants=tenants or (),
@@ -234,6 +239,20 @@ def _users(_topology: Topology) -> Steps[dict[str, frozenset[tuple[int, bytes]]]
         for result in response.results
         if not prefix_of(result.user)
     }
+
+
+def _super_users(topology: Topology) -> Steps[list[str]]:
+    if not (brokers := (yield from fetch_metadata([], topology)).brokers):
+        return []
+    node = brokers[0].node_id
+    resource = DescribeConfigsResource(
+        resource_type=BROKER, resource_name=str(node), configuration_keys=[SUPER_USERS]
+    )
+    response = yield from call(
+        DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse, node=node
+    )
+    texts = (entry.value or "" for result in response.results for entry in result.configs)
+    return [principal.strip() for text in texts for principal in text.split(";")]
 
 
 def _quotas(_topology: Topology) -> Steps[dict[str, dict[str, float]]]:

@@ -3,29 +3,47 @@
 "Here" is the former source, which becomes the target of the reversed mirror. "The other cluster" has taken over.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from typing import Final
 
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.failover import chosen, need_no_drill
 from rafka.client.mirrors.findings import FOLLOWS, STAYS, MoveFinding, MoveOutcome
 from rafka.client.mirrors.group_moves import progress_since_point
 from rafka.client.mirrors.groups import GroupCommits
-from rafka.client.mirrors.inventory import ItemKind, cluster_acls, group_progress, topic_names
+from rafka.client.mirrors.inventory import (
+    InventoriedGroup,
+    ItemKind,
+    cluster_acls,
+    group_progress,
+    topic_names,
+)
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, at, offsets_of, settings_of, status_of
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, describe_mirrors
 from rafka.client.offsets import TopicPartition
-from rafka.client.security.acls import delete_acls, describe_acls
+from rafka.client.reports.groups import SHARE
+from rafka.client.security.acls import describe_acls
 from rafka.core.api.alter_mirror_request import AdoptedAcl
 from rafka.core.config.remote.mirror import COPIES_ACLS, TOPIC_PREFIX
 from rafka.core.config.topic import MIRROR_STATE, MIRRORING, STOPPED, STOPPING
 from rafka.core.metadata.mirrors.acls import COPIED_RESOURCES
 from rafka.core.metadata.mirrors.model import Mirror, MirrorAction
-from rafka.core.security.acl.model import WILDCARD, Acl, AclFilter, AclPermission, PatternType, ResourceType
+from rafka.core.security.acl.model import (
+    WILDCARD,
+    Acl,
+    AclFilter,
+    AclOperation,
+    AclPermission,
+    PatternType,
+    ResourceType,
+)
 from rafka.core.security.acl.wire import acl_fields
 from rafka.core.shape import field, value
 from rafka.formats.units import counted
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
+_OPERATING: Final = (AclOperation.ALL, AclOperation.ALTER, AclOperation.CLUSTER_ACTION)
+"""The permissions on the cluster by which administrators and nodes are recognised."""
 
 
 @value
@@ -41,6 +59,8 @@ class AclHandover:
     """The permissions that only this cluster has. They are removed."""
     denials: Sequence[Acl] = field(factory=list)
     """The denials that only this cluster has. They stay."""
+    essential: Sequence[Acl] = field(factory=list)
+    """The permissions of administrators, nodes and the mirror's user that only this cluster has. They stay."""
 
 
 def reversible_topics(original: MirrorStatus, topics: Sequence[str]) -> list[MirrorTopicStatus]:
@@ -57,6 +77,40 @@ def reversible_topics(original: MirrorStatus, topics: Sequence[str]) -> list[Mir
             f"no topic of the mirror {original.name} has been promoted or failed over at the other cluster"
         )
     return stopped
+
+
+def with_selection(status: MirrorStatus, settings: Mapping[str, str | None]) -> Mirror:
+    """Return a mirror as it would be with those of the operator's `settings` that select what it copies."""
+    selection = {
+        key: text
+        for key, text in settings.items()
+        if text is not None and key.endswith((".include", ".exclude", ".enable"))
+    }
+    return Mirror(status.name, {**status.settings, **selection})
+
+
+def mirrored_groups(original: MirrorStatus, settings: Mapping[str, str | None]) -> Callable[[str], bool]:
+    """Return the test for a group that the original mirror has selected, and that `settings` do not leave out."""
+    before, after = Mirror(original.name, original.settings), with_selection(original, settings)
+    return lambda group_id: before.groups.selects(group_id) and after.groups.selects(group_id)
+
+
+def _essential_principals(original: MirrorStatus, acls: Collection[Acl]) -> set[str]:
+    """Return the principals that a failback needs here: administrators, nodes and the original mirror's user.
+
+    A client cannot ask for its own principal, but whoever reverses a mirror may alter the cluster. A mirror without a
+    user name is among those who may describe the cluster, since it has read the ACLs. Super users need no ACLs.
+    """
+    user = original.settings.get("sasl.username")
+    operations = _OPERATING if user else (*_OPERATING, AclOperation.DESCRIBE)
+    principals = {
+        acl.principal
+        for acl in acls
+        if acl.resource_type == ResourceType.CLUSTER
+        and acl.permission == AclPermission.ALLOW
+        and acl.operation in operations
+    }
+    return principals | {f"User:{user}"} if user else principals
 
 
 def _plan_acls(
@@ -83,31 +137,35 @@ def _plan_acls(
             return is_whole and mirror.groups.selects(acl.name)
         return is_whole and acl.resource_type in COPIED_RESOURCES
 
-    local = sorted(filter(is_covered, (yield from at(TARGET, cluster_acls))))
+    all_local = yield from at(TARGET, cluster_acls)
     theirs = set((yield from at(SOURCE, lambda _: describe_acls(AclFilter()))))
+    local, principals = sorted(filter(is_covered, all_local)), _essential_principals(original, all_local)
+    permissions = [acl for acl in local if acl.permission == AclPermission.ALLOW]
+    essential = {acl for acl in permissions if acl.principal in principals}
     return AclHandover(
-        [acl for acl in local if acl in theirs],
-        [acl for acl in local if acl not in theirs and acl.permission == AclPermission.ALLOW],
-        [acl for acl in local if acl not in theirs and acl.permission != AclPermission.ALLOW],
+        # The reversed mirror must not own an essential permission, or it would remove the permission later.
+        shared=[acl for acl in local if acl in theirs and acl not in essential],
+        revoked=[acl for acl in permissions if acl not in theirs and acl not in essential],
+        denials=[acl for acl in local if acl not in theirs and acl.permission != AclPermission.ALLOW],
+        essential=sorted(essential - theirs),
     )
 
 
 def hand_over(
     original: MirrorStatus, settings: Mapping[str, str | None], topics: Sequence[str]
-) -> MirrorProcedure[None]:
-    """Remove the revoked ACLs, and have the reversed mirror own what the `original` mirror has copied from here."""
+) -> MirrorProcedure[Sequence[Acl]]:
+    """Have the reversed mirror own what the `original` mirror has copied from here. Return the ACLs to remove."""
     name, acls = original.name, (yield from _plan_acls(original, settings, topics))
     mirror, entities = Mirror(name, original.settings), list[str]()
     if mirror.copies_group_settings or mirror.copies_users or mirror.copies_quotas:
         described = yield from at(SOURCE, describe_mirrors, name, with_entities=True)
         entities = [key for status in described for key in status.entities]
-    if acls.revoked:
-        yield from at(TARGET, lambda _: delete_acls(acls.revoked))
     if acls.shared or entities:
         adopted = [AdoptedAcl(**acl_fields(acl)) for acl in acls.shared]
         yield from at(
             TARGET, alter_mirror, name, MirrorAction.ALTER, adopted_acls=adopted, adopted_entities=entities
         )
+    return acls.revoked
 
 
 def reversal_findings(
@@ -138,18 +196,21 @@ def reversal_findings(
         for partition in topic.partitions
     }
     if cuts:
-        findings += yield from _beyond_cuts(cuts, (yield from progress_since_point(mirror, stopped)))
+        progress = yield from progress_since_point(mirrored_groups(original, settings), stopped)
+        findings += yield from _beyond_cuts(
+            cuts, {topic.name for topic in stopped if topic.is_consistent}, progress
+        )
     if stopped:
         findings += _acl_findings((yield from _plan_acls(original, settings, topics)))
     return findings
 
 
 def _beyond_cuts(
-    cuts: dict[TopicPartition, int], progress: Mapping[str, GroupCommits]
+    cuts: dict[TopicPartition, int], consistent: Collection[str], progress: Mapping[str, GroupCommits]
 ) -> MirrorProcedure[list[MoveFinding]]:
     """Return the findings about the records here that the other cluster lacks, and the groups that have read them.
 
-    `progress` has the groups' offsets in the other cluster, if that has failed over to a consistent point.
+    `progress` has the groups' offsets in the other cluster, for the topics that failed over to a `consistent` point.
     """
     ends = yield from at(TARGET, offsets_of, {partition.topic for partition in cuts})
     findings = [
@@ -166,13 +227,8 @@ def _beyond_cuts(
         if group.has_members and group.offsets.keys() & cuts.keys():
             detail = "it has members here, so it does not get the other cluster's offsets: stop its consumers"
             findings.append(MoveFinding(ItemKind.GROUP, group_id, MoveOutcome.REPEATS, detail))
-        elif group_id in progress and any(
-            partition not in progress[group_id] or offset > progress[group_id][partition].offset
-            for partition, offset in group.offsets.items()
-            if partition in cuts
-        ):
-            detail = "it is moved back to its offsets in the other cluster first"
-            findings.append(MoveFinding(ItemKind.GROUP, group_id, FOLLOWS, detail))
+        elif finding := _after_point(group_id, group, consistent, progress.get(group_id)):
+            findings.append(finding)
         elif any(offset > cuts.get(partition, offset) for partition, offset in group.offsets.items()):
             findings.append(
                 MoveFinding(ItemKind.GROUP, group_id, FOLLOWS, "it is moved back to the cut first")
@@ -180,11 +236,45 @@ def _beyond_cuts(
     return findings
 
 
+def _after_point(
+    group_id: str, group: InventoriedGroup, consistent: Collection[str], theirs: GroupCommits | None
+) -> MoveFinding | None:
+    """Return what becomes of a group's offsets in the `consistent` topics. `theirs` is None if they are unknown."""
+    offsets = {
+        partition: offset for partition, offset in group.offsets.items() if partition.topic in consistent
+    }
+    if not offsets or group.group_type == SHARE:
+        return None
+    if theirs is None:
+        detail = (
+            "it is not mirrored, or you may not describe it in the other cluster, so it is not moved back to the "
+            "consistent point. Reset its offsets if it writes to mirrored topics"
+        )
+        return MoveFinding(ItemKind.GROUP, group_id, STAYS, detail)
+    if deleted := [
+        f"{partition} at {offsets[partition]}" for partition in sorted(offsets.keys() - theirs.keys())
+    ]:
+        detail = (
+            f"its offsets that the other cluster does not have ({', '.join(deleted)}), because the work after the "
+            "consistent point was discarded. auto.offset.reset decides where it starts again"
+        )
+        return MoveFinding(ItemKind.GROUP, group_id, MoveOutcome.REMOVED, detail)
+    if any(offset > theirs[partition].offset for partition, offset in offsets.items()):
+        detail = "it is moved back to its offsets in the other cluster first"
+        return MoveFinding(ItemKind.GROUP, group_id, FOLLOWS, detail)
+    return None
+
+
 def _acl_findings(acls: AclHandover) -> Iterator[MoveFinding]:
     for acl in acls.shared:
         yield MoveFinding(ItemKind.ACL, str(acl), FOLLOWS)
     for acl in acls.revoked:
         yield MoveFinding(ItemKind.ACL, str(acl), MoveOutcome.REMOVED, "the other cluster does not have it")
+    for acl in acls.essential:
+        detail = (
+            "the other cluster does not have it, but it is for an administrator, a node or the mirror's user"
+        )
+        yield MoveFinding(ItemKind.ACL, str(acl), STAYS, detail)
     for acl in acls.denials:
         detail = "the other cluster does not have this denial. Unless you remove it here, a failback brings it back"
         yield MoveFinding(ItemKind.ACL, str(acl), STAYS, detail)

@@ -34,7 +34,7 @@ from rafka.client.mirrors.procedure import (
     status_of,
 )
 from rafka.client.mirrors.reading import read_from
-from rafka.client.mirrors.reversal import hand_over, reversible_topics
+from rafka.client.mirrors.reversal import hand_over, mirrored_groups, reversible_topics
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, describe_mirrors
 from rafka.client.mirrors.verify import unconfirmed_offsets
 from rafka.client.network.discovery import fetch_metadata
@@ -42,6 +42,7 @@ from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, Position, TopicPartition
 from rafka.client.positions import look_up_histories
 from rafka.client.script import Steps, call
+from rafka.client.security.acls import Acl, delete_acls
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
@@ -68,7 +69,7 @@ from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.core.config.topic import MIRRORING, RECEIPTS, STOPPED, kinds_in
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, Mirror, MirrorAction, MirrorFact
+from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, MirrorAction, MirrorFact
 from rafka.core.metadata.topics.names import LENGTH_MAX
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import Codecs
@@ -161,10 +162,11 @@ def reverse(
         inherited = {key: text for key, text in source_mirror.settings.items() if key in keys}
         inherited |= {} if is_whole else {_INCLUDE: ""}
         yield from at(TARGET, alter_mirror, name, MirrorAction.CREATE, inherited | wanted)
+    revoked: Sequence[Acl] = ()
     if stopped:
-        yield from hand_over(source_mirror, settings, topics)
+        revoked = yield from hand_over(source_mirror, settings, topics)
         yield from freeze(TARGET, [stopped_topic.name for stopped_topic in stopped], [])
-    moved = yield from discard_commits_after_point(Mirror(name, source_mirror.settings), stopped)
+    moved = yield from discard_commits_after_point(mirrored_groups(source_mirror, settings), stopped)
     yield from _lower_cuts(cuts, stopped)
     names = [stopped_topic.name for stopped_topic in stopped]
     histories = (yield from at(SOURCE, look_up_histories, names)) if names else {}
@@ -179,7 +181,8 @@ def reverse(
         )
         for stopped_topic in stopped
     ]
-    return Rewinding({}, {}, moved).then((yield from _rewind(name, rewound, cuts, codecs, can_compare=True)))
+    rewinding = yield from _rewind(name, rewound, cuts, codecs, can_compare=True, revoked=revoked)
+    return Rewinding({}, {}, moved).then(rewinding)
 
 
 def need_able_to_follow(names: list[str]) -> MirrorProcedure[None]:
@@ -362,10 +365,13 @@ def _rewind(
     codecs: Codecs,
     *,
     can_compare: bool,
+    revoked: Sequence[Acl] = (),
 ) -> MirrorProcedure[Rewinding]:
     """Save the records beyond the cuts, move the groups back, have the brokers truncate, and wait for that.
 
     `can_compare` says that the procedure can reach the source, to confirm that it has the records below the cuts.
+    The `revoked` ACLs are removed after the last step that needs a permission on a topic or a group, because the
+    operator may depend on them.
     """
     if not topics:
         return Rewinding({}, {}, [])
@@ -390,6 +396,8 @@ def _rewind(
     }
     whole = {partition: PartitionCut(0) for partition in unproven if not offsets[partition]}
     saved = yield from save_lost({**cuts, **whole}, ends, codecs)
+    if revoked:
+        yield from at(TARGET, lambda _: delete_acls(revoked))
     yield from truncate_logs(name, topics, {partition: offsets.get(partition, -1) for partition in ends})
     return Rewinding({partition: cut.offset for partition, cut in cuts.items()}, saved, groups, list(whole))
 
