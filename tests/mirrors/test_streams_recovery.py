@@ -6,6 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from rafka import testing
+from rafka.core.metadata.mirrors.model import is_repartition_topic
 from rafka.streams import Application, stream
 from tests.cli.command import CommandLine
 from tests.clients.support import until
@@ -89,7 +90,9 @@ def test_applications_count_once_across_a_drill_a_failover_and_a_failback(tmp_pa
             )
             send(east, 2)
             rejoined = at_west.json("mirror rejoin east")
-            assert not any(partition["recopied"] for partition in rejoined["partitions"])
+            # The drill's applications may delete repartition records that the source has not deleted yet.
+            recopied = [partition["topic"] for partition in rejoined["partitions"] if partition["recopied"]]
+            assert [topic for topic in recopied if not is_repartition_topic(topic)] == []
 
             # The point falls while the applications are busy, and the mirror then copies much that is newer.
             while at_west.json("mirror describe east")["point_age_seconds"] is None:
