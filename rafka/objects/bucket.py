@@ -62,8 +62,8 @@ class BucketSettings:
     """The URL of a store other than Amazon's."""
     ca_file: Path | None = None
     """One more authority to trust, in PEM."""
-    checksum: bool = True
-    """Whether uploads carry a SHA-256 checksum, which Object Lock requires."""
+    checksum: bool | None = None
+    """Whether uploads carry a SHA-256 checksum, which Object Lock requires. By default they do without `endpoint`."""
 
     def __attrs_post_init__(self) -> None:
         check_place(self.bucket, self.prefix, self.endpoint)
@@ -118,7 +118,8 @@ class BucketSettings:
         if self.credentials_file is not None:
             provider = CredentialsFile(self.credentials_file, self._credentials())
         config["region"] = self.region
-        if self.checksum:
+        # Some stores that are compatible with S3 refuse checksums.
+        if self.checksum or (self.checksum is None and self.endpoint is None):
             config["checksum_algorithm"] = "SHA256"  # which the request's signature needs anyway
         options: Any = {"timeout": timeout, "read_timeout": timedelta(seconds=60)}
         if self.endpoint is not None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeAlias
 
 from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
 from obstore.store import AzureStore, GCSStore, S3Store
@@ -21,6 +21,8 @@ from rafka.core.store.failures import StoreFailure
 from rafka.objects.bucket import BucketSettings, check_place, is_refusal, summary
 from rafka.objects.credentials import check_role, readable_token_file
 from rafka.objects.errors import BucketSettingError, ObjectStoreRefusal, StoreRequestError
+
+Client: TypeAlias = S3Store | AzureStore | GCSStore
 
 PART_BYTES = 8 << 20
 """A larger object is uploaded in parts of this size, two at a time."""
@@ -58,21 +60,36 @@ class CloudStore:
     def __init__(self, scheme: str, place: str, given: Mapping[str, str]) -> None:
         given = {row.name: row.default for row in BROKER_SETTINGS.values() if row.default} | dict(given)
         _check_credentials(scheme, given)
-        timeout = timedelta(milliseconds=int(given[names.STORE_TIMEOUT]))
-        # The caller repeats a single request itself, but could repeat a part only with the whole upload.
-        self._client = _client(scheme, place, given, timeout, {"max_retries": 0})
-        self._multipart_client = _client(scheme, place, given, timeout, _part_retries(timeout))
+        self._client, self._multipart_client = _clients(scheme, place, given)
+        self._clients_without_checksums: tuple[Client, Client] | None = None
+        """Kept until the first put has succeeded, because some stores that are compatible with S3 refuse checksums."""
+        if scheme == "s3" and given.get(names.STORE_ENDPOINT) and _sends_checksums(given):
+            self._clients_without_checksums = _clients(scheme, place, given | {names.STORE_CHECKSUM: "false"})
 
     def put(self, name: str, chunks: Iterator[bytes], size: int, *, is_exclusive: bool) -> None:
         """Store an object. It is whole in memory only if it is small or exclusive."""
         with _errors(missing=StoreFailure.UNAVAILABLE):
             if is_exclusive or size <= PART_BYTES:
-                mode: Any = "create" if is_exclusive else "overwrite"
-                self._client.put(name, b"".join(chunks), mode=mode, use_multipart=False)
+                self._put_whole(name, b"".join(chunks), "create" if is_exclusive else "overwrite")
             else:
                 self._multipart_client.put(
                     name, chunks, use_multipart=True, chunk_size=PART_BYTES, max_concurrency=2
                 )
+
+    def _put_whole(self, name: str, content: bytes, mode: Any) -> None:
+        """Store an object with one request. If the store takes it only without a checksum, send no more checksums."""
+        fallback = self._clients_without_checksums
+        try:
+            self._client.put(name, content, mode=mode, use_multipart=False)
+        except BaseError as error:
+            if fallback is None or not is_refusal(error):
+                raise
+            try:
+                fallback[0].put(name, content, mode=mode, use_multipart=False)
+            except BaseError:
+                raise error from None  # the checksum was not the cause
+            self._client, self._multipart_client = fallback
+        self._clients_without_checksums = None
 
     def get(self, name: str, position: int, length: int) -> bytes:
         """Read a range."""
@@ -157,9 +174,19 @@ def _part_retries(timeout: timedelta) -> dict[str, Any]:
     }
 
 
+def _clients(scheme: str, place: str, given: Mapping[str, str]) -> tuple[Client, Client]:
+    """Return a client for single requests, and one for uploads in parts."""
+    timeout = timedelta(milliseconds=int(given[names.STORE_TIMEOUT]))
+    # The caller repeats a single request itself, but could repeat a part only with the whole upload.
+    return (
+        _client(scheme, place, given, timeout, {"max_retries": 0}),
+        _client(scheme, place, given, timeout, _part_retries(timeout)),
+    )
+
+
 def _client(
     scheme: str, place: str, given: Mapping[str, str], timeout: timedelta, retry_config: Any
-) -> S3Store | AzureStore | GCSStore:
+) -> Client:
     bucket, _, prefix = place.partition("/")
     if scheme == "s3":
         return _s3(bucket, prefix, given).store(timeout, retry_config)
@@ -202,8 +229,12 @@ def _s3(bucket: str, prefix: str, given: Mapping[str, str]) -> BucketSettings:
         region=given[names.STORE_REGION],
         endpoint=given.get(names.STORE_ENDPOINT),
         ca_file=_path(given, names.STORE_CA_FILE),
-        checksum=given[names.STORE_CHECKSUM].strip().lower() == "true",
+        checksum=_sends_checksums(given),
     )
+
+
+def _sends_checksums(given: Mapping[str, str]) -> bool:
+    return given[names.STORE_CHECKSUM].strip().lower() == "true"
 
 
 def _azure_credentials(given: Mapping[str, str]) -> dict[str, str]:

@@ -110,6 +110,23 @@ def test_puts_and_parts_carry_a_checksum(bucket, monkeypatch, is_enabled):
     assert checksums.count(expected) == (3 if is_enabled else 0)
 
 
+def test_a_store_that_refuses_checksums_gets_only_one(bucket, monkeypatch):
+    monkeypatch.setattr(cloud, "PART_BYTES", 4)
+    refused = []
+
+    def refuse_checksums(request):
+        if any(name.lower().startswith("x-amz-checksum") for name in request.headers):
+            refused.append(request)
+            return 501, "NotImplemented"
+        return None
+
+    bucket.trouble = refuse_checksums
+    store = store_at(bucket)
+    for count in (1, 1, 2):
+        store.put("o", iter([b"abcd"] * count), 4 * count, is_exclusive=False)
+    assert len(refused) == 1
+
+
 def test_an_error_keeps_the_explanation_but_no_token(bucket):
     token = "FwoGZXIvYXdz" * 9
     message = (

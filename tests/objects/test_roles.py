@@ -177,9 +177,10 @@ def test_the_environment_neither_supplies_a_role_nor_overrides_one(bucket, token
 def test_a_connector_assumes_a_role_and_sends_checksums(bucket, tokens):
     given = {"bucket": "lake", "endpoint": bucket.endpoint, "ca_file": tokens.ca_file}
     role = {"role": ROLE, "token_file": str(tokens.file), "token_endpoint": tokens.endpoint}
-    SettingsReader().read(S3SinkSettings, given | role).store().put("o", b"1")
+    for choice in ({"checksum": True}, {}):
+        SettingsReader().read(S3SinkSettings, given | role | choice).store().put("o", b"1")
     assert bucket.headers[0]["x-amz-security-token"] == "for-first"
-    assert "x-amz-checksum-sha256" in bucket.headers[0]
+    assert ["x-amz-checksum-sha256" in headers for headers in bucket.headers] == [True, False]
 
 
 def test_a_file_of_credentials_is_followed(bucket, tmp_path, monkeypatch):
