@@ -81,7 +81,7 @@ def test_memory_holds_the_data_only_without_tmpdir_and_with_room(tmp_path, monke
     monkeypatch.delenv("TMPDIR", raising=False)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=64 << 20))
     assert scratch.parent_for_data() is None
-    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=8 << 30))
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=16 << 30, free=8 << 30))
     assert scratch.parent_for_data() == str(tmp_path)
     (chosen := tmp_path / "chosen").mkdir()
     monkeypatch.setenv("TMPDIR", str(chosen))

@@ -9,7 +9,6 @@ Sources: `ProducerIdControlManager`, `RPCProducerIdManager` and `TransactionCoor
 Kafka 4.4.
 """
 
-from hashlib import blake2b
 from typing import Final
 
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
@@ -107,6 +106,8 @@ def leap_records(context: ControllerContext) -> list[Message]:
     A producer of a mirror's source may survive a failover, if this cluster takes over the source's address. The
     source may have leapt too, so the distance depends on the cluster's id.
     """
+    from hashlib import blake2b  # imported here, because it would slow every start
+
     start = context.image.next_producer_id
     digest = blake2b(f"{context.cluster_id} {start}".encode(), digest_size=5).digest()
     next_id = start + LEAP_MIN + int.from_bytes(digest)
