@@ -71,7 +71,8 @@ def registry(broker, config, tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def access(broker):
+def access(broker, registry):
+    del registry  # It has created _schemas, which the tests' users may not.
     return ClusterAccess(broker.bootstrap, ClientSecurity(broker.client_settings()))
 
 
