@@ -95,6 +95,7 @@ def test_an_operation_that_the_kernel_cancels_is_performed_directly(tmp_path, mo
     play("ring", script, tmp_path, 0)
 
 
+@pytest.mark.pure
 def test_a_ring_whose_syncs_are_cancelled_is_not_chosen(monkeypatch):
     real_ring().close()
     results = iter([[(7, 0, 0)], [(8, -errno.ECANCELED, 0)]])
