@@ -9,6 +9,7 @@ from bisect import bisect_left, bisect_right
 from importlib import import_module
 
 import pytest
+from confluent_kafka import Producer
 
 from rafka.compiled import FINDER
 
@@ -125,8 +126,13 @@ def test_the_recording_of_a_compiled_broker_replays_from_a_snapshot():
     ) as broker:
         try:
             address = broker.stdout.readline().strip().partition("=")[2]
+            producer = Producer({"bootstrap.servers": address})
             for _ in range(4):  # more than the recording keeps
-                rafka(f"produce t --compression none -b {address}", lines=lines)
+                # A snapshot holds the requests in flight, so a large burst would not fit into this small recording.
+                for number, line in enumerate(lines.splitlines(), 1):
+                    producer.produce("t", line)
+                    if number % 20 == 0:
+                        assert producer.flush(60) == 0
                 assert rafka(f"consume t --group g --from-beginning --to-end -b {address}").stdout == lines
         finally:
             broker.terminate()
