@@ -193,7 +193,7 @@ def test_another_history_is_reported_although_compaction_has_hidden_where_it_beg
     host.crash(power=False)
     host.disk.hold({**backup, RESTORED: b""})
     east.serve()
-    compact(east, [(b"new", b"%d" % at) for at in range(replacements + 2)])
+    compact(east, [*((b"new", b"%d" % at) for at in range(replacements + 1)), (b"last", b"1")])
     rebuild_epochs(east)
     assert east.logs("t")[0].epochs.entries[-1][1] == 2 + replacements
     act(west, MirrorAction.RESUME)

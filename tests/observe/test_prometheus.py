@@ -264,8 +264,8 @@ def damaged_only_replica(site):
 
 
 @contextmanager
-def backup_of_a_damaged_object(site):
-    with damaged_object(site), BrokerConnection(site.single.bootstrap) as wire:
+def backup_to_an_unmounted_store(site):
+    with unmounted_store(site), BrokerConnection(site.single.bootstrap) as wire:
         everyone = configs.ConfigTarget(configs.BROKER, "")
         configs.alter(wire, everyone, {"backup.enable": "true", "backup.interval.ms": "100"})
         yield
@@ -275,7 +275,7 @@ def backup_of_a_damaged_object(site):
 FAULTS = {
     "RafkaStoredRecordsUnreadable": damaged_object,
     "RafkaDamageNotRepaired": damaged_only_replica,
-    "RafkaBackupBehind": backup_of_a_damaged_object,
+    "RafkaBackupBehind": backup_to_an_unmounted_store,
     "RafkaStoreFailing": unmounted_store,
     "RafkaUploadsBehind": too_few_brokers_for_the_lists,
     "RafkaDisklessStalled": diskless_topic_without_a_list,
@@ -298,6 +298,8 @@ FAULTS = {
     "RafkaPartitionsWithoutLeader": lambda site: lost_replica(site, (3,)),
     "RafkaNoController": lambda site: killed(site.controller),
 }
+CAUSES = {"RafkaBackupBehind": {"RafkaStoreFailing"}}
+"""The alerts that accompany another one, because they name its cause."""
 
 
 def check_alert(site, name):
@@ -313,7 +315,8 @@ def check_alert(site, name):
             alerts = site.alerts()
             print(name, alerts)
             assert not re.search("error expanding|no value", str(alerts))
-            alone_since = (alone_since or time.monotonic()) if set(alerts) == {name} else None
+            is_alone = set(alerts) - CAUSES.get(name, set()) == {name}
+            alone_since = (alone_since or time.monotonic()) if is_alone else None
             return alone_since and time.monotonic() - alone_since > 2.5
 
         site.wait(fires_alone, f"{name} fires, and no other alert")
