@@ -114,6 +114,7 @@ def test_a_cluster_that_has_gone_is_down_for_a_tenant_whose_leader_was_not_tried
     watched.during(5_000)
     for host in site.hosts:
         host.crash(power=False)
+    watched.during(INTERVAL_MS)  # the round that was under way may have reached the cluster
     outage = watched.during(10_000)
     watched.during(INTERVAL_MS + TIMEOUT_MS)
     site.serve()
