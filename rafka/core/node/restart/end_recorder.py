@@ -15,7 +15,7 @@ from typing import Final
 from rafka.core.effects import Unlink
 from rafka.core.errors import StorageError
 from rafka.core.events import Entry
-from rafka.core.log.formats.log_ends import LOG_ENDS, DurableEnd
+from rafka.core.log.formats.log_ends import LOG_ENDS, NO_END, DurableEnd
 from rafka.core.machine import Outbox
 from rafka.core.metadata.capabilities import compares_logs
 from rafka.core.metadata.image import PartitionImage
@@ -148,12 +148,26 @@ class EndRecorder:
         else:
             self.awaits_move = True
         if not is_busy:
-            self._sweep.begin(self._prepare(), now)
+            self._sweep.begin(self._unsettled(self._prepare()), now)
 
     def _prepare(self) -> list[Partition]:
         """Return the partitions to visit."""
         self._records_syncs = self.shortened is None or compares_logs(self.quorum.image)
         return [self.quorum.partition, *self.partitions]
+
+    def _unsettled(self, partitions: list[Partition]) -> list[Partition]:
+        """Leave out the logs that are recorded as synced and committed up to their ends, as most idle logs are."""
+        if self.shortened or self.quorum.image.mirror_configs:
+            return partitions  # a shortened or rewound log records another offset than its end
+        ends = self.partitions.durable_ends.ends
+        unsettled = []
+        for partition in partitions:
+            log = partition.log
+            recorded = ends.get(log.identity, NO_END)
+            is_settled = recorded.synced == recorded.committed == log.log_end_offset
+            if not is_settled or partition.policy.needs_takeover:
+                unsettled.append(partition)
+        return unsettled
 
     def _visit(self, partition: Partition, _now: Now) -> int:
         log, record = partition.log, self.partitions.durable_ends

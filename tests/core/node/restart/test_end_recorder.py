@@ -174,7 +174,7 @@ def test_one_write_and_one_sync_serve_all_partitions_and_an_idle_broker_needs_no
 
 def test_the_ends_of_many_partitions_are_collected_over_several_turns():
     node = (topic := quiet_topic()).world.node
-    count = 2 * SWEEP_NS // PARTITION_NS
+    count = 2 * SWEEP_NS // PARTITION_NS + 1
     for index in range(count):
         partition = node.partitions.create("many", ZERO_UUID, index, LogConfig())
         partition.log.clear(7, {})
@@ -188,6 +188,17 @@ def test_the_ends_of_many_partitions_are_collected_over_several_turns():
             alarm(topic.world.now)
         written.append([len(effect.buffers[0]) for effect in node.out.drain() if isinstance(effect, Write)])
     assert written == [[], [], [(count + 3) * SLOT_BYTES]]
+
+
+def test_idle_logs_whose_ends_are_recorded_take_no_turns():
+    node = (topic := quiet_topic()).world.node
+    for index in range(2 * SWEEP_NS // PARTITION_NS):
+        node.partitions.open(node.partitions.create("many", ZERO_UUID, index, LogConfig()))
+    node.startup.ends.schedule(topic.world.now)
+    topic.world.mono_ns += 6_000_000_000
+    for alarm in node.out.alarms.pop_due(MonoNs(topic.world.mono_ns), 100):
+        alarm(topic.world.now)
+    assert node.out.alarms.next() != 0
 
 
 def test_a_save_that_a_full_disk_has_refused_is_repeated():
