@@ -22,7 +22,7 @@ from rafka.core.node.partitions import Partitions
 from rafka.core.node.replicas.manager import ReplicaManager
 from rafka.core.node.services import ServiceBuilder
 from rafka.core.shape import field, mutable
-from rafka.core.types import MonoNs, Now
+from rafka.core.types import MonoNs, Now, TopicIdPartition
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
@@ -82,7 +82,7 @@ class MetadataPublisher:
             self.dynamic.apply(image, self.out, now)
         for name in names:
             self.partitions.configure(name, image.log_config(name))
-        self.partitions.unopened += [(topic.topic_id, index) for topic, index in changes.created]
+        self.partitions.unopened += self._created_here()
         # `changes.led` lists the partitions whose leader or replicas have changed. If there are any, all waiting logs
         # are opened now: once a replica has moved, it may have files here, and can no longer be created as empty.
         created = self._open(0 if takes_turns and not changes.led else len(self.partitions.unopened), now)
@@ -106,8 +106,17 @@ class MetadataPublisher:
         """Whether so many logs are to be opened or deleted that the work is spread over several turns."""
         changes = self.image.changes
         deleted = sum(len(topic.partitions) for topic in changes.deleted)
-        opened = len(self.partitions.unopened) + len(changes.created)
+        opened = len(self.partitions.unopened) + len(self._created_here())
         return not self._has_ended and opened + deleted > LOGS_A_TURN
+
+    def _created_here(self) -> list[TopicIdPartition]:
+        """Return the image's new partitions that have a replica on this node."""
+        node_id = self.image.node_id
+        return [
+            (topic.topic_id, index)
+            for topic, index in self.image.changes.created
+            if node_id in topic.partitions[index].replicas
+        ]
 
     def _continue(self, now: Now) -> None:
         self._step(LOGS_A_TURN, DELETIONS_A_TURN, now)

@@ -5,6 +5,7 @@ import pytest
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.events import Terminated
+from rafka.core.metadata import records
 from rafka.core.node import metadata_publisher
 from rafka.core.node.requests import controller
 from tests.core.node.brokers import Cluster
@@ -146,3 +147,14 @@ def test_every_replica_of_a_cluster_gets_its_role():
         assert (
             send(cluster[1 + index % 3].connect(), "t", batch(b"v"), 9, index=index, acks=1).error_code == 0
         )
+
+
+def test_a_broker_takes_no_turns_for_partitions_that_it_does_not_host():
+    cluster = Cluster()
+    cluster.controlled.topic("t", *[[1, 2]] * COUNT, [3, 1])
+    broker = cluster[3]
+    for value in cluster.controlled.log[broker.applied :]:
+        broker.node.image.apply(records.decode(value))
+    turn(broker)
+    assert not broker.node.partitions.unopened
+    assert [partition.index for partition in broker.node.partitions] == [COUNT]
