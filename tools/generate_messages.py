@@ -119,6 +119,9 @@ OURS: dict[str, list[Json]] = {
         {"name": "WithSalts", "type": "bool", "tag": 10_000},
         {"name": "WithKeys", "type": "bool", "tag": 10_001},
     ],
+    "FetchRequest": [
+        {"name": "IdleWaitMs", "type": "int32", "tag": 10_000, "versions": "12+", "ignorable": True}
+    ],
     "FetchRequest.FetchPartition": [
         {"name": "Verify", "type": "bool", "tag": 10_000, "versions": "12+", "ignorable": True}
     ],

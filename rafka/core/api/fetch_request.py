@@ -135,6 +135,7 @@ class FetchRequest(Message):
         "topics",
         "forgotten_topics_data",
         "rack_id",
+        "idle_wait_ms",
     )
     API_KEY: ClassVar[int] = 1
     VERSIONS = range(4, 19)
@@ -152,6 +153,7 @@ class FetchRequest(Message):
         ("topics", "[]struct", FetchTopic, "0+", "", "", (), False),
         ("forgotten_topics_data", "[]struct", ForgottenTopic, "7+", "", "", (), False),
         ("rack_id", "string", None, "11+", "", "", "", True),
+        ("idle_wait_ms", "int32", None, "12+", "", "10000:12+", 0, True),
     )
 
     def __init__(
@@ -169,6 +171,7 @@ class FetchRequest(Message):
         topics: list[FetchTopic] | None = None,
         forgotten_topics_data: list[ForgottenTopic] | None = None,
         rack_id: str = "",
+        idle_wait_ms: int = 0,
     ) -> None:
         self.cluster_id: str | None = cluster_id
         self.replica_id: int = replica_id
@@ -186,3 +189,4 @@ class FetchRequest(Message):
             [] if forgotten_topics_data is None else forgotten_topics_data
         )
         self.rack_id: str = rack_id
+        self.idle_wait_ms: int = idle_wait_ms

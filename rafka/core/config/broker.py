@@ -433,6 +433,14 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         low=0,
     ),
     Setting(
+        "replica.fetch.idle.wait.max.ms",
+        ConfigType.INT,
+        "7500",
+        "How long the fetch of a follower with many leaders or partitions may wait while it has nothing to copy. "
+        "New records end the wait at once. With 0, every fetch waits only for replica.fetch.wait.max.ms.",
+        low=0,
+    ),
+    Setting(
         "replica.fetch.min.bytes",
         ConfigType.INT,
         "1",

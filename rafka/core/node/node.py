@@ -208,6 +208,7 @@ class Node:
         self.fetches = FetchHandler(
             out, partitions, purgatory, sessions, settings.fetch_max_bytes, hints, selector, access
         )
+        self.fetches.idle_followers.configure(settings)
         self.queries = PartitionQueries(
             out,
             partitions,
@@ -274,6 +275,7 @@ class Node:
             self.log_events.reopener = LogReopener(out, self.control, replicas)
         else:
             self.disk_watchdog.on_check = member.disk_checked
+            fetches.idle_followers.allowed_until = member.needs_followers_from
             replicas.join(self.quorum, settings.membership.inter_broker)
             partitions.space.hand_over = member.offline_replicas.hand_over
 

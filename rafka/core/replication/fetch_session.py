@@ -26,7 +26,7 @@ Source: KIP-227; Kafka's FetchSession, FetchManager (without the eviction of sma
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from operator import attrgetter
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest
@@ -109,8 +109,11 @@ class SessionEntry:
             partition.unwatch(self)
             self.idle_in = None
             session.awake[self] = None
-            if session.current is not None and session.current.ticket:
-                session.current.wait_in(partition, None)
+            fetch = session.current
+            if fetch is not None and fetch.ticket:
+                fetch.wait_in(partition, None)
+                if fetch.on_change is not None:
+                    fetch.on_change(fetch.ticket)
 
     def poll(self, broker_epoch: int, now: Now | None) -> None:
         """Wake the entry if its partition or its follower has changed without reporting it.
@@ -196,6 +199,8 @@ class FetchContext:
     """Identifies the fetch while it waits for data; 0 otherwise."""
     is_follower: bool = False
     _waits_in: list[Partition] = field(factory=list)
+    on_change: Callable[[Ticket], None] | None = None
+    """If set, it is called when an idle entry wakes during the present wait."""
 
     def _shared(self) -> _Session | None:
         """Return the session if this is its current fetch, which uses the session's entries in place of its own."""
@@ -206,6 +211,12 @@ class FetchContext:
     def is_current_increment(self) -> bool:
         """Whether this is an incremental fetch, and no later one of its session has overtaken it."""
         return self._is_incremental and self._session is not None and self._session.current is self
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether this is the current fetch of a session whose entries are all idle."""
+        session = self._shared()
+        return session is not None and not session.awake
 
     def __len__(self) -> int:
         session = self._shared()
@@ -247,6 +258,7 @@ class FetchContext:
         for partition in self._waits_in:
             (partition.copiers if self.is_follower else partition.readers).pop(self.ticket, None)
         self._waits_in.clear()
+        self.on_change = None
         self.ticket = Ticket(0)
 
     def end(self) -> None:

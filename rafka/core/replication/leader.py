@@ -87,6 +87,7 @@ class RemoteReplica:
         "broker_epoch",
         "caught_up_ns",
         "end_offset",
+        "excused_ns",
         "fetched_ns",
         "is_joining",
         "log_start_offset",
@@ -105,6 +106,8 @@ class RemoteReplica:
         self.caught_up_ns = caught_up_ns
         """When the follower last had the leader's whole log."""
         self.fetched_ns = caught_up_ns
+        self.excused_ns = LONG_AGO
+        """Until when the follower could not fetch, because the leader had extended the wait of its last fetch."""
         self.seen_end = end_offset
         """The leader's log end offset at the follower's last fetch."""
         self.proven_ns = LONG_AGO
@@ -293,7 +296,8 @@ class LeaderState:
         since = now.mono - SILENCE_NS
         if self.stored is not None:
             return self.stored.waiting_ns < since
-        return any(copy.fetched_ns < since for node, copy in self.copies.items() if node in self.electable)
+        electable = [copy for node, copy in self.copies.items() if node in self.electable]
+        return any(max(copy.fetched_ns, copy.excused_ns) < since for copy in electable)
 
     def is_alone(self, since: MonoNs) -> bool:
         """Whether no follower has fetched after the given time."""

@@ -205,6 +205,7 @@ def _blank_request() -> FetchRequest:
     request.replica_state = state
     request.topics = []
     request.forgotten_topics_data = []
+    request.idle_wait_ms = 0
     return request
 
 

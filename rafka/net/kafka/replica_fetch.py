@@ -50,7 +50,7 @@ def _usual_request(request: FetchRequest) -> bytes | None:
     state = request.replica_state
     if state.replica_id < 0 or request.replica_id != -1 or request.cluster_id is not None:
         return None
-    if request.forgotten_topics_data or request.rack_id:
+    if request.forgotten_topics_data or request.rack_id or request.idle_wait_ms:
         return None
     head = ID_HEAD.pack(
         request.max_wait_ms,

@@ -447,6 +447,8 @@ def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
     )
     # That release neither raised feature levels by itself nor measured lag, so a replay must not either.
     held_back = {AUTO_UPGRADE: "false", LAG_INTERVAL: "0"} if header.source == RELEASED_SOURCE else {}
+    if header.source in MIGRATED_SOURCES:  # those followers never interrupted a fetch
+        held_back["replica.fetch.idle.wait.max.ms"] = "0"
     settings = Settings.from_pairs({**header.settings, **held_back})
     node = Node(settings, identity, chance, Compression())
     if header.source in MIGRATED_SOURCES:  # the new effects would not be in the recording

@@ -202,6 +202,10 @@ class ClusterMembership:
             return f"{self.quorum.broken}: repair the disk, then start it again"
         return None if self.lifecycle is None else self.lifecycle.failed
 
+    def needs_followers_from(self) -> int:
+        """Return the time from which only frequent fetches of its followers show that this broker is not cut off."""
+        return 0 if self.isolation is None else self.isolation.needs_followers_from()
+
     def compare_clocks(self) -> None:
         """Check the host's clock against the timestamp of the record that has just unfenced the broker."""
         if self.is_broker:

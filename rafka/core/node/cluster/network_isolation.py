@@ -125,6 +125,10 @@ class IsolationDetector:
         leading = partition.leading
         return not has_session and leading is not None and leading.proven_ns < now.mono - FOLLOWED_NS
 
+    def needs_followers_from(self) -> int:
+        """Return the time from which followers must fetch often for `may_be_replaced`, if no controller responds."""
+        return self.lifecycle.heard_ns + self.session_ns // 2 - FOLLOWED_NS
+
     def _probe(self, now: Now) -> None:
         """Send ApiVersions to all other active brokers."""
         self._probed_ns = now.mono

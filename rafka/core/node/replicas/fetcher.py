@@ -15,6 +15,10 @@ out for replica.fetch.backoff.ms, and a leader that does not respond is retried 
 has not yet seen its election will do so shortly, and commits nothing until it is fetched from: its backoff starts at
 SOON_MS and doubles up to the setting. A throttled replica that is far behind is left out while the quota is spent
 (`core/replication/throttle.py`).
+
+A Fetch that has all partitions and lists no change may offer the leader a longer wait. The fetcher then interrupts
+it if a partition is added or changes its leader epoch (`core/node/requests/idle_followers.py`).
+
 Sources: KIP-73, KIP-227; Kafka's `AbstractFetcherThread`, `FetchSessionHandler`, `RemoteLeaderEndPoint`.
 """
 
@@ -38,6 +42,7 @@ from rafka.core.machine import Address, Outbox, bind
 from rafka.core.node.channels import Channel
 from rafka.core.node.partitions import Partitions
 from rafka.core.record.batch import HEADER_BYTES, size_at
+from rafka.core.replication.fetch_session import FINAL_EPOCH
 from rafka.core.replication.follower import (
     FetchVerified,
     FollowerAction,
@@ -96,6 +101,7 @@ class ReplicaFetchSettings:
     response_max_bytes: int = 10 << 20
     backoff_ms: int = 1_000
     timeout_ms: int = 30_000
+    idle_wait_max_ms: int = 0
 
 
 @value
@@ -192,6 +198,15 @@ class _OffsetLookup:
         self.fetcher.offset_listed(self, event, now)
 
 
+class _Interruption:
+    """An empty Fetch, which makes the leader respond to the Fetch before it."""
+
+    __slots__ = ()
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """Ignore the result. If the connection has failed, the interrupted Fetch has failed too."""
+
+
 @mutable(repr=False)
 class ReplicaFetcher:
     """Fetches records from the leader at `address`, and appends them to the local logs."""
@@ -207,10 +222,14 @@ class ReplicaFetcher:
     on_truncated: Callable[[Truncation, object, Now], None]
     broker_epoch: int = -1
     """This broker's epoch; -1 while it is not registered."""
+    idle_wait_ms: Callable[[], int] | None = None
+    """Returns the wait to offer with a Fetch that reports nothing new, or 0 for no offer."""
     followed: dict[Partition, _FetchEntry | None] = field(factory=dict)
     """The last request entry of each partition; None: it has to be rebuilt."""
     is_asked: bool = False
     """Whether a Fetch is in flight."""
+    _must_interrupt: bool = False
+    """Whether the Fetch in flight has offered a longer wait, and has not been interrupted yet."""
     _busy: dict[Partition, None] = field(factory=dict)
     """Partitions with appended records that are not durable yet."""
     _patient_until: MonoNs = MonoNs(0)
@@ -240,6 +259,10 @@ class ReplicaFetcher:
         self.followed[partition] = None
         self._delayed.pop(partition, None)
         self._early.pop(partition, None)
+        if self._must_interrupt:
+            entry = self._wanted.get((partition.topic_id, partition.index))
+            if entry is None or entry.partition is not partition or not entry.is_current:
+                self._interrupt()
 
     def leave(self, partition: Partition) -> None:
         """Stop fetching a partition."""
@@ -267,8 +290,24 @@ class ReplicaFetcher:
         if not entries:
             return
         request = self._request(entries)
+        has_news = request.topics or request.forgotten_topics_data or len(entries) < len(self.followed)
+        if not has_news and self.idle_wait_ms is not None:
+            request.idle_wait_ms = self.idle_wait_ms()
+            self._must_interrupt = request.idle_wait_ms > 0
         self.is_asked = True
         self.channel.send(self.out, self, self.address, request, self.settings.timeout_ms)
+
+    def _interrupt(self) -> None:
+        """Have the Fetch in flight answered, so that the next one can follow."""
+        self._must_interrupt = False
+        state = ReplicaState(replica_id=self.brokers.node_id, replica_epoch=self.broker_epoch)
+        request = FetchRequest(replica_state=state, max_wait_ms=0, session_epoch=FINAL_EPOCH)
+        self.channel.send(self.out, _Interruption(), self.address, request, self.settings.timeout_ms)
+
+    def close(self) -> None:
+        """Leave the connection to another fetcher, whose responses must not queue behind a long wait."""
+        if self._must_interrupt:
+            self._interrupt()
 
     def deadline(self, now: Now) -> MonoNs | None:
         """Return when the next tick is due. Call it directly after `tick`."""
@@ -375,7 +414,7 @@ class ReplicaFetcher:
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Handle the leader's response, or the failure of the request."""
-        self.is_asked = False
+        self.is_asked = self._must_interrupt = False
         entries, self._wanted = self._wanted, {}
         if not isinstance(event, Answered):
             self._reset_session()

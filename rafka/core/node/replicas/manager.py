@@ -48,6 +48,11 @@ UNCLEAN = "no replica was known to be complete: acknowledged records from this o
 ISR_CHECK_NS = 2_000
 """The estimated CPU time of looking for the lagging followers of one partition."""
 
+IDLE_FETCHES_A_WAIT = 3
+"""How many fetches an idle broker should send per replica.fetch.wait.max.ms, however many leaders it follows."""
+PARTITIONS_A_FETCH = 100
+"""So many idle partitions in a fetch take about as much CPU time as one more fetch."""
+
 
 @value
 class LeadershipChange:
@@ -126,7 +131,7 @@ class ReplicaManager:
         return self._follow_all(now) if self.has_begun else []
 
     def begin(self, now: Now) -> list[LeadershipChange]:
-        """Apply the whole image, now that all logs found at start-up are open."""
+        """Give all replicas their roles, now that all logs found at start-up are open."""
         self.has_begun = True
         for partition in self.partitions:
             image = self._image_of(partition)
@@ -151,9 +156,9 @@ class ReplicaManager:
 
     def _follow_changes(self, created: list[tuple[TopicImage, int]], now: Now) -> list[LeadershipChange]:
         changes = self.image.changes
-        if changes.brokers and self._apply_brokers():
-            return self._follow_all(now)
         changed: list[LeadershipChange] = []
+        if changes.brokers and self._apply_brokers():
+            changed += self._follow_all(now)
         for topic_id, index in dict.fromkeys(
             (changed_topic.topic_id, index) for changed_topic, index in changes.led
         ):
@@ -165,11 +170,13 @@ class ReplicaManager:
         return changed
 
     def _follow_all(self, now: Now) -> list[LeadershipChange]:
+        """Bring all local replicas in line with the image. New ones come with the image's changes."""
         self._apply_brokers()
         changed: list[LeadershipChange] = []
-        for topic in list(self.image.topics.values()):
-            for index in range(len(topic.partitions)):
-                changed += self._follow(topic, index, now)
+        for partition in self.partitions:
+            topic = self.image.topic_by_id(partition.topic_id)
+            if topic is not None:
+                changed += self._follow(topic, partition.index, now)
         return changed
 
     def _apply_brokers(self) -> bool:
@@ -421,6 +428,8 @@ class ReplicaManager:
         """Spread the followed partitions over another number of fetchers per leader."""
         if fetchers_max != self.fetchers_max:
             self.fetchers_max = fetchers_max
+            for fetcher in self._fetchers.values():
+                fetcher.close()
             self._fetchers = {}  # all are new, so the responses to fetches in flight are dropped
             for partition in list(self._fetcher_of):
                 self._assign_fetcher(partition)
@@ -459,8 +468,17 @@ class ReplicaManager:
                 channels.REPLICA_FETCH.numbered(number),
                 self._truncated,
                 self.alter_partition.broker_epoch,
+                self._idle_wait_ms,
             )
         return fetcher
+
+    def _idle_wait_ms(self) -> int:
+        """Return the wait that an idle fetcher offers its leader; 0 if idle fetches cost this broker little anyway."""
+        settings = self.settings
+        fetches = len(self._fetchers) + len(self._fetcher_of) // PARTITIONS_A_FETCH
+        wait_ms = settings.wait_max_ms * (fetches // IDLE_FETCHES_A_WAIT)
+        wait_ms = min(wait_ms, settings.idle_wait_max_ms, settings.timeout_ms // 2)
+        return wait_ms if wait_ms > settings.wait_max_ms else 0
 
     def _address_of(self, node_id: int) -> Address | None:
         broker = self.image.brokers.get(node_id)
@@ -499,6 +517,8 @@ class ReplicaManager:
             return
         deadlines = []
         for fetcher in self._fetchers.values():
+            if fetcher.is_asked:
+                continue  # nearly all of them, on a broker with many peers
             fetcher.tick(now)
             deadline = fetcher.deadline(now)
             if deadline is not None:
@@ -630,6 +650,7 @@ def replicas_of(
         response_max_bytes=settings.replica_fetch_response_max_bytes,
         backoff_ms=settings.replica_fetch_backoff_ms,
         timeout_ms=settings.replica_socket_timeout_ms,
+        idle_wait_max_ms=settings.number("replica.fetch.idle.wait.max.ms"),
     )
     brokers = LiveBrokers(image.node_id, settings.replica_lag_time_max_ms * MS)
     return ReplicaManager(

@@ -26,7 +26,8 @@ attempt over many partitions is divided over several turns.
 
 When this broker becomes the leader of a partition, nothing is committed there until the followers fetch it. But a
 follower cannot add the partition to its fetch while that is parked. So for AWAITED_NS after such a change, the
-fetches of those followers wait at most SOON_NS.
+fetches of those followers wait at most SOON_NS. The idle followers of a large cluster wait longer instead, and
+interrupt their own fetches (`idle_followers.py`).
 
 Sources: KIP-73, KIP-74, KIP-227, KIP-320, KIP-392, KIP-516, KIP-595; Kafka's `ReplicaManager.readFromLog`,
 `DelayedFetch`.
@@ -68,6 +69,7 @@ from rafka.core.node.requests.fetch_results import (
     topic_entry,
     with_diverging_epoch,
 )
+from rafka.core.node.requests.idle_followers import IdleFollowers
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, LoadedReplies
 from rafka.core.node.requests.repeated_fetches import RepeatedFetches
@@ -116,6 +118,7 @@ class FetchHandler:
     errors: Counter[int] = field(factory=Counter)
     """How often each error code was in an answer."""
     throttle: Throttle = field(init=False)
+    idle_followers: IdleFollowers = field(init=False)
     _loaded: LoadedReplies = field(init=False)
     _marked: dict[Ticket, None] = field(factory=dict)
     """The tickets of the parked fetches that are due for another attempt, as an ordered set."""
@@ -129,6 +132,7 @@ class FetchHandler:
 
     def __attrs_post_init__(self) -> None:
         self.throttle = Throttle(self.hints.image.node_id)
+        self.idle_followers = IdleFollowers(self.out, self._mark)
         self._loaded = LoadedReplies(self.out)
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
@@ -145,6 +149,9 @@ class FetchHandler:
             return
         fetch = DelayedFetch(event, request, context, now.mono + max(request.max_wait_ms, 0) * 1_000_000)
         fetch.identify(client)
+        # A follower interrupts its waiting fetch with one that has no partitions.
+        if fetch.replica_id >= 0 and not context.session_id and not request.topics:
+            self.answer_connection(event.conn, now)
         self._try_complete(fetch, now)
 
     def moved(self, partition: Partition) -> None:
@@ -181,8 +188,15 @@ class FetchHandler:
             return  # already woken in this turn
         self._awaited |= deadlines
         for parked in self.purgatory.all():
-            if isinstance(parked, DelayedFetch) and parked.replica_id in deadlines:
-                self._marked[parked.ticket] = None
+            if (
+                isinstance(parked, DelayedFetch)
+                and parked.replica_id in deadlines
+                and not self.idle_followers.will_interrupt(parked, now)
+            ):
+                self._mark(parked.ticket)
+
+    def _mark(self, ticket: Ticket) -> None:
+        self._marked[ticket] = None
 
     def is_marked(self, ticket: Ticket) -> bool:
         """Return whether a parked fetch has been woken, and waits for its retry."""
@@ -421,6 +435,8 @@ class FetchHandler:
             refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
         if refusal is not None:
             if refusal is ErrorCode.OFFSET_OUT_OF_RANGE and requested.fetch_offset > log.log_end_offset:
+                if partition.leading is not None:
+                    self.idle_followers.demand_proof(partition.leading, attempt.at)
                 data = fetch.beyond_end(partition, requested, attempt)
                 if attempt.is_doubtful:
                     self._await_followers(partition, attempt.at)
@@ -642,7 +658,10 @@ class FetchHandler:
 
     def _wait(self, fetch: DelayedFetch, attempt: FetchAttempt, now: Now) -> None:
         """Park a fetch until one of its partitions changes, or until its time is up."""
-        if now.mono < self._awaited.get(fetch.replica_id, 0):
+        if fetch.request.idle_wait_ms > 0 and fetch.replica_id >= 0:
+            self.idle_followers.set_wait(fetch, now, is_first=attempt.is_first)
+        is_awaited = now.mono < self._awaited.get(fetch.replica_id, 0)
+        if is_awaited and not self.idle_followers.will_interrupt(fetch, now):
             fetch.until_ns = min(fetch.until_ns, now.mono + SOON_NS)
         self._park(fetch, SOON_NS if attempt.is_doubtful else fetch.until_ns - now.mono, now)
         context = fetch.context
@@ -662,6 +681,8 @@ class FetchHandler:
 
     def _unpark(self, fetch: DelayedFetch) -> None:
         self.purgatory.finish(fetch.ticket)
+        if fetch.context.on_change is not None:
+            self.idle_followers.unparked(fetch)
         fetch.context.stop_waiting()
         fetch.ticket = Ticket(0)
 

@@ -1,0 +1,90 @@
+"""Lets the fetch of a follower that has nothing to copy wait longer than replica.fetch.wait.max.ms.
+
+A broker exchanges a fetch with each of its peers after every such wait, so in a large cluster those exchanges would be
+most of what an idle broker does. A follower that has nothing new to report therefore offers a longer wait, in Rafka's
+own field `idle_wait_ms`. Apache Kafka and earlier releases ignore the field. The leader *extends* the wait if the
+follower is in sync and knows the high watermark in every partition of its session.
+
+An extension delays nothing, because it ends as soon as either side needs an exchange:
+
+    a partition changes        the ordinary wait begins, and new records end it at once
+    the follower has news      it *interrupts* its fetch with an empty one on the same connection
+    leadership must be proven  only later fetches give that proof, so the followers fetch in quick succession
+    the controller is silent   the broker then relies on its followers to know that it is not cut off
+
+The promise to interrupt also spares a new leader from polling such a follower until that has seen the election.
+"""
+
+from collections.abc import Callable
+
+from rafka.core.config.settings import Settings
+from rafka.core.machine import Outbox
+from rafka.core.node.requests.delayed_fetch import DelayedFetch
+from rafka.core.replication.leader import FOREVER, SILENCE_NS, LeaderState
+from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
+from rafka.core.types import MonoNs, Now, Ticket
+
+
+@mutable(repr=False)
+class IdleFollowers:
+    """The extended fetches of a leader's followers."""
+
+    out: Outbox
+    retry: Callable[[Ticket], None]
+    """Schedules another attempt of a parked fetch."""
+    allowed_until: Callable[[], int] | None = None
+    """Returns the time up to which the broker can do without its followers' fetches; None: there is no such limit."""
+    _wait_max_ns: int = 0
+    _extended: dict[DelayedFetch, None] = field(factory=dict)
+    _proving_until: dict[int, int] = field(factory=dict)
+    """By follower id: the time until which its offers are ignored, because a request waits for its fetches."""
+
+    def configure(self, settings: Settings) -> None:
+        """Set the longest wait. A follower's lag counts from its last fetch, so most of the allowed lag must remain."""
+        self._wait_max_ns = settings.replica_lag_time_max_ms * MS // 4
+
+    def will_interrupt(self, fetch: DelayedFetch, now: Now) -> bool:
+        """Whether a fetch may be left waiting although its follower is about to get a new partition."""
+        return fetch.request.idle_wait_ms > 0 and now.mono >= self._proving_until.get(fetch.replica_id, 0)
+
+    def set_wait(self, fetch: DelayedFetch, now: Now, *, is_first: bool) -> None:
+        """Set the end of the wait of a follower's fetch that has an offer, and is about to be parked."""
+        request = fetch.request
+        if not is_first:
+            fetch.until_ns = min(fetch.until_ns, now.mono + request.max_wait_ms * MS)
+            return
+        allowed_until = self._allowed_until()
+        if fetch.context.is_idle and self.will_interrupt(fetch, now) and now.mono < allowed_until:
+            wait_ns = min(request.idle_wait_ms * MS, self._wait_max_ns)
+            fetch.until_ns = max(fetch.until_ns, now.mono + wait_ns)
+            fetch.context.on_change = self.retry
+            self._extended[fetch] = None
+            if allowed_until != FOREVER:
+                self.out.alarms.set(self._check_allowed, MonoNs(allowed_until))
+
+    def unparked(self, fetch: DelayedFetch) -> None:
+        """Forget a fetch that has stopped waiting."""
+        self._extended.pop(fetch, None)
+
+    def demand_proof(self, leading: LeaderState, now: Now) -> None:
+        """End the extended waits of a partition's followers, and grant them no others for a while."""
+        for follower_id in leading.copies:
+            self._proving_until[follower_id] = now.mono + SILENCE_NS
+        for fetch in self._extended:
+            follower = leading.copies.get(fetch.replica_id)
+            if follower is not None:
+                follower.excused_ns = now.mono
+                self.retry(fetch.ticket)
+
+    def _allowed_until(self) -> int:
+        return FOREVER if self.allowed_until is None else self.allowed_until()
+
+    def _check_allowed(self, now: Now) -> None:
+        """End all extended waits, unless the controller has responded since this alarm was set."""
+        allowed_until = self._allowed_until()
+        if now.mono >= allowed_until:
+            for fetch in self._extended:
+                self.retry(fetch.ticket)
+        elif self._extended:
+            self.out.alarms.set(self._check_allowed, MonoNs(allowed_until))
