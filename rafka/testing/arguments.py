@@ -1,6 +1,7 @@
 """Checks and conversions of the arguments that tests pass. Each raises ConfigError with the expected form."""
 
 from collections.abc import Iterable, Mapping
+from numbers import Real
 
 from rafka.core.errors import ConfigError
 
@@ -12,6 +13,19 @@ def need_count(name: str, number: object, least: int) -> None:
     """Require an integer of at least `least`."""
     if type(number) is not int or number < least:
         raise ConfigError(name, repr(number), "impossible", f"a whole number, {least} or more")
+
+
+def need_timeout(seconds: object) -> None:
+    """Require a number as the time limit of a wait."""
+    if not isinstance(seconds, Real):
+        raise ConfigError("the time limit", repr(seconds), "not a number", "pass seconds, such as 30")
+
+
+def need_topic_name(topic: object) -> None:
+    """Require text as the name of a topic."""
+    if not isinstance(topic, str):
+        advice = 'pass the topic and the partition as two arguments, as in ("orders", 0)'
+        raise ConfigError("topic", f"{topic!r:.60}", "not a name", advice)
 
 
 def partition_counts(topics: object) -> dict[str, int]:

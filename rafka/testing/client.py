@@ -33,6 +33,7 @@ from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchR
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.produce_response import ProduceResponse
+from rafka.core.api.update_features_response import UpdateFeaturesResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.record.builder import Record, build_batch
@@ -40,7 +41,8 @@ from rafka.core.types import Uuid
 from rafka.hosting.ports import HOST
 from rafka.net.compression import Compression
 from rafka.testing.faults import HELPER_CLIENT_ID
-from rafka.testing.leadership import move_requests
+from rafka.testing.leadership import check_elected, check_reordered, move_requests
+from rafka.testing.like_kafka.settings import metadata_upgrade
 from rafka.testing.waits import TIMEOUT_S
 
 if TYPE_CHECKING:
@@ -128,16 +130,15 @@ def set_password(port: HelperPort, user: str, password: str) -> None:
 def elect_first_replica(port: HelperPort, topic: str, partition: int, replicas: list[int]) -> None:
     """Give a partition's replicas this order, and elect the first as its leader."""
     reorder, elect = move_requests(topic, partition, replicas)
-    about = f"cannot move the leader of {topic}-{partition}"
-    reordered = _call(port, reorder, AlterPartitionReassignmentsResponse)
-    check(reordered.error_code, about, reordered.error_message)
-    (order_result,) = reordered.responses[0].partitions
-    check(order_result.error_code, about, order_result.error_message)
-    elected = _call(port, elect, ElectLeadersResponse)
-    check(elected.error_code, about)
-    (result,) = elected.replica_election_results[0].partition_result
-    if result.error_code != ErrorCode.ELECTION_NOT_NEEDED:
-        check(result.error_code, about, result.error_message)
+    name = f"{topic}-{partition}"
+    check_reordered(name, _call(port, reorder, AlterPartitionReassignmentsResponse))
+    check_elected(name, _call(port, elect, ElectLeadersResponse))
+
+
+def upgrade_metadata(port: HelperPort) -> None:
+    """Raise metadata.version to the level at which a new Kafka cluster starts."""
+    response = _call(port, metadata_upgrade(), UpdateFeaturesResponse)
+    check(response.error_code, "cannot raise metadata.version", response.error_message)
 
 
 def topics(port: HelperPort) -> list[MetadataResponseTopic]:

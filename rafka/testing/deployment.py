@@ -24,13 +24,14 @@ from rafka.testing.arguments import (
     encoded,
     header_pairs,
     need_count,
+    need_timeout,
     partition_counts,
     setting_text,
 )
 from rafka.testing.clock import Clock, has_caught_up, has_closed_segments, skip_time, start_cleaning
 from rafka.testing.faults import Fault, FaultTarget, FaultyNode, describe, need_fault
 from rafka.testing.groups.watch import ConsumerWatch
-from rafka.testing.like_kafka import KAFKA_SETTINGS, KafkaAnswers
+from rafka.testing.like_kafka.settings import KAFKA_SETTINGS
 from rafka.testing.log import RECENT
 from rafka.testing.runner import Runner, need_process
 from rafka.testing.scratch import ScratchDirectory, parent_for_data
@@ -181,6 +182,8 @@ class Deployment(FaultTarget, ABC):
         try:
             self._launch()
             if not self._has_topics:
+                if self._is_like_kafka and self._scratch is not None:  # a kept directory could not go back
+                    self._routes().upgrade_metadata()
                 for name, partitions in self._topics.items():
                     self.create_topic(name, partitions)
             self._has_topics = True
@@ -237,7 +240,11 @@ class Deployment(FaultTarget, ABC):
     def _wrap(self, node: Node, *node_faults: list[Fault], internal_ports: Sequence[int] = ()) -> FaultyNode:
         """Wrap a starting node so that faults apply to it. `node_faults` are those that target this node alone."""
         watch = self._watches[node.identity.node_id] = ConsumerWatch()
-        answers = KafkaAnswers() if self._is_like_kafka else None
+        answers = None
+        if self._is_like_kafka:
+            from rafka.testing.like_kafka.answers import KafkaAnswers
+
+            answers = KafkaAnswers(node)
         return FaultyNode(node, [*node_faults, self._faults], self._clock, watch, internal_ports, answers)
 
     def _note(self, notes: list[Note], port: int, note: Note) -> None:
@@ -497,6 +504,7 @@ class Deployment(FaultTarget, ABC):
         __tracebackhide__ = True
         from rafka.testing.groups.rebalance import assign_again, begin_rebalance, is_revoking
 
+        need_timeout(timeout_s)
         deadline = monotonic_s() + timeout_s
         self.wait_for_assignment(group, poll=poll, timeout_s=timeout_s)
         if any(sighting.groups[group].is_share for sighting in self._sightings() if group in sighting.groups):

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 from heapq import heappop, heappush
-from typing import TypedDict, Unpack
+from typing import TYPE_CHECKING, TypedDict, Unpack
 
 import attrs
 
@@ -37,9 +37,11 @@ from rafka.testing.aims import (
 from rafka.testing.arguments import need_count
 from rafka.testing.clock import Clock, is_members_heartbeat, with_rejoin
 from rafka.testing.groups.watch import ConsumerWatch
-from rafka.testing.like_kafka import KafkaAnswers
 from rafka.testing.refusals import refusal
 from rafka.testing.unfired import FaultLedger
+
+if TYPE_CHECKING:
+    from rafka.testing.like_kafka.answers import KafkaAnswers
 
 ALWAYS = 1 << 62
 HELPER_CLIENT_ID = "rafka-testing"
@@ -214,7 +216,7 @@ class FaultyNode:
     watch: ConsumerWatch
     internal_ports: Sequence[int] = ()
     """The ports on which other nodes connect. Those connections get no faults."""
-    kafka_answers: KafkaAnswers | None = None
+    kafka_answers: "KafkaAnswers | None" = None
     """Gives clients Kafka's responses where Rafka's differ. None unless the test has asked for `like_kafka`."""
     is_of_client: Callable[[ConnId], bool] = lambda _: True
     """Tells the connections that get faults from the others, where their ports do not."""
@@ -237,13 +239,12 @@ class FaultyNode:
         if isinstance(event, Requested):
             is_exempt = event.client_id == HELPER_CLIENT_ID or event.conn in self._internal
             if not is_exempt and self.is_of_client(event.conn):
-                if (passed := self._passed(event)) is None:
+                passed = self._passed(event)
+                if passed is not None and self.kafka_answers is not None:
+                    passed = self._as_for_kafka(passed, self.kafka_answers)
+                if passed is None:
                     return
                 event = passed
-                if self.kafka_answers and (
-                    edit := self.kafka_answers.edit_for(event, self.node.image, now.mono)
-                ):
-                    self._kafka_edits[event.conn, event.correlation] = edit
                 if self.watch.to_revoke:
                     from rafka.testing.groups.rebalance import with_revocation
 
@@ -325,6 +326,16 @@ class FaultyNode:
             self._effects.append(Close(event.conn, "a test closes this connection"))
             return None
         self._of_request[key] = fault
+        return event
+
+    def _as_for_kafka(self, event: Requested, answers: "KafkaAnswers") -> Requested | None:
+        """Return the request that the node must get to answer as Kafka does, or None if Kafka would refuse it."""
+        if (refused := answers.refusal_of(event, self._now)) is not None:
+            self._effects += self._outcome(Reply(event.conn, event.correlation, refused))
+            return None
+        event = answers.adapted(event)
+        if (edit := answers.edit_for(event, self._now)) is not None:
+            self._kafka_edits[event.conn, event.correlation] = edit
         return event
 
     def _is_aimed_at(self, fault: Fault, event: Requested) -> bool:

@@ -6,13 +6,16 @@ leader, and then the preferred leader is elected. A later automatic rebalance of
 
 from collections.abc import Sequence
 
+from rafka.client.errors import check
 from rafka.core.api.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
     ReassignableTopic,
 )
+from rafka.core.api.alter_partition_reassignments_response import AlterPartitionReassignmentsResponse
 from rafka.core.api.elect_leaders_request import ElectLeadersRequest, TopicPartitions
-from rafka.core.errors import RafkaError
+from rafka.core.api.elect_leaders_response import ElectLeadersResponse
+from rafka.core.errors import ErrorCode, RafkaError
 
 REQUEST_MS = 10_000
 
@@ -46,3 +49,20 @@ def move_requests(
         ),
         ElectLeadersRequest(topic_partitions=[elected], timeout_ms=REQUEST_MS),
     )
+
+
+def check_reordered(name: str, response: AlterPartitionReassignmentsResponse) -> None:
+    """Raise BrokerError unless the replicas of the partition `name` have their new order."""
+    about = f"cannot move the leader of {name}"
+    check(response.error_code, about, response.error_message)
+    (result,) = response.responses[0].partitions
+    check(result.error_code, about, result.error_message)
+
+
+def check_elected(name: str, response: ElectLeadersResponse) -> None:
+    """Raise BrokerError unless the first replica leads the partition `name`."""
+    about = f"cannot move the leader of {name}"
+    check(response.error_code, about)
+    (result,) = response.replica_election_results[0].partition_result
+    if result.error_code != ErrorCode.ELECTION_NOT_NEEDED:
+        check(result.error_code, about, result.error_message)

@@ -26,6 +26,7 @@ from rafka.testing.deployment import Deployment, DeploymentOptions
 from rafka.testing.faults import FaultTarget, FaultyNode
 from rafka.testing.native_ports import NativePorts, native_ports
 from rafka.testing.runner import Runner, need_process
+from rafka.testing.switches import LIKE_KAFKA, is_on
 from rafka.testing.waits import TIMEOUT_S, WaitTimeout, attempts
 
 # ruff: noqa: SLF001 – Cluster and Node share state that is no part of the public interface
@@ -189,7 +190,8 @@ class Cluster(Deployment):
             "offsets.topic.replication.factor": replicas,
             "min.insync.replicas": replicas - 1,
         }
-        super().__init__(topics, {**QUICK, **replication, **settings}, None, driver, secure, **options)
+        pauses = {} if is_on(LIKE_KAFKA, options.get("like_kafka")) else QUICK
+        super().__init__(topics, {**pauses, **replication, **settings}, None, driver, secure, **options)
         self._has_sasl_only = options.get("sasl") is not None
         """Whether clients must log in, while the nodes and the helper methods use a plaintext listener."""
         count = len(LISTENERS)

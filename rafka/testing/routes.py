@@ -19,8 +19,10 @@ from rafka.core.api.metadata_response import MetadataResponseTopic
 from rafka.core.errors import ErrorCode
 from rafka.core.record.builder import Record
 from rafka.testing import client
+from rafka.testing.arguments import need_count, need_topic_name
 from rafka.testing.client import LeaderEndpoint
 from rafka.testing.leadership import reordered_replicas
+from rafka.testing.like_kafka.settings import is_premature
 from rafka.testing.waits import WaitTimeout, attempts
 
 T = TypeVar("T")
@@ -36,6 +38,10 @@ class Routes:
     def __init__(self, ports: Mapping[int, client.HelperPort]) -> None:
         self._ports = ports
         self._any_port = next(iter(ports.values()))
+
+    def upgrade_metadata(self) -> None:
+        """Raise metadata.version to the level at which a new Kafka cluster starts."""
+        _retried(lambda: client.upgrade_metadata(self._any_port), is_premature)
 
     # ---- topics ------------------------------------------------------------------------------------
 
@@ -109,6 +115,7 @@ class Routes:
 
     def _describe(self, topic: str) -> MetadataResponseTopic:
         """Return a topic's metadata from the first node that knows it. Raises NotThere if none does."""
+        need_topic_name(topic)
         for port in self._ports.values():
             try:
                 return client.describe(port, topic)
@@ -126,6 +133,8 @@ class Routes:
         described = self._describe(topic)
         leader_ids = {state.partition_index: state.leader_id for state in described.partitions}
         if partition is not None and partition not in leader_ids:
+            if not isinstance(partition, int):
+                need_count("partition", partition, 0)
             raise NotThere(
                 UNKNOWN, f"{topic}-{partition}", f"{UNKNOWN.name} (partitions: 0 to {len(leader_ids) - 1})"
             )
@@ -309,12 +318,12 @@ def _batches(records: Sequence[Record]) -> Iterator[list[Record]]:
         yield batch
 
 
-def _retried(request: Callable[[], T]) -> T:
-    """Repeat a request while its error is retriable."""
+def _retried(request: Callable[[], T], is_passing: Callable[[ClientError], bool] = lambda _: False) -> T:
+    """Repeat a request while its error is retriable, or is one that `is_passing` expects to go away."""
     for _ in attempts(RETRY_S):
         try:
             return request()
         except ClientError as error:
-            if not is_retriable(error):
+            if not (is_retriable(error) or is_passing(error)):
                 raise
     return request()

@@ -3,66 +3,39 @@
 import re
 from contextlib import closing
 
+import confluent_kafka
 import pytest
 from confluent_kafka.admin import AdminClient
 
 import rafka.testing
 from rafka.client import Consumer, Producer
-from rafka.client.drivers.direct import DirectConnection
-from rafka.core.api.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest
-from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
-from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
-from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
-from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
-from rafka.core.errors import ErrorCode
 from rafka.testing.simulation.plan import plan_of
-from rafka.testing.waits import attempts
 from tests.cli.process import ROOT
+from tests.clients.support import producer_of, take
+from tests.jvm.differential.harness import Wire
+from tests.testing.kafka_cases import QUICK_CASES, SETTINGS, SLOW_CASES, expected, results
+
+FEW_PARTITIONS = {
+    f"{topic}.num.partitions": 1
+    for topic in ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic")
+}
 
 
+@pytest.mark.parametrize("cases", [QUICK_CASES, pytest.param(SLOW_CASES, marks=pytest.mark.long)])
 @pytest.mark.parametrize("like_kafka", [False, True])
-def test_the_first_answers(like_kafka):
-    def expected(code):
-        return code if like_kafka else ErrorCode.NONE
-
-    settings = {"offsets.topic.num.partitions": 1}
+def test_the_answers(like_kafka, cases, monkeypatch):
+    monkeypatch.setattr("rafka.testing.like_kafka.producers.ENDING_MS", 60_000)  # for a machine that stalls
     with (
-        rafka.testing.broker(like_kafka=like_kafka, settings=settings) as b,
-        closing(DirectConnection(("127.0.0.1", b.port), "test", 60)) as connection,
+        rafka.testing.broker(like_kafka=like_kafka, settings=SETTINGS | FEW_PARTITIONS) as b,
+        closing(Wire(b.bootstrap)) as wire,
     ):
-        connection.handshake()
-
-        def ask(request):
-            return connection.exchange(request)[0]
-
-        metadata = MetadataRequest(topics=[MetadataRequestTopic(name="new")], allow_auto_topic_creation=True)
-        assert ask(metadata).topics[0].error_code == expected(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-        assert any(ask(metadata).topics[0].partitions for _ in attempts())
-
-        find = FindCoordinatorRequest(coordinator_keys=["g"])
-        assert ask(find).coordinators[0].error_code == expected(ErrorCode.COORDINATOR_NOT_AVAILABLE)
-        assert ask(find).coordinators[0].port == b.port
-
-        topic = CreatableTopic(name="hasty", num_partitions=1, replication_factor=1)
-        created = ask(CreateTopicsRequest(topics=[topic], timeout_ms=0))
-        assert created.topics[0].error_code == expected(ErrorCode.REQUEST_TIMED_OUT)
-        deleted = ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="hasty")], timeout_ms=0))
-        assert deleted.responses[0].error_code == expected(ErrorCode.REQUEST_TIMED_OUT)
-
-        b.committed("g")  # waits until the coordinator has loaded
-        join = ConsumerGroupHeartbeatRequest(
-            group_id="g",
-            member_id="m",
-            rebalance_timeout_ms=1000,
-            subscribed_topic_names=["new"],
-            topic_partitions=[],
-        )
-        assert ask(join).heartbeat_interval_ms == (5000 if like_kafka else 500)
+        b.committed("g")  # a helper method creates the groups' topic, which clients must not notice
+        assert results(wire, cases) == expected(cases, of_kafka=like_kafka)
 
 
 def test_it_takes_back_each_numeric_default_that_the_manual_lists_as_different():
     manual = (ROOT / "docs/coming-from-kafka.md").read_text("utf-8")
-    of_kafka = dict(re.findall(r"^\| `([a-z.]+)` \| `(\d+)` \| `\d+` \|", manual, re.MULTILINE))
+    of_kafka = dict(re.findall(r"^\| `([a-z.]+)` \| `(-?\d+)` \| `\d+` \|", manual, re.MULTILINE))
     del of_kafka["offsets.topic.replication.factor"]  # follows the number of nodes
     assert len(of_kafka) >= 3
     assert of_kafka.items() <= dict(plan_of(like_kafka=True).settings).items()
@@ -70,7 +43,7 @@ def test_it_takes_back_each_numeric_default_that_the_manual_lists_as_different()
 
 @pytest.mark.long
 def test_clients_work_with_kafkas_answers_and_defaults(monkeypatch):
-    monkeypatch.setattr("rafka.testing.like_kafka.CREATION_MS", 3000)  # for a machine that stalls
+    monkeypatch.setattr("rafka.testing.like_kafka.topics.CREATION_MS", 3000)  # for a machine that stalls
     monkeypatch.setenv("RAFKA_TEST_LIKE_KAFKA", "1")
     with rafka.testing.broker() as b:
         admin = AdminClient({"bootstrap.servers": b.bootstrap, "allow.auto.create.topics": True})
@@ -80,3 +53,23 @@ def test_clients_work_with_kafkas_answers_and_defaults(monkeypatch):
         with Consumer(b.bootstrap, "orders", group_id="g", auto_offset_reset="earliest") as consumer:
             assert next(consumer).value == b"pear"
         assert len(admin.list_topics(timeout=60).topics["__consumer_offsets"].partitions) == 50
+
+
+@pytest.mark.long
+def test_librdkafka_commits_transactions_and_subscribes_to_a_pattern_in_a_cluster():
+    with rafka.testing.cluster(like_kafka=True, topics={"orders": 1}, settings=FEW_PARTITIONS) as c:
+        for value in (b"abandoned", b"pear"):
+            producer = producer_of(c.bootstrap, transactional_id="shop")
+            producer.init_transactions(60)
+            producer.begin_transaction()
+            producer.produce("orders", value)
+            producer.flush(60)
+        producer.commit_transaction(60)
+        c.leader("orders").kill()
+        producer.begin_transaction()
+        producer.produce("orders", b"plum")
+        producer.commit_transaction(60)
+        settings = {"group.id": "g", "group.protocol": "consumer", "auto.offset.reset": "earliest"}
+        with closing(confluent_kafka.Consumer({"bootstrap.servers": c.bootstrap, **settings})) as consumer:
+            consumer.subscribe(["^ord.*"])
+            assert [message.value() for message in take(consumer, 2)] == [b"pear", b"plum"]

@@ -103,6 +103,12 @@ def test_a_leader_moves_while_all_nodes_keep_running():
         assert c.records("orders") == [(None, b"before"), (None, b"after")]
         with pytest.raises(ConfigError, match="a whole number"):
             c.move_leader("orders", first)
+        with pytest.raises(ConfigError, match="two arguments"):
+            c.move_leader(("orders", 0))
+        with pytest.raises(ConfigError, match="a whole number"):
+            c.leader("orders", "0")
+        with pytest.raises(ConfigError, match="pass seconds"):
+            c.wait_for("orders", timeout_s=None)
         second.stop()
         with pytest.raises(RafkaError, match=f"node {second.id} cannot lead orders-0"):
             c.move_leader("orders", to=second)

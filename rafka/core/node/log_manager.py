@@ -71,6 +71,8 @@ class LogManager:
     """The logs that the cleaner skips, with the reason."""
     cleanings: int = 0
     """The number of successful compactions since the start."""
+    rolls_quiet_logs: bool = True
+    """Whether an old segment is rolled without an append. A test broker that imitates Kafka turns this off."""
     _pool: ScriptPool = field(init=False)
     _retention: Sweep[Partition] = field(init=False)
     _survey: Sweep[Partition] = field(init=False)
@@ -164,7 +166,8 @@ class LogManager:
         if self.partitions.of_log(log) is not None and log.config.cleanup_compact:
             self._load_horizon(log)
             if (
-                self._rolls < ROLLS_AT_ONCE
+                self.rolls_quiet_logs
+                and self._rolls < ROLLS_AT_ONCE
                 and roll.is_overdue(log, now.wall)
                 and roll.roll_if_possible(log, now)
             ):

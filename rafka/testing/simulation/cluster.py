@@ -2,20 +2,24 @@
 
 import asyncio
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Any, Literal, Protocol, TypeVar, overload
 
 from rafka.client.aio import Admin, Consumer, Producer
 from rafka.client.batches.reader import ConsumerRecord
+from rafka.client.errors import ClientError
 from rafka.client.offsets import TopicPartition
 from rafka.core.errors import ConfigError, RafkaError
+from rafka.core.metadata.image import NO_LEADER, PartitionImage
 from rafka.core.node.node import Node
 from rafka.sim.world.cluster import PORT
-from rafka.testing.arguments import Data, HeaderValues, encoded, header_pairs, need_count
+from rafka.testing.arguments import Data, HeaderValues, encoded, header_pairs, need_count, need_topic_name
 from rafka.testing.faults import Fault, FaultTarget, describe, need_fault
+from rafka.testing.leadership import reordered_replicas
 from rafka.testing.simulation.application import ApplicationOwner, ApplicationUnderTest, Restartable
+from rafka.testing.simulation.scripts import elect_first_replica
 from rafka.testing.unfired import FaultLedger
 from rafka.testing.waits import WaitTimeout
 
@@ -39,6 +43,17 @@ class ClusterRun(ApplicationOwner, Protocol):
         """Return the nodes that serve."""
 
 
+class SimulatedNode(FaultTarget):
+    """One node of a simulated cluster. A fault that is injected here hits only the requests to this node."""
+
+    def __init__(self, node_id: int, ledger: FaultLedger) -> None:
+        super().__init__(ledger)
+        self.id = node_id
+
+    def __repr__(self) -> str:
+        return f"<SimulatedNode {self.id}>"
+
+
 class SimulatedCluster(FaultTarget):
     """The simulated cluster of one seed. `bootstrap` is the value for `bootstrap.servers`. All times are virtual."""
 
@@ -47,6 +62,8 @@ class SimulatedCluster(FaultTarget):
     def __init__(self) -> None:
         super().__init__()
         self._attached: ClusterRun | None = None
+        self.nodes: tuple[SimulatedNode, ...] = ()
+        """All nodes, once the test runs. Their ids begin at 1."""
         self._names = {TEST, HELPERS}
         self._clients: dict[type, Any] = {}
 
@@ -93,6 +110,8 @@ class SimulatedCluster(FaultTarget):
     def heal(self) -> None:
         """End the random and the aimed faults now. Nodes and applications that are down start again."""
         super().heal()
+        for node in self.nodes:
+            node.heal()
         self._run.heal()
 
     async def wait_for_fault(self, fault: Fault, times: int = 1, *, timeout_s: float = WAIT_S) -> None:
@@ -115,6 +134,70 @@ class SimulatedCluster(FaultTarget):
                 if await answer if inspect.isawaitable(answer) else answer:
                     return
                 await asyncio.sleep(ASK_S if inspect.isawaitable(answer) else POLL_S)
+
+    # ---- nodes and leaders ---------------------------------------------------------------------------
+
+    def node(self, node_id: int) -> SimulatedNode:
+        """Return the node with this id."""
+        count = len(self._run.world.hosts)
+        if node_id not in range(1, count + 1):
+            raise ConfigError("node_id", repr(node_id), "no such node", f"1 to {count}")
+        return self.nodes[node_id - 1]
+
+    async def leader(self, topic: str, partition: int = 0, *, timeout_s: float = WAIT_S) -> SimulatedNode:
+        """Wait until a partition has a leader, and return that node. Raises: RafkaError, WaitTimeout."""
+        async with _limited(timeout_s, lambda: f"a leader of {topic}-{partition}"):
+            return self.node((await self._led_partition(topic, partition)).leader)
+
+    async def move_leader(
+        self,
+        topic: str,
+        partition: int = 0,
+        *,
+        to: SimulatedNode | int | None = None,
+        timeout_s: float = WAIT_S,
+    ) -> SimulatedNode:
+        """Make another replica the leader of a partition, without stopping a node; return the new leader.
+
+        `to` is a node or its id, and defaults to the next replica that is in sync. While random faults keep that
+        replica out of sync, the method waits. Raises: RafkaError, WaitTimeout.
+        """
+        name = f"{topic}-{partition}"
+        target = None if to is None else self.node(to.id if isinstance(to, SimulatedNode) else to).id
+        async with _limited(timeout_s, lambda: f"another replica to become the leader of {name}"):
+            state = await self._led_partition(topic, partition)
+            if target is None and len(state.replicas) == 1:
+                raise RafkaError(f"{name} has no other replica that could become its leader")
+            if target is not None and target not in state.replicas:
+                raise RafkaError(
+                    f"node {target} cannot lead {name}: its replicas are {sorted(state.replicas)}"
+                )
+            while state.leader != target:
+                if len(state.isr) > 1 and (target is None or target in state.isr):
+                    replicas = reordered_replicas(name, state.leader, state.replicas, state.isr, target)
+                    target = replicas[0]
+                    await self._helped(self._try_to_elect(topic, partition, replicas))
+                await asyncio.sleep(POLL_S)
+                state = await self._led_partition(topic, partition)
+        return self.node(state.leader)
+
+    async def _try_to_elect(self, topic: str, partition: int, replicas: list[int]) -> None:
+        admin: Admin = await self._client(Admin)
+        with suppress(ClientError):  # a random fault has interfered, and the caller tries again
+            await admin.perform(lambda _: elect_first_replica(topic, partition, replicas), "moving a leader")
+
+    async def _led_partition(self, topic: str, partition: int) -> PartitionImage:
+        """Return the state of a partition as soon as it has a leader, and a majority of the nodes can confirm that."""
+        need_topic_name(topic)
+        need_count("partition", partition, 0)
+        while True:
+            if self._has_majority():
+                states = self._partitions(topic)
+                if partition >= len(states):
+                    raise RafkaError(f"there is no partition {topic}-{partition}")
+                if states[partition].leader != NO_LEADER:
+                    return states[partition]
+            await asyncio.sleep(POLL_S)
 
     # ---- records and offsets -------------------------------------------------------------------------
 
@@ -220,7 +303,7 @@ class SimulatedCluster(FaultTarget):
         ends: dict[TopicPartition, int] = {}
         while True:
             nodes = {node.identity.node_id: node for node in self._run.nodes()}
-            leaders = self._leaders(topic) if 2 * len(nodes) > len(self._run.world.hosts) else None
+            leaders = self._leaders(topic) if self._has_majority() else None
             for index, leader in enumerate(leaders or ()):
                 partition = nodes[leader].partitions.find(topic, index) if leader in nodes else None
                 if partition is not None and partition.high_watermark == partition.log.log_end_offset:
@@ -231,9 +314,15 @@ class SimulatedCluster(FaultTarget):
 
     def _leaders(self, topic: str) -> list[int]:
         """Return the leader of each partition, by the newest metadata."""
+        return [state.leader for state in self._partitions(topic)]
+
+    def _partitions(self, topic: str) -> Sequence[PartitionImage]:
         image = max((node.image for node in self._run.nodes()), key=lambda image: image.offset, default=None)
         topic_image = None if image is None else image.topic(topic)
-        return [] if topic_image is None else [state.leader for state in topic_image.partitions]
+        return [] if topic_image is None else topic_image.partitions
+
+    def _has_majority(self) -> bool:
+        return 2 * len(self._run.nodes()) > len(self._run.world.hosts)
 
     async def _client(self, client_class: type[Any]) -> Any:
         if client_class not in self._clients:
@@ -249,10 +338,15 @@ class SimulatedCluster(FaultTarget):
         return result
 
 
-def attach(cluster: SimulatedCluster, run: ClusterRun) -> tuple[list[Fault], FaultLedger]:
-    """Connect a handle to its run, and return its aimed faults. A fixture creates the handle before there is a run."""
-    cluster._attached = run  # noqa: SLF001 – no method, because the test has no use for it
-    return cluster._faults, cluster._ledger  # noqa: SLF001
+def attach(cluster: SimulatedCluster, run: ClusterRun) -> tuple[dict[int, list[list[Fault]]], FaultLedger]:
+    """Connect a handle to its run, and return the lists of aimed faults that apply to each node id.
+
+    A fixture creates the handle before there is a run. This is no method, because the test has no use for it.
+    """
+    ledger, cluster_faults = cluster._ledger, cluster._faults  # noqa: SLF001
+    cluster._attached = run  # noqa: SLF001
+    cluster.nodes = tuple(SimulatedNode(index + 1, ledger) for index in range(len(run.world.hosts)))
+    return {node.id: [node._faults, cluster_faults] for node in cluster.nodes}, ledger  # noqa: SLF001
 
 
 @asynccontextmanager

@@ -12,7 +12,7 @@ from rafka.sim.fault_profiles import SWARM
 from rafka.sim.faults import KINDS, Kind, kinds_of
 from rafka.sim.profile import levels_named
 from rafka.testing.arguments import need_count, partition_counts, setting_text
-from rafka.testing.like_kafka import KAFKA_SETTINGS
+from rafka.testing.like_kafka.settings import KAFKA_SETTINGS
 from rafka.testing.switches import LIKE_KAFKA, STRICT_FAULTS, is_on
 
 SEEDS, REPLAY = "RAFKA_SIMULATE_SEEDS", "RAFKA_SIMULATE_REPLAY"

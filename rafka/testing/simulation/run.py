@@ -15,6 +15,7 @@ import gc
 import signal
 import sys
 import time
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from contextvars import copy_context
@@ -41,7 +42,7 @@ from rafka.sim.world.world import Stuck, World
 from rafka.testing.clock import Clock
 from rafka.testing.faults import Fault, FaultyNode
 from rafka.testing.groups.watch import ConsumerWatch
-from rafka.testing.like_kafka import KafkaAnswers
+from rafka.testing.like_kafka.answers import KafkaAnswers
 from rafka.testing.simulation import isolation, places
 from rafka.testing.simulation.application import ProcessFaults, is_failed_check
 from rafka.testing.simulation.cluster import HELPERS, TEST, SimulatedCluster, attach
@@ -50,6 +51,7 @@ from rafka.testing.simulation.measuring import is_debugged
 from rafka.testing.simulation.output import copied_output, log_without_copy
 from rafka.testing.simulation.plan import FAULTS, SimulationPlan
 from rafka.testing.simulation.run_warnings import RunWarning
+from rafka.testing.simulation.scripts import upgrade_metadata
 from rafka.testing.simulation.shared_files import FileUse
 from rafka.testing.unfired import FaultCall
 
@@ -141,8 +143,8 @@ class SeedRun:
             [f"10.0.0.{index + 1}" for index in range(plan.nodes)] if plan.nodes > 1 else ["127.0.0.1"]
         )
         latency_chance = chance.fork("latencies")
-        self._aimed_faults: list[list[Fault]] = []
-        """The list to which the test adds its aimed faults, once the test has started."""
+        self._aimed_faults: defaultdict[int, list[list[Fault]]] = defaultdict(list)
+        """For each node id, the lists to which the test adds its aimed faults, once the test has started."""
         self._firings: dict[FaultCall, bool] = {}
         self.world = World(
             seed,
@@ -176,10 +178,10 @@ class SeedRun:
         broker.protocol.has_plain = False  # no fast path: the faults must see every request decoded
         broker.node = FaultyNode(
             broker.core,
-            self._aimed_faults,
+            self._aimed_faults[identity.node_id],
             Clock(),
             ConsumerWatch(),
-            kafka_answers=KafkaAnswers() if self._plan.is_like_kafka else None,
+            kafka_answers=KafkaAnswers(broker.core) if self._plan.is_like_kafka else None,
             is_of_client=self._is_of_client,
         )
         return broker
@@ -200,7 +202,8 @@ class SeedRun:
         faults = ProcessFaults(world, TEST)
         process.takes_ack = lambda: not faults.strikes_ack("ack.lost")
         aimed_faults, ledger = attach(self._test.cluster, self)
-        self._aimed_faults.append(aimed_faults)
+        for node_id, fault_lists in aimed_faults.items():
+            self._aimed_faults[node_id] += fault_lists
         self._taken_over.callback(lambda: self._firings.update(ledger.take_firings()))
         self._take_over()
         task = self.loop.create_task(self._set_up(), context=helpers.context.copy())
@@ -228,6 +231,9 @@ class SeedRun:
     async def _set_up(self) -> None:
         handle, topics = self._test.cluster, self._plan.topics
         await handle.until(lambda: len(self.nodes()) == len(self.world.hosts))
+        if self._plan.is_like_kafka:
+            async with Admin(handle.bootstrap) as admin:
+                await admin.perform(lambda _: upgrade_metadata(), "raising metadata.version")
         if topics:
             async with Admin(handle.bootstrap) as admin:
                 for name, partitions in topics.items():

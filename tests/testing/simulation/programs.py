@@ -13,7 +13,7 @@ from time import monotonic
 
 from rafka.client.aio import Consumer, Producer
 from rafka.client.errors import ClientError
-from rafka.core.errors import ConfigError
+from rafka.core.errors import ConfigError, RafkaError
 
 TOPICS = {"in": 2, "out": 1}
 VALUES = [b"%d" % number for number in range(8)]
@@ -183,3 +183,38 @@ async def meets_aimed_faults(kafka):
     kafka.close("Fetch", topic="wide")  # only followers and the helpers fetch, and they are exempt
     await kafka.produce("wide", "replicated")
     await kafka.wait_for("wide", 5)
+
+
+async def moves_leaders(kafka):
+    old = await kafka.leader("wide", 1)
+    other_leader = await kafka.leader("wide", 0)
+    async with Producer(kafka.bootstrap) as producer:
+        await producer.send("wide", b"before", partition=1)
+        new = await kafka.move_leader("wide", 1)
+        assert new is not old
+        assert [await kafka.leader("wide", index) for index in (0, 1)] == [other_leader, new]
+        at_old, at_new = old.slow("Produce", ms=1), new.drop_acks(times=1)
+        (third,) = set(kafka.nodes) - {old, new}
+        at_third = third.close("Produce", optional=True)
+        await producer.send("wide", b"after", partition=1)
+    assert (bool(at_old.fired), at_new.fired, at_third.fired) == (True, 1, 0)
+    assert await kafka.move_leader("wide", 1, to=old.id) is old
+    assert await kafka.records("wide") == [(None, b"before"), (None, b"after")]
+    for arguments, options, message in [
+        (("wide", 2), {}, "no partition wide-2"),
+        ((("wide", 0),), {}, "two arguments"),
+        (("wide",), {"to": 4}, "1 to 3"),
+    ]:
+        (refusal,) = await asyncio.gather(kafka.move_leader(*arguments, **options), return_exceptions=True)
+        assert isinstance(refusal, RafkaError)
+        assert message in str(refusal)
+
+
+async def moves_leaders_under_faults(kafka):
+    for number in range(8):
+        target = kafka.nodes[number % 3] if number % 2 else None
+        moved = await kafka.move_leader("wide", 1, to=target)
+        assert target in (None, moved)
+        await kafka.produce("wide", str(number), partition=1)
+        await asyncio.sleep(1)
+    assert len(await kafka.records("wide")) == 8

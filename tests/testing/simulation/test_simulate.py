@@ -47,9 +47,21 @@ def test_aimed_faults_hit_only_the_clients_of_the_test():
     ]
 
 
+def test_a_leader_moves_without_a_crash_and_a_fault_can_hit_one_node():
+    (outcome,) = simulate(programs.moves_leaders, seeds=1, faults={"*": "off"}, topics={"wide": 2})
+    assert [crashes for _, _, crashes in outcome.hosts] == [(), (), ()]
+
+
+@pytest.mark.long
+def test_random_faults_do_not_make_the_move_of_a_leader_fail():
+    faults = {"proc.*": "heavy", "part.*": "heavy"}
+    outcomes = simulate(programs.moves_leaders_under_faults, seeds=20, faults=faults, topics={"wide": 2})
+    assert any(outcome.decisions for outcome in outcomes)
+
+
 @pytest.mark.long
 def test_rafkas_client_copies_exactly_once_with_kafkas_answers():
-    assert len(simulate(programs.exactly_once, topics=programs.TOPICS, seeds=2, like_kafka=True)) == 2
+    assert len(simulate(programs.exactly_once, topics=programs.TOPICS, seeds=6, like_kafka=True)) == 6
 
 
 def test_time_is_virtual():
