@@ -26,7 +26,7 @@ from rafka.testing.simulation.plan import SimulationPlan
 from rafka.testing.simulation.plugin import FIXTURE
 from rafka.testing.simulation.run import RunEnd, RunExit, SeedRun, SimulatedTest
 from rafka.testing.simulation.saved_files import SavedFiles, watch_created_paths
-from rafka.testing.simulation.search import RepeatedSetUpFailed, SearchProgress, run_seed, search
+from rafka.testing.simulation.search import SearchProgress, SetUpSuspected, repeat_seed, search
 from rafka.testing.simulation.standby import Standby
 
 LEFT_TO_THE_OUTER = {
@@ -77,9 +77,11 @@ class _TestWithFixtures:
         progress = SearchProgress()
         try:
             return search(self, self._item.name, self._command, progress)
-        except RepeatedSetUpFailed as error:
+        except SetUpSuspected as error:
             self._may_use_standby = False
-            if not self._can_set_up_first_seed() and (verdict := self._use_standby(progress)):
+            if not self._still_passes_first_seed(error.phase, progress) and (
+                verdict := self._use_standby(progress)
+            ):
                 doubt = SET_UP_ONCE.format(error=error)
                 if verdict.failure:
                     return evolve(verdict, failure=f"{verdict.failure}\n\nNote that {doubt}")
@@ -88,10 +90,10 @@ class _TestWithFixtures:
             self._standby.dismiss()
         return search(self, self._item.name, self._command, progress)
 
-    def _can_set_up_first_seed(self) -> bool:
-        """Repeat the set-up that has worked. If it still works, the failed one was a real failure of its seed."""
-        self._is_set_up_only = True
-        ended = run_seed(self, self.plan.seeds[0], ())
+    def _still_passes_first_seed(self, phase: str, progress: SearchProgress) -> bool:
+        """Repeat the first seed up to a phase. If it still passes, the failure is not due to a repeated set-up."""
+        self._is_set_up_only = phase == "setup"
+        ended = repeat_seed(self, self.plan.seeds[0], self.plan.only, progress.files)
         self._is_set_up_only = False
         return ended.outcome.is_ok
 
@@ -116,8 +118,7 @@ class _TestWithFixtures:
         phases = runtestprotocol(item, log=False, nextitem=None)
         for report in [*self.reports, *phases]:
             if report.failed and (report.when == "setup" or not self._is_set_up_only):
-                is_repeated = report.when == "setup" and self._may_use_standby and self._standby.has_started
-                end(evolve(_failure(run, report), has_repeated_set_up_failed=is_repeated))
+                end(self._suspected(_failure(run, report), report.when))
         end(evolve(run.result(), skipped=_skip_reason(phases), xfailed=_xfail_reason(phases)))
 
     def _call(
@@ -138,11 +139,17 @@ class _TestWithFixtures:
         """Tear the fixtures down from inside a failed run. Their own errors would only hide the failure."""
         with suppress(BaseException):
             self._item.ihook.pytest_runtest_teardown(item=self._item, nextitem=None)
-        end(ended)
+        end(self._suspected(ended, "call"))
+
+    def _suspected(self, ended: RunEnd, phase: str) -> RunEnd:
+        """Mark a failure that the standby could check. The standby has no teardown, and would hide a failure there."""
+        is_checkable = self._may_use_standby and self._standby.has_started and phase != "teardown"
+        return evolve(ended, suspect_phase=phase) if is_checkable and not ended.outcome.is_ok else ended
 
     def _resume_in_standby(self, progress: SearchProgress, files: SavedFiles) -> WorkerVerdict:
-        if progress.ends[-1].has_repeated_set_up_failed:
+        if len(progress.ends) > 1 and progress.ends[-1].suspect_phase:  # the first seed's failure is real
             progress.ends.pop()
+        progress.files.start_after_set_up(self.plan.seeds[0])
         test = _TestAfterSetUp(self._item, self.plan, self.reports, files)
         return search(test, self._item.name, self._command, progress)
 
@@ -233,6 +240,8 @@ class _OneTest:
     def pytest_cmdline_main(self, config: pytest.Config) -> Generator[None, object, object]:
         config.args = [self._job.file]
         self._basetemp.parent.mkdir()
+        if self._job.xdist_input is not None:  # fixtures name their databases and ports after the worker's id
+            vars(config).update(workerinput=self._job.xdist_input, workeroutput={})
         vars(config.option).update(LEFT_TO_THE_OUTER, basetemp=str(self._basetemp))
         return (yield)
 

@@ -69,6 +69,8 @@ class PytestJob:
     node_id: str
     plan: SimulationPlan
     command: str
+    xdist_input: dict[str, object] | None
+    """What pytest-xdist has told that pytest, such as its worker id. None without pytest-xdist."""
 
 
 @value
@@ -88,6 +90,8 @@ class WorkerVerdict:
     """The first warning from each line of code, over all seeds."""
     doubts: tuple[str, ...] = ()
     """Rafka's own warnings about what the verdict does not prove."""
+    error_classes: tuple[str, ...] = ()
+    """The `full_name` of the class and of the base classes of the exception that has failed a seed."""
 
 
 def simulate(
@@ -117,6 +121,11 @@ def simulate(
     if verdict.failure:
         raise SeedFailed(verdict.failure, verdict.outcomes)
     return verdict.outcomes
+
+
+def full_name(error_class: type) -> str:
+    """Return a name by which another process can recognize a class."""
+    return f"{error_class.__module__}.{error_class.__qualname__}"
 
 
 def pytest_command(test: str) -> str:

@@ -84,6 +84,7 @@ class SimulationOptions(TypedDict, total=False):
     limit_s: float
     like_kafka: bool
     strict_faults: bool
+    isolate_files: bool
     strict_files: bool
 
 
@@ -106,8 +107,10 @@ class SimulationPlan:
     is_like_kafka: bool
     has_strict_faults: bool
     """Whether an aimed fault that fires in no seed fails the test."""
+    isolates_files: bool
+    """Whether a seed must pass without the files that earlier seeds have written."""
     has_strict_files: bool
-    """Whether the test fails if a seed reads a file that an earlier seed has written."""
+    """Whether the test fails if a seed reads a file of an earlier seed that cannot be reset."""
 
 
 def plan_of(**options: Unpack[SimulationOptions]) -> SimulationPlan:
@@ -148,6 +151,7 @@ def plan_of(**options: Unpack[SimulationOptions]) -> SimulationPlan:
         only=only,
         is_like_kafka=is_like_kafka,
         has_strict_faults=is_on(STRICT_FAULTS, options.get("strict_faults")),
+        isolates_files=bool(options.get("isolate_files", True)),
         has_strict_files=bool(options.get("strict_files")),
     )
 

@@ -53,6 +53,19 @@ def _is_overridden(test_class: type, method: str) -> bool:
     )
 
 
+def _xfail_if_expected(item: pytest.Item, error_classes: tuple[str, ...]) -> None:
+    """Apply the argument `raises` of the marker xfail. pytest cannot, since the exception was in another process."""
+    from _pytest.skipping import evaluate_xfail_marks
+
+    from rafka.testing.simulation.launch import full_name
+
+    if (marker := evaluate_xfail_marks(item)) is None:
+        return
+    expected = marker.raises if isinstance(marker.raises, tuple) else (marker.raises,)
+    if any(isinstance(raised, type) and full_name(raised) in error_classes for raised in expected):
+        pytest.xfail(marker.reason)
+
+
 def _delegate(item: pytest.Function) -> None:
     import unittest
 
@@ -73,10 +86,14 @@ def _delegate(item: pytest.Function) -> None:
         arguments.append("--no-cov")  # each run measures by itself, and this process writes the report
     command = pytest_command(f"{os.path.relpath(item.path, started.dir)}::{item.nodeid.partition('::')[2]}")
     plan = plan_of(**_options_of(item))
-    verdict = verdict_of(PytestJob(arguments, str(started.dir), str(item.path), item.nodeid, plan, command))
+    xdist_input = getattr(item.config, "workerinput", None)
+    verdict = verdict_of(
+        PytestJob(arguments, str(started.dir), str(item.path), item.nodeid, plan, command, xdist_input)
+    )
     if verdict.skipped:
         pytest.skip(verdict.skipped)
     if verdict.failure:
+        _xfail_if_expected(item, verdict.error_classes)
         pytest.fail(verdict.failure, pytrace=False)
     if verdict.xfailed:
         pytest.xfail(verdict.xfailed)

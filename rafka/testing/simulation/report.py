@@ -34,7 +34,7 @@ whose class is defined or imported while the test runs."""
 
 UNREPEATED = """\
 The run does not repeat exactly: the test passed when its seed was run again.
-Something outside the simulation decides what the code does, such as a file that an earlier run has left behind."""
+Something outside the simulation decides what the code does, such as a directory that an earlier run has left."""
 
 
 def add_story(logger: RunLogger, ended: RunEnd) -> RunLog:

@@ -46,6 +46,7 @@ from rafka.testing.like_kafka.answers import KafkaAnswers
 from rafka.testing.simulation import isolation, places
 from rafka.testing.simulation.application import ProcessFaults, is_failed_check
 from rafka.testing.simulation.cluster import HELPERS, TEST, SimulatedCluster, attach
+from rafka.testing.simulation.launch import full_name
 from rafka.testing.simulation.loop import loop_of
 from rafka.testing.simulation.measuring import is_debugged
 from rafka.testing.simulation.output import copied_output, log_without_copy
@@ -84,10 +85,13 @@ class RunEnd:
     xfailed: str = ""
     """The reason that the test or a fixture has given to `pytest.xfail`, or "" if neither has called it."""
     warnings: tuple[RunWarning, ...] = ()
-    files: FileUse | None = None
-    """What the run has done with files, or None if they were not watched."""
-    has_repeated_set_up_failed: bool = False
-    """Whether the set-up of the fixtures has failed although it succeeded in an earlier run."""
+    files: FileUse = FileUse({}, {})
+    files_note: str = ""
+    """For the report, if the seed fails only without the files of earlier seeds."""
+    error_classes: tuple[str, ...] = ()
+    """The full names of the class and the base classes of the exception that has failed the test."""
+    suspect_phase: str = ""
+    """pytest's phase "setup" or "call", if that has failed and a repeated set-up of the fixtures may be the cause."""
 
 
 RunExit = Callable[[RunEnd], NoReturn]
@@ -369,4 +373,7 @@ class SeedRun:
             hosts=[(host.name, host.lives, tuple(host.crashes)) for host in world.hosts],
             sites={},
         )
-        return RunEnd(outcome, details, self._story if violation else [], self._firings)
+        classes = () if self.error is None else tuple(map(full_name, type(self.error).__mro__))
+        return RunEnd(
+            outcome, details, self._story if violation else [], self._firings, error_classes=classes
+        )

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from rafka.testing.simulation.shared_files import database_path
+from rafka.testing.simulation.file_access import database_path
 
 
 def watch_created_paths() -> list[Path]:

@@ -9,7 +9,7 @@ import pickle
 import sys
 import traceback
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
@@ -27,7 +27,13 @@ from rafka.testing.simulation.launch import WORKER, WorkerVerdict
 from rafka.testing.simulation.measuring import RunCoverage
 from rafka.testing.simulation.run import RepeatableTest, RunEnd, SeedRun
 from rafka.testing.simulation.run_warnings import RunWarning
-from rafka.testing.simulation.shared_files import FileWatch, LeftFile, SharedFile, describe_shared
+from rafka.testing.simulation.shared_files import (
+    FileWatch,
+    SeedFiles,
+    SharedFile,
+    describe_reset,
+    describe_shared,
+)
 from rafka.testing.unfired import FaultCall
 
 WARM_UP_MS = 1000
@@ -37,8 +43,12 @@ SHRINK_EVENTS = 2_000_000
 """The budget of a shrink, in runs and in total events (about half a minute)."""
 
 
-class RepeatedSetUpFailed(Exception):
-    """A run could not set up fixtures that an earlier run has set up. The message is the summary of the failure."""
+class SetUpSuspected(Exception):
+    """A run has failed, perhaps only because its fixtures were set up for a second time."""
+
+    def __init__(self, ended: RunEnd) -> None:
+        super().__init__(ended.outcome.violation)
+        self.phase = ended.suspect_phase
 
 
 class SearchProgress:
@@ -46,15 +56,9 @@ class SearchProgress:
 
     def __init__(self) -> None:
         self.ends: list[RunEnd] = []
-        self.left_files: dict[str, LeftFile] = {}
+        self.files = SeedFiles(Path(os.environ[WORKER]))
         self.shared_files: dict[str, SharedFile] = {}
-
-    def add(self, ended: RunEnd) -> None:
-        """Record the result of the seed that has just ended."""
-        self.ends.append(ended)
-        if ended.files is not None:
-            self.left_files |= ended.files.left_files(ended.outcome.seed)
-            self.shared_files = ended.files.shared | self.shared_files
+        """The files of earlier seeds that a seed has read even in its repetition."""
 
     @property
     def has_failed(self) -> bool:
@@ -65,7 +69,7 @@ class SearchProgress:
 def search(
     test: RepeatableTest, name: str, command: str, progress: SearchProgress | None = None
 ) -> WorkerVerdict:
-    """Run seeds until one fails, or until a fixture skips the test. Raises: RepeatedSetUpFailed.
+    """Run seeds until one fails, or until a fixture skips the test. Raises: SetUpSuspected.
 
     `name` is the test's name, for the timeline's file. `command` is the shell command that runs this test.
     """
@@ -78,7 +82,9 @@ def search(
         _run_remaining_seeds(test, progress)
         verdict = _verdict(progress.ends)
         if progress.has_failed:
-            verdict = evolve(verdict, failure=_reported(test, progress.ends[-1], name, command), unfired=())
+            failed = progress.ends[-1]
+            report = _reported(test, failed, progress.files, name, command)
+            verdict = evolve(verdict, failure=report, error_classes=failed.error_classes, unfired=())
     finally:
         gc.enable()
     if not progress.shared_files:
@@ -93,15 +99,29 @@ def _run_remaining_seeds(test: RepeatableTest, progress: SearchProgress) -> None
     for seed in test.plan.seeds[len(progress.ends) :]:
         if progress.has_failed:
             return
-        progress.add(ended := run_seed(test, seed, test.plan.only, progress.left_files))
-        _check_set_up(ended)
+        progress.ends.append(ended := _result_of_seed(test, seed, progress))
+        if ended.suspect_phase and len(progress.ends) > 1:
+            raise SetUpSuspected(ended)
         if len(progress.ends) == 1 and (ended.skipped or ended.xfailed) and not ended.outcome.virtual_ns:
             return  # a fixture has decided this before any fault, so the other seeds would only repeat it
 
 
-def _check_set_up(ended: RunEnd) -> None:
-    if ended.has_repeated_set_up_failed:
-        raise RepeatedSetUpFailed(ended.outcome.violation)
+def _result_of_seed(test: RepeatableTest, seed: int, progress: SearchProgress) -> RunEnd:
+    """Run a seed. If it has read files of earlier seeds, return the result of a repetition without them."""
+    first = _run_seed(test, seed, test.plan.only, progress.files, is_repetition=False)
+    progress.files.add(seed, first.files)
+    if not first.files.shared:
+        return first
+    repeated = repeat_seed(test, seed, test.plan.only, progress.files)
+    progress.shared_files = repeated.files.shared | progress.shared_files
+    if first.outcome.is_ok and not repeated.outcome.is_ok:
+        return evolve(repeated, files_note=describe_reset(list(first.files.shared)))
+    return repeated
+
+
+def _check_set_up(repeated: RunEnd) -> None:
+    if repeated.suspect_phase == "setup":
+        raise SetUpSuspected(repeated)
 
 
 def _verdict(ends: list[RunEnd]) -> WorkerVerdict:
@@ -123,25 +143,22 @@ def _verdict(ends: list[RunEnd]) -> WorkerVerdict:
     )
 
 
-def run_seed(
-    test: RepeatableTest,
-    seed: int,
-    only: Sequence[str] | None,
-    left_files: Mapping[str, LeftFile] | None = None,
-) -> RunEnd:
-    """Run one seed in a fork. `only` lists the keys of the faults that may happen, or is None for all.
+def repeat_seed(test: RepeatableTest, seed: int, only: Sequence[str] | None, files: SeedFiles) -> RunEnd:
+    """Run a seed again, from the files as they were before the first seed. Its coverage is not recorded."""
+    return _run_seed(test, seed, only, files, is_repetition=True)
 
-    `left_files` has the files that earlier seeds have written. Without it, the run is only a repetition, and neither
-    its files nor its coverage are recorded.
-    """
-    folder = None if left_files is None else Path(os.environ[WORKER])
+
+def _run_seed(
+    test: RepeatableTest, seed: int, only: Sequence[str] | None, files: SeedFiles, *, is_repetition: bool
+) -> RunEnd:
+    """Run one seed in a fork. `only` lists the keys of the faults that may happen, or is None for all."""
 
     def measured(end: Callable[[object], NoReturn]) -> NoReturn:
         run = SeedRun(test.plan, seed, only)
-        coverage = RunCoverage(folder)
-        watch = FileWatch(seed, left_files or {})
-        if folder is not None:
-            watch.start(folder)
+        coverage = RunCoverage(None if is_repetition else files.folder)
+        watch = FileWatch(files, seed, is_repetition=is_repetition)
+        if test.plan.isolates_files:
+            watch.start()
         with warnings.catch_warnings(record=True) as caught:
 
             def save_and_end(ended: RunEnd) -> NoReturn:
@@ -150,32 +167,34 @@ def run_seed(
 
             test.execute(run, save_and_end)
 
-    ended: RunEnd = _in_fork(measured, seed)
+    ended: RunEnd = _in_fork(measured, seed, files)
     return ended
 
 
-def _reported(test: RepeatableTest, first: RunEnd, name: str, command: str) -> str:
+def _reported(test: RepeatableTest, first: RunEnd, files: SeedFiles, name: str, command: str) -> str:
     """Shrink a failure, repeat it with a log of its messages, and describe it."""
     from rafka.sim.report.run_log import RunLogger
     from rafka.testing.simulation.report import add_story, report, report_unrepeated
 
     failure = first.outcome
-    small = failure if test.plan.only is not None else _shrunk(test, failure)
+    small = failure if test.plan.only is not None else _shrunk(test, failure, files)
 
     def logged(end: Callable[[object], NoReturn]) -> NoReturn:
         logger = RunLogger(nodes=test.plan.nodes)
         run = SeedRun(test.plan, failure.seed, [decision.key for decision in small.decisions], logger.wrap)
         logger.prepare(run)  # type: ignore[arg-type]  # it needs only the world
+        if test.plan.isolates_files:
+            FileWatch(files, failure.seed, is_repetition=True).start()
         test.execute(run, lambda ended: end((ended, add_story(logger, ended))))
 
-    again, log = _in_fork(logged, failure.seed)
+    again, log = _in_fork(logged, failure.seed, files)
     _check_set_up(again)
     if again.outcome.is_ok:
         return report_unrepeated(first, command)
-    return report(failure, small, again, log, name, command)
+    return "\n\n".join(filter(None, [report(failure, small, again, log, name, command), first.files_note]))
 
 
-def _shrunk(test: RepeatableTest, failure: Outcome) -> Outcome:
+def _shrunk(test: RepeatableTest, failure: Outcome, files: SeedFiles) -> Outcome:
     from rafka.sim.shrink import Case, shrink
 
     keys = [decision.key for decision in failure.decisions]
@@ -185,7 +204,7 @@ def _shrunk(test: RepeatableTest, failure: Outcome) -> Outcome:
         """Run a case. Only its faults matter: the test decides its own length, and has no knobs."""
         only = tuple(case.only or ())
         if only not in outcomes:
-            _check_set_up(ended := run_seed(test, failure.seed, only))
+            _check_set_up(ended := repeat_seed(test, failure.seed, only, files))
             outcomes[only] = ended.outcome
         return outcomes[only]
 
@@ -199,10 +218,11 @@ def fork() -> int:
         return os.fork()
 
 
-def _in_fork(work: Callable[[Callable[[object], NoReturn]], NoReturn], seed: int) -> Any:
+def _in_fork(work: Callable[[Callable[[object], NoReturn]], NoReturn], seed: int, files: SeedFiles) -> Any:
     """Call `work` in a fork, and return what it passes to its argument, which ends the fork.
 
-    The worker then loads the modules and codecs of Rafka that the fork has needed, so that later forks have them.
+    The worker then undoes what a repetition has done to files. It also loads the modules and codecs of Rafka that the
+    fork has needed, so that later forks have them.
     """
     gc.freeze()  # a collection in the fork would touch, and so copy, every page
     reading, writing = os.pipe()
@@ -214,6 +234,7 @@ def _in_fork(work: Callable[[Callable[[object], NoReturn]], NoReturn], seed: int
     with os.fdopen(reading, "rb") as pipe:
         data = pipe.read()
     code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    files.before_repetition.restore_all()
     if code or not data:
         raise RafkaError(f"the process of seed {seed} has ended with {code}\n{data.decode(errors='replace')}")
     result, modules, codecs = pickle.loads(data)  # noqa: S301 – from our own fork

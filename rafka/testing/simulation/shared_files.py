@@ -1,36 +1,30 @@
-"""Notices when a seed reads a file that an earlier seed of the same test has written.
+"""Keeps the files that one seed has written from deciding the result of a later seed.
 
-Such a test can pass because of the earlier seed's data. It can also be right, for example if it empties its tables
-first, and the opening of a file does not tell the two apart. So the finding is a warning unless the test asks for more.
+Removing such files after each seed would break the tests that collect results in a file. So a seed first runs on the
+files as they are. If it has read what an earlier seed has left, it is repeated, and the repetition gives its result.
+In a *repetition*, each file is reset to its *original*, the state from before the first seed, when it is first used.
+Afterwards all that the repetition has done to files is undone. The runs that shrink a failure are repetitions too.
 """
 
-import fcntl
 import os
-import stat
-import sys
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
-from urllib.parse import unquote, urlsplit
+from typing import NamedTuple
 
-ADVICE = (
-    "The test can pass or fail because of the earlier seed's data. "
-    "Keep the file in tmp_path, or remove it at the start of each seed."
-)
-WriteStamp = tuple[int, ...]
-"""Numbers that change when a file is written. The tuple is empty if the path has no regular file with content."""
+from rafka.clocks import wall_ns
+from rafka.testing.simulation.file_access import FileAccess, FileAccessReporter
+from rafka.testing.simulation.file_copies import MISSING, SUFFIXES, FileCopies, FileStamp, stamp_of
 
 
 class LeftFile(NamedTuple):
-    """A file as a seed has left it after writing to it."""
+    """A file as a seed has left it after writing or removing it."""
 
     seed: int
-    version: WriteStamp
+    stamp: FileStamp
 
 
 class SharedFile(NamedTuple):
-    """A file that one seed has written and a later seed has opened for reading."""
+    """A file that one seed has changed and a later seed has read."""
 
     path: str
     writing_seed: int
@@ -40,100 +34,142 @@ class SharedFile(NamedTuple):
 class FileUse(NamedTuple):
     """What one run has done with files."""
 
-    writable: dict[str, WriteStamp]
-    """The files that the run may have written, each with its version from before."""
+    written: dict[str, FileStamp]
+    """The files that the run may have changed, each with its stamp from before."""
     shared: dict[str, SharedFile]
 
-    def left_files(self, seed: int) -> dict[str, LeftFile]:
-        """Return the files that the run has changed. Call this when its process has ended."""
-        versions = {path: _version_of(path) for path in self.writable}
-        return {path: LeftFile(seed, now) for path, now in versions.items() if now != self.writable[path]}
+
+class SeedFiles:
+    """The files that the seeds of one test have changed. `folder` is the worker's own, and is not watched."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder.resolve()
+        self.left: dict[str, LeftFile] = {}
+        self.originals = FileCopies(folder / "originals")
+        self.before_repetition = FileCopies(folder / "before-repetition")
+        self.after_set_up = FileCopies(folder / "after-set-up")
+        """The files that the first seed's fixtures have written, for the standby."""
+
+    def add(self, seed: int, use: FileUse) -> None:
+        """Record what a seed has changed. Call this when its process has ended."""
+        for path, before in use.written.items():
+            if (stamp := stamp_of(path)) != before:
+                self.left[path] = LeftFile(seed, stamp)
+
+    def start_after_set_up(self, seed: int) -> None:
+        """Let repetitions start from the files as the fixtures of `seed` have left them."""
+        self.left |= {path: LeftFile(seed, stamp_of(path)) for path in self.after_set_up.paths()}
+        self.after_set_up.move_to(self.originals.folder)
 
 
 class FileWatch:
-    """An observer of the files that a run opens."""
+    """The observer of one run's files. It saves them before they change, and resets them in a repetition."""
 
-    def __init__(self, seed: int, left_files: Mapping[str, LeftFile]) -> None:
+    running: "FileWatch | None" = None
+    """The watch of this process."""
+
+    def __init__(self, files: SeedFiles, seed: int, *, is_repetition: bool) -> None:
+        self._files = files
         self._seed = seed
-        self._own_folder = Path(os.devnull)
-        self._unopened = dict(left_files)
+        self._is_repetition = is_repetition
+        self._began_ns = wall_ns()
+        self._reporter = FileAccessReporter(self)
+        self._unused = dict(files.left)
+        """The files of earlier seeds that this run has not used yet."""
         self._inherited: dict[str, LeftFile] = {}
-        """The opened files that still have the data of an earlier seed."""
+        """The used files that still have the state in which an earlier seed has left them."""
         self._use = FileUse({}, {})
 
-    def start(self, own_folder: Path) -> None:
-        """Watch for the rest of this process. The files that are open already count as opened now.
-
-        `own_folder` is ignored. It is the worker's folder, which has pytest's temporary directories.
-        """
-        self._own_folder = own_folder.resolve()
-        with suppress(OSError):  # only Linux lists them with their paths
-            for link in list(Path("/proc/self/fd").iterdir()):
-                with suppress(OSError):
-                    self._opened(link.readlink(), fcntl.fcntl(int(link.name), fcntl.F_GETFL))
-        sys.addaudithook(self._audit)
+    def start(self) -> None:
+        """Watch for the rest of this process."""
+        FileWatch.running = self
+        self._reporter.start(reports_status=bool(self._unused))
 
     def use(self) -> FileUse:
         """Return what the run has done so far."""
-        return FileUse(dict(self._use.writable), dict(self._use.shared))
+        return FileUse(dict(self._use.written), dict(self._use.shared))
 
-    def _audit(self, event: str, args: tuple[Any, ...]) -> None:
-        if event not in {"open", "sqlite3.connect", "os.rename"} or isinstance(args[0], int):
-            return
-        with suppress(Exception):  # a bad path is for the audited call to refuse, and `os` may be mocked
-            if event == "open":
-                self._opened(args[0], args[2])
-            elif event == "sqlite3.connect":
-                self._opened(database_path(args[0]), os.O_RDWR)
-            else:
-                self._opened(args[1], os.O_WRONLY | os.O_TRUNC)
+    def stop_after_set_up(self) -> None:
+        """Stop watching in the standby, and save the files that the fixtures have written."""
+        self._reporter.is_stopped = True
+        for path in self._use.written:
+            self._files.after_set_up.save(path)
 
-    def _opened(self, name: str | bytes | Path, flags: int) -> None:
-        path = os.path.realpath(os.fsdecode(name))
-        if self._is_ignored(Path(path)):
+    def listed(self, directory: str) -> None:
+        """Count a listing as a read of each file in the directory."""
+        for path in [*self._unused, *self._inherited]:
+            if str(Path(path).parent) == directory:
+                self.accessed(path, FileAccess.READ)
+
+    def accessed(self, path: str, access: FileAccess) -> None:
+        """Prepare a file for a use."""
+        if FileAccess.WRITE in access and self._is_ignored(Path(path)):
             return
-        version, access = _version_of(path), flags & os.O_ACCMODE
-        if access != os.O_RDONLY:
-            self._use.writable.setdefault(path, version)
-        left = self._unopened.pop(path, None)
-        if left is not None and left.version == version:
+        if (left := self._unused.pop(path, None)) is not None and self._has_effect(path, left, access):
             self._inherited[path] = left
-        if not version or flags & os.O_TRUNC:
-            self._inherited.pop(path, None)
-        if path in self._inherited and access != os.O_WRONLY:
-            self._use.shared[path] = SharedFile(path, self._inherited[path].seed, self._seed)
+            if self._is_repetition:
+                self._reset(path)
+        if FileAccess.WRITE in access and path not in self._use.written:
+            self._use.written[path] = stamp_of(path)
+            if self._is_repetition:
+                self._files.before_repetition.save(path)
+            else:
+                # What a subprocess of this run has written is no original. It may be a port number, for example.
+                self._files.originals.save(path, changed_before_ns=self._began_ns)
+        if (left := self._inherited.get(path)) is None:
+            return
+        if FileAccess.DISCARD in access and left.stamp != MISSING:
+            del self._inherited[path]
+        elif access & (FileAccess.READ | FileAccess.DISCARD):
+            self._use.shared[path] = SharedFile(path, left.seed, self._seed)
+
+    def _has_effect(self, path: str, left: LeftFile, access: FileAccess) -> bool:
+        """Return whether the first use of a file would go differently without the change of an earlier seed."""
+        original = self._files.originals.stamp(path)
+        if stamp_of(path) != left.stamp or left.stamp == original:
+            return False  # something else has replaced the change, or a seed has taken it back
+        if left.stamp == MISSING and original is None:
+            return False
+        if FileAccess.CREATE not in access:
+            return True
+        is_empty = not any(part and part[0] for part in left.stamp)  # as lock files are
+        return FileAccess.DISCARD not in access and not (is_empty and original == MISSING)
+
+    def _reset(self, path: str) -> None:
+        files = self._files
+        files.before_repetition.save(path)
+        if files.originals.stamp(path) is not None and files.before_repetition.stamp(path) is not None:
+            files.originals.restore(path)
+            del self._inherited[path]
 
     def _is_ignored(self, path: Path) -> bool:
         is_of_a_tool = (
             path.suffix == ".pyc" or "__pycache__" in path.parts or path.name.startswith(".coverage")
         )
-        is_part_of_a_database = path.name.endswith(("-wal", "-shm"))
-        return is_of_a_tool or is_part_of_a_database or path.is_relative_to(self._own_folder)
-
-
-def database_path(database: str | bytes | Path) -> str:
-    """Return the path in the first argument of `sqlite3.connect`, which may be a URI."""
-    name = os.fsdecode(database)
-    return unquote(urlsplit(name).path) if name.startswith("file:") else name
-
-
-def _version_of(path: str) -> WriteStamp:
-    version: WriteStamp = ()
-    for part in (path, f"{path}-wal"):  # in its WAL mode, SQLite writes to a second file
-        try:
-            status = Path(part).stat()
-        except OSError:
-            break
-        if not stat.S_ISREG(status.st_mode) or not status.st_size:
-            break
-        version += (status.st_ino, status.st_size, status.st_mtime_ns)
-    return version
+        is_part_of_a_database = (
+            path.name.endswith(SUFFIXES[1:]) and Path(str(path).rpartition("-")[0]).exists()
+        )
+        is_special = path.parts[1:2] in (("proc",), ("sys",)) or (path.exists() and not path.is_file())
+        return is_of_a_tool or is_part_of_a_database or is_special or path.is_relative_to(self._files.folder)
 
 
 def describe_shared(files: Sequence[SharedFile]) -> str:
-    """Return the text of the warning or failure about these files."""
+    """Return the text of the warning or failure about files that a repetition could not reset."""
     listed = "; ".join(
         f"seed {file.reading_seed} has opened {file.path}, which seed {file.writing_seed} has written"
         for file in files
     )
-    return f"seeds share a file: {listed}. {ADVICE}"
+    return (
+        f"seeds share a file: {listed}. Rafka could not reset the file, because it is too large or a subprocess has "
+        "written it. The test can pass or fail because of the earlier seed's data. Keep the file in tmp_path, or "
+        "remove it at the start of each seed."
+    )
+
+
+def describe_reset(paths: Sequence[str]) -> str:
+    """Return the note for a seed that has passed with the files of earlier seeds, and failed without them."""
+    names = ", ".join(map(os.path.relpath, paths[:5]))
+    return (
+        f"This seed passes only with what earlier seeds have written to {names}. "
+        "If the seeds are meant to build on each other, pass isolate_files=False."
+    )

@@ -1,8 +1,9 @@
 """Keeps the first set-up of a test's fixtures, in case they cannot be set up a second time.
 
-A fixture that creates a table with a fixed name and never drops it works only once. By the time a second set-up has
-shown this, it is too late to set the fixtures up for the remaining seeds. So the first seed leaves a copy of its
-process, the "standby", just before it calls the test. If the standby is needed, the remaining seeds are its forks.
+A fixture that creates a table with a fixed name and never drops it works only once. So does one that adds the same
+rows again. By the time a second set-up has shown this, it is too late to set the fixtures up for the remaining seeds.
+So the first seed leaves a copy of its process, the "standby", just before it calls the test. If the standby is
+needed, the remaining seeds are its forks.
 """
 
 import os
@@ -16,6 +17,7 @@ from rafka.core.errors import RafkaError
 from rafka.testing.simulation.launch import WorkerVerdict
 from rafka.testing.simulation.saved_files import SavedFiles
 from rafka.testing.simulation.search import SearchProgress, fork
+from rafka.testing.simulation.shared_files import FileWatch
 
 ResumedSearch = Callable[[SearchProgress, SavedFiles], WorkerVerdict]
 """Finishes a search in the standby."""
@@ -42,6 +44,8 @@ class Standby:
                 os.waitpid(child, 0)
             return
         try:
+            if FileWatch.running is not None:
+                FileWatch.running.stop_after_set_up()
             _release_descriptors(keep={self._request_reader, self._verdict_writer})
             files = SavedFiles(created, self._folder)
             if not fork():  # a second fork, so that a fixture that waits for its children does not find it

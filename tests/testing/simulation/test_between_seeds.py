@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from rafka.testing.simulation.file_copies import COPY_BYTES_MAX
 from tests.testing.simulation.test_marker import run
 from tests.testing.simulation.test_verdicts import verdicts
 
@@ -37,60 +38,99 @@ def shared_files(printed):
 FILES = """
 OPENED_AT_IMPORT = sqlite3.connect("import.db")
 
-async def test_passed_with_a_warning(tmp_path):
-    store(sqlite3.connect("shop.db"), "pear")
-    store(OPENED_AT_IMPORT, "pear")
+@pytest.fixture(scope="session")
+def seeded():
+    return store(sqlite3.connect("seeded.db"), "plum")
+
+async def test_passed_from_the_first_files(rafka_simulation, seeded):
     global unclosed
     unclosed = sqlite3.connect("file:wal.db?mode=rwc", uri=True)
     unclosed.execute("pragma journal_mode=wal")
-    store(unclosed, "pear")
-    for name in ("log", "read-back"):
-        with open(name, "a") as file:
-            file.write("pear")
-    pathlib.Path("read-back").read_text()
-    if os.path.exists("state"):
-        pathlib.Path("state").read_text()
-    for name in ("state", "replaced"):
-        pathlib.Path("new").write_text("pear")
-        os.replace("new", name)
-    pathlib.Path("replaced").read_text()
-    pathlib.Path("truncated").write_text("pear")
-    pathlib.Path("truncated").read_text()
-    pathlib.Path("removed.db").unlink(missing_ok=True)
-    store(sqlite3.connect("removed.db"), "pear")
-    store(sqlite3.connect(tmp_path / "temporary.db"), "pear")
-    store(sqlite3.connect(":memory:"), "pear")
-    pathlib.Path(__file__).read_text()
-    import imported_late
+    databases = [sqlite3.connect("shop.db"), OPENED_AT_IMPORT, unclosed]
+    assert [store(database, "pear") for database in databases] == [["pear"]] * 3
+    assert seeded == ["plum"]
+    assert not os.path.exists("done") and not os.listdir("shipped")
+    pathlib.Path("done").touch()
+    os.rename("inbox", f"shipped/{rafka_simulation.seed}")
+
+async def test_failed_by_a_lost_order(rafka_simulation):
+    database = sqlite3.connect("lost.db")
+    if rafka_simulation.seed != 2:
+        store(database, "pear")
+    assert "pear" in store(database, "plum"), "an order is lost"
 """
 
 
-def test_a_file_with_the_data_of_an_earlier_seed_is_reported(tmp_path, monkeypatch):
-    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
-    (tmp_path / "imported_late.py").write_text("NAME = 'pear'", "utf-8")
+def test_a_seed_neither_passes_nor_fails_because_of_the_files_of_earlier_seeds(tmp_path):
+    (tmp_path / "inbox").write_text("pear")
+    (tmp_path / "shipped").mkdir()
     printed = run_suite(tmp_path, FILES)
-    assert shared_files(printed) == {"shop.db", "import.db", "wal.db", "read-back", "state"}, printed
-    assert "Keep the file in tmp_path" in printed
+    assert re.search(r"Seed 2: AssertionError .*: an order is lost", printed), printed
+    assert "passes only with what earlier seeds have written to lost.db" in printed
+    assert "does not repeat" not in printed
+    assert "Warning" not in printed
 
 
-STRICT_FILES = """
+KEPT_FILES = """
+def count_run(name):
+    subprocess.run(f"printf x >> {name}", shell=True, check=True)
+
+@pytest.fixture
+def counted(request):
+    count_run(request.node.name)
+
+async def test_passed_with_a_tally(rafka_simulation):
+    tally = pathlib.Path("tally")
+    tally.write_text((tally.read_text() if tally.exists() else "") + str(rafka_simulation.seed))
+    with open("log", "a") as file:
+        file.write(str(rafka_simulation.seed))
+
+async def test_passed_without_repetitions(rafka_simulation, tmp_path, counted):
+    with open("appended", "a") as file, open("lock", "a+"):
+        file.write("pear")
+    pathlib.Path("new").write_text("pear")
+    os.replace("new", "replaced")
+    pathlib.Path("truncated").write_text("pear")
+    assert pathlib.Path("replaced").read_text() == pathlib.Path("truncated").read_text()
+    pathlib.Path("removed.db").unlink(missing_ok=True)
+    for name in ("removed.db", tmp_path / "temporary.db", ":memory:"):
+        assert store(sqlite3.connect(name), "pear") == ["pear"]
+    import imported_late
+
+@pytest.mark.rafka_simulate(isolate_files=False)
+async def test_passed_building_on_earlier_seeds(rafka_simulation):
+    assert len(store(sqlite3.connect("growing.db"), "pear")) == rafka_simulation.seed
+
+def grow(name):
+    with open(name, "a+") as file:
+        file.write("pear")
+
+async def test_passed_with_a_warning():
+    grow("huge")
+
 @pytest.mark.rafka_simulate(strict_files=True)
 async def test_failed_strict():
-    store(sqlite3.connect("strict.db"), "pear")
-
-async def test_failed_by_a_false_alarm():
-    assert store(sqlite3.connect("doubles.db"), "pear") == ["pear"]
+    grow("huge-too")
 """
 
 
 @pytest.mark.long
-def test_a_shared_file_can_fail_the_test_and_explains_a_false_alarm(tmp_path):
-    assert shared_files(run_suite(tmp_path, STRICT_FILES)) == {"strict.db", "doubles.db"}
+def test_results_in_files_are_kept_and_a_file_that_cannot_be_reset_is_reported(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+    (tmp_path / "imported_late.py").write_text("NAME = 'pear'", "utf-8")
+    for name in ("huge", "huge-too"):
+        with (tmp_path / name).open("wb") as file:
+            file.truncate(COPY_BYTES_MAX + 1)
+    printed = run_suite(tmp_path, KEPT_FILES)
+    assert (tmp_path / "tally").read_text() == (tmp_path / "log").read_text() == "123"
+    assert (tmp_path / "test_passed_without_repetitions").read_text() == "xxx"
+    assert shared_files(printed) == {"huge", "huge-too"}
 
 
 SET_UP_ONCE = """
 @pytest.fixture(scope="session")
 def table():
+    subprocess.run(["mkdir", "table-on-a-server"], check=True)
     database = sqlite3.connect("schema.db")
     database.execute("create table customers (name)")
     yield database
@@ -113,19 +153,24 @@ async def test_passed_once(rafka_simulation, tidy, table, tmp_path, caplog, caps
     assert capsys.readouterr().out == "out\\n"
     with open("seeds", "a") as file:
         file.write(str(rafka_simulation.seed))
+    assert store(table, "pear") == ["pear"]
 """
 
 
 def test_a_fixture_that_works_only_once_serves_all_seeds(tmp_path):
     printed = run_suite(tmp_path, SET_UP_ONCE)
-    assert re.search(r"could be set up only once .*table customers already exists", printed), printed
+    assert re.search(r"could be set up only once .*mkdir", printed), printed
     assert (tmp_path / "seeds").read_text() == "123"
-    assert shared_files(printed) == {"schema.db"}
+    assert not shared_files(printed)
     assert not (tmp_path / "settings").exists()
     assert not list(tmp_path.glob("tidy*"))
 
 
 AFTER_SET_UP_ONCE = """
+def add_row(table):
+    "Stands for a database server, whose data Rafka cannot reset."
+    return subprocess.check_output(f"echo pear >> {table}; cat {table}", shell=True, text=True).split()
+
 @pytest.fixture
 def leftover(request):
     subprocess.run(["mkdir", request.node.name], check=True)
@@ -145,9 +190,25 @@ def exclusive():
 
 @pytest.fixture
 def unreliable():
-    with open("set-ups", "a") as file:
-        file.write("x")
-    assert os.path.getsize("set-ups") != 2, "the second set-up fails"
+    assert len(add_row("set-ups")) != 2, "the second set-up fails"
+
+@pytest.fixture
+def rows(request):
+    return add_row(request.node.name)
+
+@pytest.fixture
+def rows_and_check(rows):
+    yield
+    assert len(rows) == 1, "the books do not balance"
+
+async def test_passed_with_duplicate_rows(rows):
+    assert rows == ["pear"]
+
+async def test_failed_despite_duplicate_rows(rafka_simulation, rows):
+    assert rows == ["pear"]
+    assert rafka_simulation.seed != 3, "a payment is lost"
+
+async def test_failed_teardown(rows_and_check): ...
 
 async def test_failed_in_the_last_seed(rafka_simulation, leftover):
     assert rafka_simulation.seed != 3, "an order is lost"
@@ -172,8 +233,9 @@ def test_the_first_set_up_hides_no_failure_and_holds_nothing_open(tmp_path):
     assert re.search(r"Seed 1: AssertionError .*: all orders are lost", printed)
     assert re.search(r"Seed 2: Failed in the setup phase .*the second set-up fails", printed)
     assert "failed differently" not in printed
-    assert len(re.findall(r"^Note that the fixtures could be set up only once", printed, re.MULTILINE)) == 3
-    assert "UserWarning" not in printed
+    assert len(re.findall(r"^Note that the fixtures could be set up only once", printed, re.MULTILINE)) == 4
+    assert re.search(r"Seed 3: AssertionError .*: a payment is lost", printed)
+    assert printed.count("UserWarning: the fixtures could be set up only once") == 1
 
 
 CLEANUP = """

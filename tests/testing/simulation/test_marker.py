@@ -100,11 +100,13 @@ TROUBLE_DRIVER = """
 from rafka.testing.simulation.isolation import forward
 forward()
 from functools import partial
+from pathlib import Path
 import trouble
 from rafka.testing.simulation.cluster import SimulatedCluster
 from rafka.testing.simulation.plan import plan_of
 from rafka.testing.simulation.run import SimulatedTest
-from rafka.testing.simulation.search import run_seed
+from rafka.testing.simulation.search import repeat_seed
+from rafka.testing.simulation.shared_files import SeedFiles
 
 async def test(kafka, main):
     restart_on = Exception if main is trouble.supervised else ()
@@ -114,7 +116,8 @@ plan = plan_of(nodes=1, faults={"*": "off"}, limit_s=5)
 for name, main in vars(trouble).items():
     if getattr(main, "__module__", "") == "trouble":
         kafka = SimulatedCluster()
-        print(name, run_seed(SimulatedTest(partial(test, kafka, main), kafka, plan), 1, None).outcome.violation)
+        simulated = SimulatedTest(partial(test, kafka, main), kafka, plan)
+        print(name, repeat_seed(simulated, 1, None, SeedFiles(Path("worker"))).outcome.violation)
 """
 
 

@@ -139,6 +139,14 @@ async def test_xfailed_by_its_marker(ledger):
     ledger.append(100)
     assert False
 
+@pytest.mark.xfail(raises=(OSError, LookupError))
+async def test_xfailed_with_the_expected_exception():
+    raise KeyError("order")
+
+@pytest.mark.xfail(raises=OSError)
+async def test_failed_with_another_exception():
+    raise KeyError("order")
+
 async def test_failed_capfd(capfd):
     os.write(2, b"payment failed")
     assert not capfd.readouterr().err
@@ -212,7 +220,7 @@ pytestmark = pytest.mark.rafka_simulate(seeds=1, nodes=1, faults={"*": "off"})
 
 async def test_first_run():
     was_there = pathlib.Path("mark").exists()
-    pathlib.Path("mark").touch()
+    pathlib.Path("mark").mkdir(exist_ok=True)
     assert was_there, "the first run fails"
 
 class TestBooks(unittest.IsolatedAsyncioTestCase):
@@ -321,3 +329,19 @@ def test_a_skip_hides_no_other_seed_and_unfit_fixtures_are_explained(tmp_path):
     assert re.search(r"Seed 2: AssertionError .*: an order is lost", printed), printed
     assert "cannot run the async fixture books" in printed
     assert "2 failed" in printed
+
+
+WORKER_ID = """
+import pytest
+
+@pytest.mark.rafka_simulate(seeds=1, nodes=1, faults={"*": "off"})
+async def test_worker_id(worker_id):
+    assert worker_id == "gw0"
+"""
+
+
+@pytest.mark.long
+def test_fixtures_know_their_worker_of_xdist(tmp_path):
+    (tmp_path / "test_suite.py").write_text(WORKER_ID, "utf-8")
+    printed = run("python -m pytest -q -p xdist.plugin -n 1", tmp_path)
+    assert "1 passed" in printed, printed
