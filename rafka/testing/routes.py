@@ -133,7 +133,7 @@ class Routes:
         described = self._describe(topic)
         leader_ids = {state.partition_index: state.leader_id for state in described.partitions}
         if partition is not None and partition not in leader_ids:
-            if not isinstance(partition, int):
+            if type(partition) is not int:
                 need_count("partition", partition, 0)
             raise NotThere(
                 UNKNOWN, f"{topic}-{partition}", f"{UNKNOWN.name} (partitions: 0 to {len(leader_ids) - 1})"

@@ -77,7 +77,7 @@ def test_wait_for_waits_for_the_topic_and_reports_the_shortfall(kafka):
 
 def test_faults_spare_the_helpers_and_replication(kafka):
     kafka.create_topic("spared")
-    kafka.close()
+    kafka.close(optional=True)
     try:
         kafka.produce("spared", "x")
         assert kafka.records("spared") == [(None, b"x")]

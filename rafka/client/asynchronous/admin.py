@@ -1,11 +1,10 @@
 """The asynchronous admin client."""
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, TypeVar
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
 
 from rafka.client import admin
 from rafka.client.asynchronous.base import AsyncClient
-from rafka.client.network.network_client import NetworkClient
 from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.reports.descriptions import (
@@ -15,7 +14,6 @@ from rafka.client.reports.descriptions import (
     GroupListing,
     TopicDescription,
 )
-from rafka.client.script import Steps
 from rafka.core.security.acl.model import Acl, AclFilter
 
 if TYPE_CHECKING:
@@ -26,8 +24,6 @@ if TYPE_CHECKING:
     from rafka.client.reports.quotas import ClientQuota
     from rafka.client.reports.topic import TopicStatus
     from rafka.client.reports.transactions import ActiveProducer, TransactionDescription, TransactionOutcome
-
-T = TypeVar("T")
 
 
 class Admin(AsyncClient[admin.AdminMachine]):
@@ -181,10 +177,6 @@ class Admin(AsyncClient[admin.AdminMachine]):
     async def group_lag(self, group_id: str) -> "GroupLag":
         """Return a group's members and lag. Fails with GROUP_ID_NOT_FOUND if there is no such group."""
         return await self._result(self.machine.group_lag(group_id, self._now()))
-
-    async def perform(self, attempt: Callable[[NetworkClient], Steps[T]], about: str) -> T:
-        """Run a script (`client/script.py`) with retries. `about` names the operation in a timeout error."""
-        return await self._result(self.machine.perform(attempt, self._now(), about))
 
     def _start_close(self, *, is_clean: bool) -> Pending[object]:  # noqa: ARG002 – there is nothing to finish
         return self.machine.close()  # type: ignore[return-value]

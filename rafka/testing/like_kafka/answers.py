@@ -58,6 +58,8 @@ class KafkaAnswers:
             case ConsumerGroupHeartbeatRequest() | StreamsGroupHeartbeatRequest():
                 if groups.repeats_static_join(self._node, request):
                     return refusal(event, ErrorCode.UNRELEASED_INSTANCE_ID)
+            case _:
+                pass
         return None
 
     def adapted(self, event: Requested) -> Requested:

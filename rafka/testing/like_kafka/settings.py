@@ -37,5 +37,5 @@ def metadata_upgrade() -> UpdateFeaturesRequest:
 
 
 def is_premature(error: Exception) -> bool:
-    """Return whether `metadata_upgrade` was refused as it is until all controllers of a new cluster have registered."""
+    """Return whether `metadata_upgrade` has come too early. It fails until all controllers have registered."""
     return getattr(error, "code", None) is ErrorCode.INVALID_UPDATE_VERSION

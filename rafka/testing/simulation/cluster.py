@@ -18,8 +18,8 @@ from rafka.sim.world.cluster import PORT
 from rafka.testing.arguments import Data, HeaderValues, encoded, header_pairs, need_count, need_topic_name
 from rafka.testing.faults import Fault, FaultTarget, describe, need_fault
 from rafka.testing.leadership import reordered_replicas
+from rafka.testing.simulation.admin import SimulationAdmin
 from rafka.testing.simulation.application import ApplicationOwner, ApplicationUnderTest, Restartable
-from rafka.testing.simulation.scripts import elect_first_replica
 from rafka.testing.unfired import FaultLedger
 from rafka.testing.waits import WaitTimeout
 
@@ -182,9 +182,9 @@ class SimulatedCluster(FaultTarget):
         return self.node(state.leader)
 
     async def _try_to_elect(self, topic: str, partition: int, replicas: list[int]) -> None:
-        admin: Admin = await self._client(Admin)
+        admin: SimulationAdmin = await self._client(SimulationAdmin)
         with suppress(ClientError):  # a random fault has interfered, and the caller tries again
-            await admin.perform(lambda _: elect_first_replica(topic, partition, replicas), "moving a leader")
+            await admin.elect_first_replica(topic, partition, replicas)
 
     async def _led_partition(self, topic: str, partition: int) -> PartitionImage:
         """Return the state of a partition as soon as it has a leader, and a majority of the nodes can confirm that."""

@@ -44,6 +44,7 @@ from rafka.testing.faults import Fault, FaultyNode
 from rafka.testing.groups.watch import ConsumerWatch
 from rafka.testing.like_kafka.answers import KafkaAnswers
 from rafka.testing.simulation import isolation, places
+from rafka.testing.simulation.admin import SimulationAdmin
 from rafka.testing.simulation.application import ProcessFaults, is_failed_check
 from rafka.testing.simulation.cluster import HELPERS, TEST, SimulatedCluster, attach
 from rafka.testing.simulation.launch import full_name
@@ -52,7 +53,6 @@ from rafka.testing.simulation.measuring import is_debugged
 from rafka.testing.simulation.output import copied_output, log_without_copy
 from rafka.testing.simulation.plan import FAULTS, SimulationPlan
 from rafka.testing.simulation.run_warnings import RunWarning
-from rafka.testing.simulation.scripts import upgrade_metadata
 from rafka.testing.simulation.shared_files import FileUse
 from rafka.testing.unfired import FaultCall
 
@@ -236,8 +236,8 @@ class SeedRun:
         handle, topics = self._test.cluster, self._plan.topics
         await handle.until(lambda: len(self.nodes()) == len(self.world.hosts))
         if self._plan.is_like_kafka:
-            async with Admin(handle.bootstrap) as admin:
-                await admin.perform(lambda _: upgrade_metadata(), "raising metadata.version")
+            async with SimulationAdmin(handle.bootstrap) as upgrader:
+                await upgrader.upgrade_metadata()
         if topics:
             async with Admin(handle.bootstrap) as admin:
                 for name, partitions in topics.items():

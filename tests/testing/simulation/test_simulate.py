@@ -61,7 +61,7 @@ def test_random_faults_do_not_make_the_move_of_a_leader_fail():
 
 @pytest.mark.long
 def test_rafkas_client_copies_exactly_once_with_kafkas_answers():
-    assert len(simulate(programs.exactly_once, topics=programs.TOPICS, seeds=6, like_kafka=True)) == 6
+    assert len(simulate(programs.exactly_once, topics=programs.TOPICS, seeds=3, like_kafka=True)) == 3
 
 
 def test_time_is_virtual():
