@@ -222,9 +222,14 @@ def on_fetch_request(raft: Replica, message: FetchRequest, now: int) -> None:
         answer_fetch(raft, role, message, *mismatch)
     else:
         acknowledge(raft, role, progress, message.fetch_offset, now)
-        if raft.role is role and not try_answer(raft, role, message):
+        if raft.role is not role:
+            return
+        if _awaits_round(raft, role, message) or not try_answer(raft, role, message):
             progress.parked = message
             progress.parked_until = now + message.max_wait_ns
+            if message.replica in role.observers:
+                due = now if _lacks_commits(role, message) else progress.parked_until
+                role.round_at = min(role.round_at, max(due, role.paused_until))
 
 
 def refusal(raft: Replica, epoch: int) -> ErrorCode:
@@ -336,7 +341,10 @@ def refuse_fetch(raft: Replica, message: FetchRequest, error: ErrorCode) -> None
 
 def complete_fetches(raft: Replica, role: Leader, now: int) -> None:
     """Answer the parked fetches that have expired or have new data."""
-    for progress in (*role.voters.values(), *role.observers.values()):
+    is_paced = _is_paced(raft, role)
+    if is_paced:
+        serve_observers(raft, role, now)
+    for progress in (*role.voters.values(), *(() if is_paced else role.observers.values())):
         message = progress.parked
         if message is None:
             continue
@@ -346,6 +354,55 @@ def complete_fetches(raft: Replica, role: Leader, now: int) -> None:
         elif role.has_news and try_answer(raft, role, message):
             progress.parked = None
     role.has_news = False
+
+
+# ---- answering many observers ----------------------------------------------------------------------
+
+
+def serve_observers(raft: Replica, role: Leader, now: int) -> None:
+    """Answer the parked fetches of many observers in one round, if a round is due.
+
+    Sending each batch and each high watermark to a thousand brokers would take so long that the controller could make
+    only a few decisions a second. A round is therefore due only after a commit, and is followed by a pause that grows
+    with the number of observers. The first commit after a quiet time still goes out at once.
+    """
+    if role.high_watermark > role.round_offset:
+        role.round_at = min(role.round_at, role.paused_until)
+    if now < role.round_at:
+        return
+    pause_ns = min(len(role.observers) * raft.settings.round_pause_ns, raft.settings.fetch_wait_ns)
+    role.round_at, role.round_offset = NEVER, max(role.round_offset, role.high_watermark)
+    answered = 0
+    for progress in role.observers.values():
+        message = progress.parked
+        if message is None:
+            continue
+        if _lacks_commits(role, message) or progress.parked_until <= now + pause_ns // 4:
+            progress.parked = None
+            answered += 1
+            if not try_answer(raft, role, message):
+                answer_fetch(raft, role, message, None, None)
+        else:
+            role.round_at = min(role.round_at, progress.parked_until)
+    role.paused_until = now + min(answered * raft.settings.round_pause_ns, pause_ns)
+
+
+def _is_paced(raft: Replica, role: Leader) -> bool:
+    return len(role.observers) >= raft.settings.paced_observers_min
+
+
+def _awaits_round(raft: Replica, role: Leader, message: FetchRequest) -> bool:
+    """Whether a fetch is left to `serve_observers`. An observer that has missed a round catches up at full speed."""
+    return (
+        _is_paced(raft, role)
+        and message.replica in role.observers
+        and message.max_wait_ns > 0
+        and message.fetch_offset >= role.round_offset
+    )
+
+
+def _lacks_commits(role: Leader, message: FetchRequest) -> bool:
+    return min(message.fetch_offset, message.high_watermark) < role.high_watermark
 
 
 # ---- timeouts --------------------------------------------------------------------------------------
@@ -390,6 +447,8 @@ def deadline(raft: Replica, role: Leader) -> int:
     for progress in role.voters.values():
         if progress.parked is not None and progress.parked_until < earliest:
             earliest = progress.parked_until
+    if _is_paced(raft, role):
+        return min(earliest, role.round_at)
     for progress in role.observers.values():
         if progress.parked is not None and progress.parked_until < earliest:
             earliest = progress.parked_until

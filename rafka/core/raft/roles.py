@@ -161,6 +161,12 @@ class Leader:
     """The highest end offset sent to any replica, including expired observers."""
     has_news: bool = False
     """Whether parked fetches may have new data; they are checked once, at the end of the turn."""
+    round_at: int = NEVER
+    """When the parked fetches of many observers are next looked at."""
+    paused_until: int = 0
+    """The earliest time for that, after the last round."""
+    round_offset: int = 0
+    """The high watermark at the last round."""
 
 
 @mutable

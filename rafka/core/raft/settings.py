@@ -32,5 +32,9 @@ class RaftSettings:
     """The longest time since a replica that is added as a voter had the whole log."""
     observer_session_ns: int = 300 * 1000 * MS
     """The time without a fetch after which a leader drops an observer."""
+    paced_observers_min: int = 16
+    """With at least this many observers, a leader answers their fetches in rounds; see `leader.serve_observers`."""
+    round_pause_ns: int = 300_000
+    """The least time between two such rounds, for each observer. It is about twice the cost of an observer's fetch."""
     waiting_max: int = 10_000
     """The most pending proposals and reads; a leader refuses more."""
