@@ -14,7 +14,6 @@ from rafka.core.api import APIS
 from rafka.core.coordinator.group.classic import GroupState
 from rafka.core.errors import ErrorCode
 from rafka.core.log.traffic import Traffic
-from rafka.core.metadata.image import NO_LEADER
 from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.node import Node
 from rafka.core.raft.roles import Follower, Leader
@@ -145,8 +144,8 @@ def put_replication(page: Page, node: Node) -> CpuSteps[None]:
     """Add the state of the cluster as this node's metadata shows it."""
     under_replicated = without_leader = 0
     for topic in list(node.image.topics.values()):
-        for partition in topic.partitions:
-            without_leader += partition.leader == NO_LEADER
+        without_leader += topic.count_leaderless()
+        for partition in topic.partitions_on(node.image.node_id):
             if partition.leader == node.image.node_id:
                 settled_replicas = len(partition.replicas) - len(partition.adding_replicas)
                 if len(partition.isr) < settled_replicas:

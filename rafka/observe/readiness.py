@@ -34,10 +34,7 @@ def out_of_sync(node: Node) -> list[str]:
     node_id = node.identity.node_id
     behind = [
         (topic.name, partition.index)
-        for topic in node.image.topics.values()
-        for partition in topic.partitions
-        if node_id in partition.replicas
-        and node_id not in partition.isr
-        and node_id not in partition.adding_replicas
+        for topic, partition in node.image.partitions_on(node_id)
+        if node_id not in partition.isr and node_id not in partition.adding_replicas
     ]
     return [f"catching up: {len(behind)} replica(s), such as {name}-{index}" for name, index in behind[:1]]

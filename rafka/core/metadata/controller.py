@@ -23,6 +23,7 @@ from rafka.core.api.find_coordinator_response import FindCoordinatorResponse
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.quorum import CONTROLLER
 from rafka.core.config.racks import AUTO_LIMIT
 from rafka.core.config.security.sasl import INITIAL_USERS
 from rafka.core.config.settings import Listener, Settings
@@ -47,12 +48,13 @@ from rafka.core.types import ZERO_UUID, MonoNs, NodeId, Now, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.metadata.draft import Draft
+    from rafka.core.metadata.partitions.elections import PeriodicElection
     from rafka.core.quota.limit import MutationAllowance
 
 HEAL_INTERVAL_MS: Final = 300_000
 """The longest time between two checks for lost brokers, whose replicas are then moved ("healed")."""
 HEAL_INTERVAL_MS_MIN: Final = 250
-"""The shortest such time. A check costs a millisecond per thousand partitions."""
+"""The shortest such time."""
 RACK_CHECK_NS = 250_000_000
 """How often the controller looks whether a rack is lost or back, if it keeps min.insync.racks.limit."""
 MORE_TO_HEAL_NS: Final = 5_000_000_000
@@ -106,6 +108,17 @@ _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] 
 }
 _NEED_SESSIONS: Final = ("BrokerRegistration", "BrokerHeartbeat")
 """The handlers that also take the broker sessions and the time."""
+_COSTLY_WRITES: Final = (
+    "AlterPartition",
+    "AlterPartitionReassignments",
+    "AssignReplicasToDirs",
+    "BrokerRegistration",
+    "CreatePartitions",
+    "CreateTopics",
+    "ElectLeaders",
+    "UnregisterBroker",
+)
+"""The requests that may change thousands of partitions."""
 _CONFIGURE: Final = ("AlterConfigs", "IncrementalAlterConfigs")
 
 
@@ -152,16 +165,25 @@ class Controller:
     """When min.insync.racks.limit is next compared with the racks that run."""
     _producer_ids: ProducerIds = field(factory=ProducerIds)
     _log_reports: LogReports = field(factory=LogReports)
+    _balancing: "PeriodicElection | None" = None
+    _electing_uncleanly: "PeriodicElection | None" = None
+    """The two periodic elections, which are created when they are first due."""
 
     def __attrs_post_init__(self) -> None:
         assert self.image.node_id == self.node_id, "an image is one node's"
         self.heartbeats = Heartbeats(self.settings.broker_session_timeout_ms)
+        membership = self.settings.membership
+        if CONTROLLER not in membership.roles:
+            self.image.may_pack = True
+        elif membership.is_clustered:
+            self.image.index_replicas()
 
     def activate(self, now: Now) -> None:
         """Become the active controller: everything committed is in the image, and no decision is under way."""
         self.is_active, self.leader_id = True, self.node_id
         self.heartbeats.begin(self.image, now.mono)
         self._log_reports = LogReports()
+        self._balancing = self._electing_uncleanly = None
         self._balance_at = now.mono + self._balance_interval_ns
         self._unclean_at = now.mono + self._unclean_interval_ns
         self._heal_at = None if self._heal_interval_ns is None else now.mono + self._heal_interval_ns
@@ -206,6 +228,18 @@ class Controller:
 
         return () if scram_credentials(self.image) else initial_users(self.settings, self.entropy)
 
+    def is_costly_write(self, event: Requested, now: Now) -> bool:
+        """Whether a request nearly always needs records, and deciding it only to find that out would be wasteful."""
+        if not self.is_active:
+            return False
+        name = APIS[event.api_key].name
+        if name != "BrokerHeartbeat":
+            return name in _COSTLY_WRITES
+        from rafka.core.metadata.nodes.brokers import changes_state
+
+        request: Any = event.body
+        return changes_state(request, self.image, self.settings, self.heartbeats, now)
+
     def handle(
         self, event: Requested, client: ClientIdentity, now: Now, allowance: "MutationAllowance | None" = None
     ) -> Decision[Message]:
@@ -242,7 +276,10 @@ class Controller:
         if answer.records and not self.is_active:
             answer = self._defer_to_active(answer, context)
         if answer.records and APIS[event.api_key].name in _CONFIGURE and _allows_unclean(answer.records):
-            self._unclean_at = now.mono  # its operator is waiting for a leader
+            self._unclean_at, self._electing_uncleanly = (
+                now.mono,
+                None,
+            )  # its operator is waiting for a leader
         return Decision(answer.records, [Reply(event.conn, event.correlation, answer.body)])
 
     def tick(self, now: Now) -> Decision[Message] | None:
@@ -250,7 +287,8 @@ class Controller:
         from rafka.core.metadata.configs.racks import automatic_limit
         from rafka.core.metadata.draft import Draft
         from rafka.core.metadata.nodes.brokers import fence_overdue
-        from rafka.core.metadata.partitions.elections import balance, elect_uncleanly, end_moves
+        from rafka.core.metadata.partitions.elections import PeriodicElection, end_moves
+        from rafka.core.metadata.partitions.partition_change import ElectionType
 
         assert self.is_active
         self.heartbeats.watch(self.image, now.mono)
@@ -263,12 +301,15 @@ class Controller:
             draft.records += automatic_limit(self.image)
         elif self._balance_at is not None and self._balance_at <= now.mono:
             self._balance_at = now.mono + self._balance_interval_ns
-            if self.settings.auto_leader_rebalance_enable and balance(draft):
+            self._balancing = self._balancing or PeriodicElection(ElectionType.PREFERRED)
+            if self.settings.auto_leader_rebalance_enable and self._balancing.step(draft):
                 self._balance_at = now.mono
         elif self._unclean_at is not None and self._unclean_at <= now.mono:
             self._unclean_at = now.mono + self._unclean_interval_ns
-            end_moves(draft)
-            if elect_uncleanly(draft):
+            self._electing_uncleanly = self._electing_uncleanly or PeriodicElection(ElectionType.UNCLEAN)
+            if not self._electing_uncleanly.is_under_way:
+                end_moves(draft)
+            if self._electing_uncleanly.step(draft):
                 self._unclean_at = now.mono
         elif self._heal_at is not None and self._heal_at <= now.mono:
             self._heal(draft, now)

@@ -4,9 +4,6 @@ Each added record is applied to the draft at once, so later steps see earlier on
 starts from the first. Some records must follow their consequences: a broker's partitions change before it is
 fenced, so that no record shows a fenced leader. `suppose` makes such a broker change visible early.
 
-Finding a broker's partitions scans all partitions (0.2 µs each). That happens when a broker joins or leaves, not on
-a heartbeat.
-
 Source: the brokers "to add" and "to remove" of Kafka's `ReplicationControlManager.generateLeaderAndIsrUpdates`.
 """
 
@@ -18,16 +15,9 @@ from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.message import Message
 from rafka.core.metadata.capabilities import compares_logs
 from rafka.core.metadata.configs.racks import in_rack, spans
-from rafka.core.metadata.image import (
-    TOPIC,
-    BrokerImage,
-    Image,
-    PartitionImage,
-    TopicImage,
-    changed_broker,
-    changed_partition,
-)
+from rafka.core.metadata.image import TOPIC, BrokerImage, Image, TopicImage, changed_broker, changed_partition
 from rafka.core.metadata.nodes.directories import directory_for_new, is_online, is_reserved
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.shape import field, mutable
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
 from rafka.core.stored.config_record import ConfigRecord
@@ -90,6 +80,18 @@ class Draft:
                     topic,
                     changed.get((topic.topic_id, partition.index), partition) if changed else partition,
                 )
+
+    def partitions_on(self, node_id: int) -> list[tuple[TopicImage, PartitionImage]]:
+        """Return the partitions of which a broker has a replica, each with its topic and the draft's changes."""
+        committed = self.image.partitions_on(node_id)
+        if not self._partitions:
+            return committed
+        by_key = {(topic.topic_id, partition.index): partition for topic, partition in committed}
+        return [
+            (self.image.topics_by_id[topic_id], partition)
+            for (topic_id, _), partition in (by_key | self._partitions).items()
+            if node_id in partition.replicas
+        ]
 
     def broker(self, node_id: int) -> BrokerImage | None:
         """Return a broker with the draft's changes; None if it is unregistered or its incarnation is being replaced."""

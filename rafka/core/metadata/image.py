@@ -12,7 +12,8 @@ Sources: KIP-631, KIP-858 (directories), KIP-966 (eligible leader replicas); Kaf
 `ConfigurationsDelta`, `ClusterDelta`, `FeaturesDelta`, `ProducerIdsDelta`.
 """
 
-from collections.abc import Callable, Collection, Mapping
+from collections import Counter
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from functools import lru_cache
 from typing import Any, Final
 
@@ -27,6 +28,9 @@ from rafka.core.metadata import opaque_records
 from rafka.core.metadata.configs.records import fold_config
 from rafka.core.metadata.features import ELR_FEATURE, UNREGISTERED
 from rafka.core.metadata.opaque_records import CONFIG, QUOTA, OpaqueRecords, apply_opaque, config_key
+from rafka.core.metadata.packed_partitions import PackedPartitions
+from rafka.core.metadata.partition_image import RECOVERING, PartitionImage
+from rafka.core.metadata.replica_index import ReplicaIndex
 from rafka.core.metadata.topics.names import unified
 from rafka.core.security.acl.index import AclIndex
 from rafka.core.shape import evolve, field, mutable, value
@@ -46,7 +50,7 @@ from rafka.core.stored.unfence_broker_record import UnfenceBrokerRecord
 from rafka.core.stored.unregister_broker_record import UnregisterBrokerRecord
 from rafka.core.stored.unregister_controller_record import UnregisterControllerRecord
 from rafka.core.tenant.image import TENANT, TenantsImage, parse_tenants
-from rafka.core.types import ZERO_UUID, NodeId, Uuid
+from rafka.core.types import NodeId, ReplicaIds, Uuid
 
 TOPIC: Final = 2
 BROKER: Final = 4
@@ -66,45 +70,12 @@ A ConfigRecord is valid at every level, and nodes that do not know the name igno
 NO_LEADER: Final = -1
 NO_BROKER: Final = -1
 UNCHANGED_LEADER: Final = -2
-RECOVERED: Final = 0
-RECOVERING: Final = 1
-"""LeaderRecoveryState: an uncleanly elected leader is RECOVERING until it reports otherwise (KIP-704)."""
 _UNCHANGED_RECOVERY: Final = -1
 FENCE: Final = 1
 UNFENCE: Final = -1
 """Values of BrokerRegistrationChangeRecord.fenced; 0: unchanged."""
-
-
-@value
-class PartitionImage:
-    """The replicas, leader and epochs of one partition. Both epochs count from 0."""
-
-    index: int
-    replicas: tuple[int, ...]
-    isr: tuple[int, ...]
-    removing_replicas: tuple[int, ...]
-    adding_replicas: tuple[int, ...]
-    leader: int
-    """The node id of the leader, or NO_LEADER."""
-    leader_epoch: int
-    partition_epoch: int
-    directories: tuple[Uuid, ...]
-    """The directory of each of `replicas`, in order; ZERO_UUID: unassigned."""
-    leader_recovery_state: int = RECOVERED
-    elr: tuple[int, ...] = ()
-    """Eligible leader replicas: outside the ISR, but complete up to the high watermark (KIP-966)."""
-    last_known_elr: tuple[int, ...] = ()
-    """The candidates for an election that compares logs, or else the last leader while the partition has none.
-
-    `partitions/partition_change.py` explains both uses.
-    """
-
-    def directory_of(self, replica: int) -> Uuid:
-        """Return a replica's directory; ZERO_UUID if it is unassigned or the broker has no replica."""
-        for position, node_id in enumerate(self.replicas):
-            if node_id == replica and position < len(self.directories):
-                return self.directories[position]
-        return ZERO_UUID
+PACKING_BROKERS_MIN = 10
+"""With fewer brokers, partitions share so many of their tuples that packing them would save little memory."""
 
 
 @mutable(eq=True)
@@ -113,8 +84,29 @@ class TopicImage:
 
     name: str
     topic_id: Uuid
-    partitions: list[PartitionImage] = field(factory=list)
+    partitions: list[PartitionImage] | PackedPartitions = field(factory=list)
     """The partitions by index. The list grows as partitions are added."""
+
+    def has_replica(self, index: int, node_id: int) -> bool:
+        """Whether a broker has a replica of a partition."""
+        partitions = self.partitions
+        if isinstance(partitions, PackedPartitions) and partitions.node_id == node_id:
+            return partitions.hosts(index)
+        return node_id in partitions[index].replicas
+
+    def partitions_on(self, node_id: int) -> list[PartitionImage]:
+        """Return the partitions of which a broker has a replica."""
+        partitions = self.partitions
+        if isinstance(partitions, PackedPartitions) and partitions.node_id == node_id:
+            partitions = partitions.never_packed()
+        return [partition for partition in partitions if node_id in partition.replicas]
+
+    def count_leaderless(self) -> int:
+        """Return how many partitions have no leader."""
+        partitions = self.partitions
+        if isinstance(partitions, PackedPartitions):
+            partitions = partitions.never_packed()
+        return [partition.leader for partition in partitions].count(NO_LEADER)
 
 
 @value
@@ -260,6 +252,10 @@ class Image:
     _log_configs: dict[tuple[tuple[str, str], ...], LogConfig] = field(factory=dict, eq=False)
     parsed_tenants: TenantsImage | None = field(default=None, eq=False)
     """The cache behind `tenants`; None after a tenant's settings have changed."""
+    replica_index: ReplicaIndex | None = field(default=None, eq=False)
+    """The partitions of each broker. Only the controllers of a cluster keep this index."""
+    may_pack: bool = field(default=False, eq=False)
+    """Whether a large cluster's topics get `PackedPartitions`. True on a broker that is not a controller."""
 
     # ---- queries -------------------------------------------------------------------------------
 
@@ -276,6 +272,27 @@ class Image:
     def topic_by_id(self, topic_id: Uuid) -> TopicImage | None:
         """Return a topic by its id."""
         return self.topics_by_id.get(topic_id)
+
+    def partitions_on(self, node_id: int) -> list[tuple[TopicImage, PartitionImage]]:
+        """Return the partitions of which a broker has a replica, each with its topic."""
+        if self.replica_index is None:
+            return [
+                (topic, partition)
+                for topic in self.topics.values()
+                for partition in topic.partitions_on(node_id)
+            ]
+        indexed = (
+            (self.topics_by_id[topic_id], index)
+            for topic_id, index in self.replica_index.partitions_of(node_id)
+        )
+        return [(topic, topic.partitions[index]) for topic, index in indexed]
+
+    def replica_counts(self) -> Counter[int]:
+        """Return the number of replicas on each broker that has any."""
+        if self.replica_index is not None:
+            return self.replica_index.counts()
+        partitions = (partition for topic in self.topics.values() for partition in topic.partitions)
+        return Counter(node_id for partition in partitions for node_id in _distinct(partition.replicas))
 
     def own_config(self, topic: str) -> Mapping[str, str]:
         """Return a topic's overrides."""
@@ -343,6 +360,13 @@ class Image:
         """Invalidate the cached log configurations."""
         self._log_configs.clear()
 
+    def index_replicas(self) -> None:
+        """Keep `replica_index` from now on."""
+        self.replica_index = ReplicaIndex()
+        for topic in self.topics.values():
+            for partition in topic.partitions:
+                self._reindex(topic, partition.index, (), partition.replicas)
+
     def check(self) -> None:
         """Assert the image's invariants; for tests and after a replay."""
         assert {t.topic_id: t for t in self.topics.values()} == self.topics_by_id
@@ -355,6 +379,11 @@ class Image:
                 _check_partition(index, partition)
         colliding = [name for names in self.colliding.values() for name in names]
         assert sorted(colliding) == sorted(name for name in self.topics if unified(name) is not None)
+        if self.replica_index is not None:
+            scanned = Image(self.node_id, self.static, self.data_dir, self.topics)
+            assert self.replica_counts() == scanned.replica_counts()
+            for node_id in self.replica_counts():
+                assert all(node_id in partition.replicas for _, partition in self.partitions_on(node_id))
 
     # ---- the fold ------------------------------------------------------------------------------
 
@@ -376,6 +405,8 @@ class Image:
         if record.name in self.topics or record.topic_id in self.topics_by_id:
             return
         topic = TopicImage(record.name, record.topic_id)
+        if self.may_pack and len(self.brokers) >= PACKING_BROKERS_MIN:
+            topic.partitions = PackedPartitions(self.node_id)
         self.topics[record.name] = self.topics_by_id[record.topic_id] = topic
         key = unified(record.name)
         if key is not None:
@@ -397,7 +428,19 @@ class Image:
             self.colliding[key].remove(topic.name)
             if not self.colliding[key]:
                 del self.colliding[key]
+        for partition in () if self.replica_index is None else topic.partitions:
+            self._reindex(topic, partition.index, partition.replicas, ())
         self.changes.deleted.append(topic)
+
+    def _reindex(self, topic: TopicImage, index: int, before: ReplicaIds, after: ReplicaIds) -> None:
+        """Update `replica_index` for a partition whose replicas were `before`, and are now `after`."""
+        if self.replica_index is None or before == after:
+            return
+        if before:
+            removed = [node_id for node_id in _distinct(before) if node_id not in after]
+            self.replica_index.remove(topic.topic_id, index, removed)
+            after = tuple(node_id for node_id in after if node_id not in before)
+        self.replica_index.add(topic.topic_id, index, _distinct(after))
 
     def _partition(self, record: PartitionRecord) -> None:
         topic = self.topics_by_id.get(record.topic_id)
@@ -405,9 +448,13 @@ class Image:
             return
         partition = _partition_image(record)
         if record.partition_id < len(topic.partitions):
+            self._reindex(
+                topic, partition.index, topic.partitions[partition.index].replicas, partition.replicas
+            )
             topic.partitions[record.partition_id] = partition
             self.changes.led.append((topic, record.partition_id))
         else:
+            self._reindex(topic, partition.index, (), partition.replicas)
             topic.partitions.append(partition)
             self.changes.created.append((topic, record.partition_id))
 
@@ -415,9 +462,9 @@ class Image:
         topic = self.topics_by_id.get(record.topic_id)
         if topic is None or not 0 <= record.partition_id < len(topic.partitions):
             return
-        topic.partitions[record.partition_id] = changed_partition(
-            topic.partitions[record.partition_id], record
-        )
+        before = topic.partitions[record.partition_id]
+        after = topic.partitions[record.partition_id] = changed_partition(before, record)
+        self._reindex(topic, before.index, before.replicas, after.replicas)
         self.changes.led.append((topic, record.partition_id))
         if record.leader_recovery_state == RECOVERING:
             self.changes.unclean.append((topic, record.partition_id))
@@ -548,8 +595,21 @@ def registered(record: RegisterBrokerRecord, offset: int) -> BrokerImage:
 
 @lru_cache(maxsize=1024)
 def _shared(items: tuple[Any, ...]) -> tuple[Any, ...]:
-    """Return an equal tuple that other partitions share. This saves memory, as there are few different assignments."""
-    return items
+    """Return an equal tuple that other partitions share. This saves memory, as there are few different assignments.
+
+    A large cluster has too many assignments for that, but its tuples still share their node ids and directory ids.
+    """
+    return tuple(map(_shared_item, items))
+
+
+@lru_cache(maxsize=8192)
+def _shared_item(item: Hashable) -> Hashable:
+    return item
+
+
+def _distinct(replicas: ReplicaIds) -> Iterable[int]:
+    """Return each broker once. No controller repeats a replica, but no record may stop a node."""
+    return dict.fromkeys(replicas)
 
 
 def _partition_image(record: PartitionRecord) -> PartitionImage:

@@ -8,14 +8,9 @@ records are independent. Source: Kafka's `MetadataImage.write`.
 from collections.abc import Iterable, Iterator, Sequence
 
 from rafka.core.message import Message
-from rafka.core.metadata.image import (
-    NO_BROKER,
-    BrokerImage,
-    ControllerImage,
-    Image,
-    PartitionImage,
-    TopicImage,
-)
+from rafka.core.metadata.image import NO_BROKER, BrokerImage, ControllerImage, Image, TopicImage
+from rafka.core.metadata.partition_image import PartitionImage
+from rafka.core.shape import value
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.feature_level_record import FeatureLevelRecord
 from rafka.core.stored.partition_record import PartitionRecord
@@ -48,12 +43,36 @@ _DATA = (
     "first_producer_id",
     "producer_id_blocks",
     "colliding",
+    "replica_index",
 )
 """The image fields that are derived from records."""
+RANGE_PARTITIONS_MAX = 100
+
+
+@value
+class PartitionRange:
+    """Up to RANGE_PARTITIONS_MAX partitions of a topic, beginning at the index `start`."""
+
+    topic: TopicImage
+    start: int
+
+    def records(self) -> list[Message]:
+        """Return the record of each partition."""
+        partitions = self.topic.partitions[self.start : self.start + RANGE_PARTITIONS_MAX]
+        return [whole_partition(self.topic, partition) for partition in partitions]
 
 
 def records_of_image(image: Image) -> Iterator[Message]:
     """Return the records that make this image, in an order in which they can be applied."""
+    for part in parts_of_image(image):
+        yield from part.records() if isinstance(part, PartitionRange) else (part,)
+
+
+def parts_of_image(image: Image) -> Iterator[Message | PartitionRange]:
+    """Yield the records of `records_of_image`, but with ranges in place of the partitions' records.
+
+    A list of the parts is made quickly, and is not affected by later changes of the image.
+    """
     for name, level in image.features.items():
         yield FeatureLevelRecord(name=name, feature_level=level)
     for broker in image.brokers.values():
@@ -62,8 +81,9 @@ def records_of_image(image: Image) -> Iterator[Message]:
         yield controller_record(controller)
     for topic in image.topics.values():
         yield TopicRecord(name=topic.name, topic_id=topic.topic_id)
-        for partition in topic.partitions:
-            yield whole_partition(topic, partition)
+        frozen_topic = TopicImage(topic.name, topic.topic_id, topic.partitions.copy())
+        for start in range(0, len(topic.partitions), RANGE_PARTITIONS_MAX):
+            yield PartitionRange(frozen_topic, start)
     for resource_type, configs in image.configs().items():
         for resource, settings in configs.items():
             for name, text in settings.items():
@@ -80,7 +100,9 @@ def records_of_image(image: Image) -> Iterator[Message]:
 
 def restore(image: Image, records: Iterable[Message], offset: int) -> None:
     """Replace an image's content with a snapshot that ends at `offset`, and record the differences in `changes`."""
-    new = Image(image.node_id, image.static, image.data_dir)
+    new = Image(image.node_id, image.static, image.data_dir, may_pack=image.may_pack)
+    if image.replica_index is not None:
+        new.index_replicas()
     for record in records:
         new.apply(record, offset)
     _compare(image, new)
@@ -100,13 +122,12 @@ def _compare(old: Image, new: Image) -> None:
     for topic in new.topics.values():
         former = old.topics_by_id.get(topic.topic_id)
         before: Sequence[PartitionImage] = () if former is None else former.partitions
-        for index, partition in enumerate(topic.partitions):
-            if index >= len(before):
-                changes.created.append((topic, index))
-            elif partition != before[index]:
-                changes.led.append((topic, index))
-                if partition.leader_epoch != before[index].leader_epoch:
-                    changes.unclean.append((topic, index))  # the leaders in between are unknown
+        for old_partition, partition in zip(before, topic.partitions, strict=False):
+            if partition != old_partition:
+                changes.led.append((topic, partition.index))
+                if partition.leader_epoch != old_partition.leader_epoch:
+                    changes.unclean.append((topic, partition.index))  # the leaders in between are unknown
+        changes.created += ((topic, index) for index in range(len(before), len(topic.partitions)))
         is_erased = topic.name in old.erasures or topic.name in new.erasures  # its logs need the new list
         if is_erased or old.topic_configs.get(topic.name) != new.topic_configs.get(topic.name):
             changes.configured.append(topic.name)

@@ -353,6 +353,7 @@ class Node:
         for hook in self.hooks.on_disconnected:
             hook(conn, now)
         self.quorum.disconnected(conn)
+        self.control.disconnected(conn)
         if self.member is not None:
             self.member.disconnected(conn)
 

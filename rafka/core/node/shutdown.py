@@ -75,7 +75,7 @@ class Shutdown:
         if self.partitions.journal is not None:
             self.partitions.journal.close()
         self.fetches.answer_all(now)
-        self.control.quorum.resign(now)
+        self.control.quorum.end(now)
 
     def _finished(self, _result: None, _now: Now) -> None:
         if self._pool.is_idle:

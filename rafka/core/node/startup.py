@@ -327,9 +327,8 @@ class Startup:
         logs_on_disk, spare_logs = [], set()
         for topic in image.topics.values():
             config = image.log_config(topic.name)
-            for index, assignment in enumerate(topic.partitions):
-                if image.node_id not in assignment.replicas:
-                    continue
+            for assignment in topic.partitions_on(image.node_id):
+                index = assignment.index
                 partition = self.partitions.create(topic.name, topic.topic_id, index, config)
                 self.partitions.open(partition)
                 directory = directory_of(topic.name, index)

@@ -10,13 +10,13 @@ snapshots replace old batches.
 Source: Kafka's `RaftLog`, `KafkaRaftLog`; KIP-101 (epochs), KIP-630 (snapshots).
 """
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections import deque
 
-from rafka.core.raft.batch import VOTERS, RaftBatch
+from rafka.core.raft.batch import DATA, VOTERS, RaftBatch
 from rafka.core.raft.effects import AppendLog, DeleteBefore, RaftEffect, ResetLog, Snapshot, TruncateLog
 from rafka.core.raft.voters import VoterHistory, VoterSet
-from rafka.core.shape import field, mutable
+from rafka.core.shape import evolve, field, mutable
 
 
 @mutable
@@ -44,6 +44,8 @@ class RaftLog:
     """The last token issued for a disk operation. Tokens start at 1."""
     pending: deque[list[int]] = field(factory=deque)
     """Each unacknowledged token, with the end offset that it makes durable."""
+    forgotten_offset: int = 0
+    """The end of the batches whose bytes `forget_bytes` has dropped."""
 
     # ---- appends ---------------------------------------------------------------------------------
 
@@ -140,6 +142,23 @@ class RaftLog:
         self.start_offset = start_offset
         self.voters.begin(start_offset)
         self.out.append(DeleteBefore(start_offset))
+
+    def forget_bytes(self, applied_offset: int) -> None:
+        """Drop the bytes of the snapshot, and of the data batches that are applied and durable.
+
+        Only a replica from which no other can fetch may do that. For a broker, these bytes would be as large as its
+        whole metadata image.
+        """
+        if self.snapshot is not None and self.snapshot.data:
+            self.snapshot = evolve(self.snapshot, data=b"")
+        end_offset = min(applied_offset, self.durable_offset)
+        if end_offset > self.forgotten_offset:
+            for index in range(
+                bisect_left(self.bases, self.forgotten_offset), bisect_left(self.bases, end_offset)
+            ):
+                if self.batches[index].kind == DATA:
+                    self.batches[index] = evolve(self.batches[index])  # a copy lacks the bytes
+            self.forgotten_offset = end_offset
 
     # ---- reading ---------------------------------------------------------------------------------
 

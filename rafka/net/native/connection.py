@@ -7,7 +7,7 @@ and requests leave with that call.
 """
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol
 
 from rafka.core.api import APIS
@@ -18,7 +18,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import bind
 from rafka.core.message import Message
-from rafka.core.metadata.image import PartitionImage
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.node.context import NodeContext
 from rafka.core.node.routing.produce_messages import requested
 from rafka.core.node.services import services_of
@@ -124,7 +124,7 @@ class NativeConnection:
         last = self.node.router.stages.now
         return last.at(MonoNs(self.heard_ns)) if self.heard_ns > last.mono else last
 
-    def partitions_of(self, topic: str) -> list[PartitionImage]:
+    def partitions_of(self, topic: str) -> Sequence[PartitionImage]:
         """Return the metadata of the partitions of a topic that the client has named. No stage checks this access."""
         topic_image = self.node.image.topic(self.client.tenant + topic)
         return [] if topic_image is None else topic_image.partitions

@@ -12,7 +12,8 @@ from rafka.core.config.resolve import topic_value
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
 from rafka.core.log.log import Log
-from rafka.core.metadata.image import RECOVERING, Image, PartitionImage
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.partition_image import RECOVERING, PartitionImage
 from rafka.core.node.node import Node
 from rafka.core.node.restart.incarnations import INCARNATIONS
 from rafka.core.node.startup import Stage

@@ -40,8 +40,9 @@ from rafka.core.api.incremental_alter_configs_request import (
 )
 from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import NO_LEADER, RECOVERED, RECOVERING, TOPIC
+from rafka.core.metadata.image import NO_LEADER, TOPIC
 from rafka.core.metadata.nodes.directories import is_online
+from rafka.core.metadata.partition_image import RECOVERED, RECOVERING
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_change_record import PartitionChangeRecord

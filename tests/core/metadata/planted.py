@@ -8,9 +8,9 @@ from rafka.core.errors import ErrorCode
 from rafka.core.metadata import controller, image
 from rafka.core.metadata.configs import alter_configs
 from rafka.core.metadata.draft import Draft
-from rafka.core.metadata.image import RECOVERED
 from rafka.core.metadata.nodes import assign_directories, broker_transitions, brokers
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
+from rafka.core.metadata.partition_image import RECOVERED
 from rafka.core.metadata.partitions import alter_partition, partition_change, reassignments
 from rafka.core.metadata.partitions.partition_change import PartitionChange
 from rafka.core.metadata.topics import admin, creation
@@ -400,6 +400,7 @@ def _no_draft(monkeypatch):
             self._partitions = changed
 
     monkeypatch.setattr(Draft, "partitions", partitions)
+    monkeypatch.setattr(Draft, "partitions_on", lambda self, node_id: self.image.partitions_on(node_id))
 
 
 @plant("a new controller considers no broker alive")

@@ -21,7 +21,8 @@ from rafka.core.metadata.features import (
     KRAFT_FEATURE,
     METADATA_FEATURE,
 )
-from rafka.core.metadata.image import BROKER, RECOVERED, TOPIC
+from rafka.core.metadata.image import BROKER, TOPIC
+from rafka.core.metadata.partition_image import RECOVERED
 from rafka.core.stored.config_record import ConfigRecord
 from tests.core.metadata.cluster import CONTROLLER, Cluster
 from tests.core.metadata.partitions.test_alter_partition import alter

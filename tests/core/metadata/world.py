@@ -50,6 +50,7 @@ class World:
             self.commit(self.controller.boot(NOW))
 
     def new_controller(self, image):
+        image.index_replicas()  # as on the controllers of a cluster
         return Controller(
             image, self.settings, Chance(), image.node_id, "cluster", APIS, partition_for, DIRECTORY
         )

@@ -14,7 +14,8 @@ from rafka.core.config.racks import MIN_RACKS, RACK_LIMIT, limited
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.decision import Refusal
-from rafka.core.metadata.image import BROKER, NO_LEADER, TOPIC, Image, PartitionImage, TopicImage
+from rafka.core.metadata.image import BROKER, NO_LEADER, TOPIC, Image, TopicImage
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.core.types import ReplicaIds

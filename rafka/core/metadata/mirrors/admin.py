@@ -52,7 +52,7 @@ from rafka.core.metadata.capabilities import (
 from rafka.core.metadata.configs.records import config_changes
 from rafka.core.metadata.configs.topic_configs import parsed
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import MIRROR, RECOVERING, TOPIC, Image, TopicImage
+from rafka.core.metadata.image import MIRROR, TOPIC, Image, TopicImage
 from rafka.core.metadata.mirrors.acls import acl_changes, adoption_records
 from rafka.core.metadata.mirrors.entities import mark_records, marked_entities
 from rafka.core.metadata.mirrors.model import (
@@ -73,6 +73,7 @@ from rafka.core.metadata.mirrors.model import (
 )
 from rafka.core.metadata.mirrors.points import without_point
 from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch, without_facts
+from rafka.core.metadata.partition_image import RECOVERING
 from rafka.core.metadata.producer_ids import leap_records
 from rafka.core.metadata.topics.histories import (
     earlier_ids,

@@ -8,8 +8,9 @@ from typing import Final
 
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.message import Message
-from rafka.core.metadata.image import Image, PartitionImage, TopicImage
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.mirrors.model import MirrorFact, fact, fact_record
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.snapshot import whole_partition
 from rafka.core.shape import evolve
 

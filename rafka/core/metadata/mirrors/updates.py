@@ -39,7 +39,7 @@ from rafka.core.metadata.configs.racks import refusal_of_racks
 from rafka.core.metadata.configs.records import config_changes
 from rafka.core.metadata.configs.topic_configs import checked
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import MIRROR, TOPIC, Image, PartitionImage, TopicImage
+from rafka.core.metadata.image import MIRROR, TOPIC, Image, TopicImage
 from rafka.core.metadata.mirrors.acls import acl_changes
 from rafka.core.metadata.mirrors.entities import entity_changes, local_entities
 from rafka.core.metadata.mirrors.model import (
@@ -58,6 +58,7 @@ from rafka.core.metadata.mirrors.model import (
 )
 from rafka.core.metadata.mirrors.points import point_records
 from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.topics.creation import (
     PARTITIONS_MAX,
     TopicPlan,

@@ -22,9 +22,10 @@ from rafka.core.api.assign_replicas_to_dirs_response import TopicData as TopicRe
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.draft import Draft
-from rafka.core.metadata.image import NO_LEADER, BrokerImage, PartitionImage
+from rafka.core.metadata.image import NO_LEADER, BrokerImage
 from rafka.core.metadata.nodes.broker_transitions import change_of
 from rafka.core.metadata.nodes.directories import is_online, is_reserved
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.partitions.partition_change import ElectionType, PartitionChange
 from rafka.core.types import Uuid
 

@@ -16,8 +16,9 @@ Source: `ReplicationControlManager.handleBroker…` of Kafka 4.4; KIP-631, KIP-8
 from collections.abc import Collection, Iterable
 
 from rafka.core.metadata.draft import Draft
-from rafka.core.metadata.image import FENCE, NO_LEADER, UNFENCE, BrokerImage, PartitionImage, TopicImage
+from rafka.core.metadata.image import FENCE, NO_LEADER, UNFENCE, BrokerImage, TopicImage
 from rafka.core.metadata.nodes.directories import LOST
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.partitions.partition_change import ElectionType, PartitionChange
 from rafka.core.shape import evolve
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
@@ -35,7 +36,15 @@ def fence(draft: Draft, broker: BrokerImage) -> None:
 def unfence(draft: Draft, broker: BrokerImage) -> None:
     """Unfence a broker, which may give leaderless partitions a leader."""
     draft.add(_change(broker, fenced=UNFENCE))
-    elect_leaderless(draft)
+    for topic, partition in draft.partitions_on(broker.node_id):
+        if partition.leader == NO_LEADER:
+            change_of(draft, topic, partition).decide()
+    # Any broker can lead a diskless partition.
+    for name in draft.image.topic_configs:
+        topic = draft.image.topics[name]
+        for index in range(len(topic.partitions)) if draft.is_diskless(topic) else ():
+            if (partition := draft.partition(topic, index)).leader == NO_LEADER:
+                change_of(draft, topic, partition).decide()
 
 
 def elect_leaderless(draft: Draft) -> None:
@@ -55,7 +64,7 @@ def unregister(draft: Draft, broker: BrokerImage) -> None:
     """Unregister a broker and remove it from all ISRs and ELRs."""
     draft.suppose(broker.node_id, None)
     leave_isrs(draft, broker.node_id)
-    for topic, partition in draft.partitions():
+    for topic, partition in draft.partitions_on(broker.node_id):
         if broker.node_id in partition.elr:
             change_of(draft, topic, partition, lost=(broker.node_id,)).decide()
     erase(draft, broker.node_id)
@@ -72,7 +81,7 @@ def replace_incarnation(draft: Draft, node_id: int, *, was_clean: bool) -> None:
     were not.
     """
     draft.suppose(node_id, None)
-    for topic, partition in draft.partitions():
+    for topic, partition in draft.partitions_on(node_id):
         if node_id in partition.isr or node_id in partition.elr:
             is_compared = draft.compares_logs(partition) and draft.image.log_config(topic.name).flush_fsync
             is_eligible = was_clean and not is_compared
@@ -83,6 +92,7 @@ def replace_incarnation(draft: Draft, node_id: int, *, was_clean: bool) -> None:
 
 def erase(draft: Draft, node_id: int) -> None:
     """Remove a broker whose disk was replaced or reset from all last known ELRs. It has left all ISRs and ELRs."""
+    # A last leader may have stopped being a replica, so all partitions are scanned. Disks are replaced rarely.
     for topic, partition in draft.partitions():
         if node_id in partition.last_known_elr and draft.compares_logs(partition):
             change = change_of(draft, topic, partition)
@@ -99,7 +109,7 @@ def replace_disks(draft: Draft, broker: BrokerImage, directories: Collection[Uui
     """
     if not broker.directories or any(directory in directories for directory in broker.directories):
         return
-    for topic, partition in draft.partitions():
+    for topic, partition in draft.partitions_on(broker.node_id):
         if partition.directory_of(broker.node_id) == LOST:
             change = change_of(draft, topic, partition)
             change.directories = {broker.node_id: broker.directories[0]}
@@ -118,7 +128,7 @@ def lose_directories(draft: Draft, broker: BrokerImage, offline: Collection[Uuid
         return
     node_id = broker.node_id
     draft.suppose(node_id, evolve(broker, directories=tuple(online)))
-    for topic, partition in draft.partitions():
+    for topic, partition in draft.partitions_on(node_id):
         if partition.directory_of(node_id) in failed:
             change_of(draft, topic, partition, leaves=node_id).decide()
     draft.suppose(node_id, broker)
@@ -134,7 +144,7 @@ def cordon_directories(draft: Draft, broker: BrokerImage, cordoned: Iterable[Uui
 
 def leave_isrs(draft: Draft, node_id: int) -> None:
     """Remove a broker from every ISR and elect new leaders for its partitions."""
-    for topic, partition in draft.partitions():
+    for topic, partition in draft.partitions_on(node_id):
         if node_id in partition.isr:
             change_of(draft, topic, partition, leaves=node_id).decide()
 

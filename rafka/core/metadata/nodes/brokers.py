@@ -25,6 +25,7 @@ from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 from rafka.core.api.broker_registration_response import BrokerRegistrationResponse
 from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
 from rafka.core.api.unregister_broker_response import UnregisterBrokerResponse
+from rafka.core.config.settings import Settings
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.capabilities import LOG_COMPARISON, lacks_required
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
@@ -42,7 +43,7 @@ from rafka.core.metadata.nodes.broker_transitions import (
     unfence,
     unregister,
 )
-from rafka.core.metadata.nodes.clock_majority import agreed, reading_of
+from rafka.core.metadata.nodes.clock_majority import reading_of
 from rafka.core.metadata.nodes.directories import is_reserved
 from rafka.core.metadata.nodes.heartbeats import DiskState, Heartbeats
 from rafka.core.metadata.nodes.releases import is_left_behind
@@ -193,18 +194,7 @@ def broker_heartbeat(
     broker = context.image.brokers.get(request.broker_id)
     if broker is None or broker.epoch != request.broker_epoch:
         return ControllerResult(BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH), [])
-    incarnation = broker.node_id, broker.epoch
-    offset = request.current_metadata_offset
-    acls_changed_offset = context.image.acls.changed_at if context.settings.authorization.is_enabled else -1
-    # The heartbeat of a broker that lags behind the ACLs does not renew its session, so that the broker is fenced.
-    if (
-        acls_changed_offset < 0
-        or heartbeats.follows_acls(incarnation, offset, acls_changed_offset)
-        or broker.fenced
-    ):
-        heartbeats.heard(incarnation, offset, now.mono)
-    heartbeats.disk_reported(incarnation, request.disk_state)
-    is_caught_up = offset >= max(broker.registered_at, acls_changed_offset)
+    is_caught_up = _note_heartbeat(request, broker, context.image, context.settings, heartbeats, now)
     before = _state_of(broker)
     after = _next_state(request, broker, context.image, heartbeats, is_caught_up=is_caught_up)
     draft = Draft(context.image)
@@ -226,6 +216,48 @@ def broker_heartbeat(
     return ControllerResult(body, draft.records)
 
 
+def changes_state(
+    request: BrokerHeartbeatRequest, image: Image, settings: Settings, heartbeats: Heartbeats, now: Now
+) -> bool:
+    """Whether a heartbeat asks for another state of its broker, which costs a change of each of its partitions.
+
+    If so, the heartbeat renews the session now, because it may wait long for its decision.
+    """
+    broker = image.brokers.get(request.broker_id)
+    if broker is None or broker.epoch != request.broker_epoch:
+        return False
+    if broker.fenced:
+        is_change = not request.want_fence and request.current_metadata_offset >= broker.registered_at
+    else:
+        is_change = request.want_fence or (request.want_shut_down and not broker.in_controlled_shutdown)
+    if is_change:
+        _note_heartbeat(request, broker, image, settings, heartbeats, now)
+    return is_change
+
+
+def _note_heartbeat(
+    request: BrokerHeartbeatRequest,
+    broker: BrokerImage,
+    image: Image,
+    settings: Settings,
+    heartbeats: Heartbeats,
+    now: Now,
+) -> bool:
+    """Update a broker's session. Return whether the broker has enough of the metadata to be unfenced."""
+    incarnation = broker.node_id, broker.epoch
+    offset = request.current_metadata_offset
+    acls_changed_offset = image.acls.changed_at if settings.authorization.is_enabled else -1
+    # The heartbeat of a broker that lags behind the ACLs does not renew its session, so that the broker is fenced.
+    if (
+        acls_changed_offset < 0
+        or heartbeats.follows_acls(incarnation, offset, acls_changed_offset)
+        or broker.fenced
+    ):
+        heartbeats.heard(incarnation, offset, now.mono)
+    heartbeats.disk_reported(incarnation, request.disk_state)
+    return offset >= max(broker.registered_at, acls_changed_offset)
+
+
 def _compare_clocks(
     request: BrokerHeartbeatRequest,
     body: BrokerHeartbeatResponse,
@@ -236,12 +268,8 @@ def _compare_clocks(
     """Report a broker's clock skew against the majority, or against the controller if no majority agrees."""
     broker_reading, controller_reading = reading_of(request.clock_ms, now), reading_of(now.wall, now)
     heartbeats.read_clock((request.broker_id, request.broker_epoch), broker_reading, controller_reading)
-    readings = {controller: controller_reading, **heartbeats.clocks(controller_reading)}
-    majority_reading = agreed(readings.values())
-    body.clocks_agree = majority_reading is not None
-    body.clock_ahead_ms = broker_reading - (
-        readings[controller] if majority_reading is None else majority_reading
-    )
+    body.clocks_agree, reference_reading = heartbeats.reference_clock(controller, controller_reading)
+    body.clock_ahead_ms = broker_reading - reference_reading
 
 
 def _state_of(broker: BrokerImage) -> BrokerControlState:
@@ -299,13 +327,12 @@ def _has_substitute(broker: BrokerImage, image: Image, heartbeats: Heartbeats) -
     }
     return bool(sound_ids) and any(
         broker.node_id in partition.isr and not sound_ids.isdisjoint(partition.isr)
-        for topic in image.topics.values()
-        for partition in topic.partitions
+        for _, partition in image.partitions_on(broker.node_id)
     )
 
 
 def _leads(broker: BrokerImage, image: Image) -> bool:
-    return any(p.leader == broker.node_id for topic in image.topics.values() for p in topic.partitions)
+    return any(partition.leader == broker.node_id for _, partition in image.partitions_on(broker.node_id))
 
 
 def _transition(

@@ -10,11 +10,13 @@ Source: `BrokerHeartbeatManager` and `BrokerHeartbeatTracker` of Kafka 4.4; KIP-
 from enum import IntEnum
 
 from rafka.core.metadata.image import BrokerImage, Image
-from rafka.core.metadata.nodes.clock_majority import APART_MS
+from rafka.core.metadata.nodes.clock_majority import APART_MS, agreed
 from rafka.core.types import MonoNs
 
 Incarnation = tuple[int, int]
 """Node id and broker epoch."""
+CLOCKS_PER_HEARTBEAT = 16
+"""A vote among more clocks than this serves several heartbeats, so that a heartbeat costs the same in any cluster."""
 
 
 class DiskState(IntEnum):
@@ -37,6 +39,8 @@ class Heartbeats:
         "_leave_at",
         "_offsets",
         "_stopped",
+        "_vote",
+        "_vote_uses_left",
         "_working_disks",
         "session_timeout_ms",
     )
@@ -51,6 +55,9 @@ class Heartbeats:
         """The metadata offset that each broker must have reached at its next heartbeat: see `follows_acls`."""
         self._clocks: dict[Incarnation, tuple[int, int]] = {}
         """Each broker's clock reading, and the controller's at that time; see `clock_majority.py`."""
+        self._vote: tuple[bool, int, int] = (False, 0, 0)
+        """The last result of `reference_clock`, and the controller's reading at that time."""
+        self._vote_uses_left = 0
         self._leave_at: dict[Incarnation, int] = {}
         """For a broker in controlled shutdown that leads nothing: the offset that all active brokers must reach."""
         self._stopped: dict[Incarnation, None] = {}
@@ -66,6 +73,7 @@ class Heartbeats:
         self._offsets.clear()
         self._acls_due.clear()
         self._clocks.clear()
+        self._vote_uses_left = 0
         self._leave_at.clear()
         self._stopped.clear()
         self._away.clear()
@@ -137,6 +145,18 @@ class Heartbeats:
             for (node_id, _), (reading, own_at_the_time) in self._clocks.items()
             if abs(own - own_at_the_time) <= APART_MS
         }
+
+    def reference_clock(self, controller_id: int, own: int) -> tuple[bool, int]:
+        """Return whether most clocks agree, and their reading, or else the reading of the controller's host."""
+        do_agree, reference, own_at_the_vote = self._vote
+        if self._vote_uses_left > 0 and abs(own - own_at_the_vote) <= APART_MS:
+            self._vote_uses_left -= 1
+            return do_agree, reference
+        readings = {controller_id: own, **self.clocks(own)}
+        majority = agreed(readings.values())
+        do_agree, reference = majority is not None, readings[controller_id] if majority is None else majority
+        self._vote, self._vote_uses_left = (do_agree, reference, own), len(readings) // CLOCKS_PER_HEARTBEAT
+        return do_agree, reference
 
     def stopped(self, incarnation: Incarnation) -> None:
         """Record that a broker was allowed to shut down."""

@@ -12,7 +12,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from rafka.core.metadata.image import Image, PartitionImage
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, TopicIdPartition, Uuid
 

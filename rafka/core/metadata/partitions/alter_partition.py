@@ -28,8 +28,9 @@ from rafka.core.api.alter_partition_response import TopicData as TopicResult
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.draft import Draft
-from rafka.core.metadata.image import RECOVERED, RECOVERING, PartitionImage, TopicImage
+from rafka.core.metadata.image import TopicImage
 from rafka.core.metadata.nodes.broker_transitions import change_of
+from rafka.core.metadata.partition_image import RECOVERED, RECOVERING, PartitionImage
 
 _ANY_EPOCH = -1
 

@@ -20,16 +20,19 @@ compare Cruise Control's self-healing and Redpanda's continuous balancing.
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
 from rafka.core.metadata.draft import Draft
-from rafka.core.metadata.image import NO_LEADER, BrokerImage
+from rafka.core.metadata.image import NO_LEADER, BrokerImage, TopicImage
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.partitions.reassignments import move
 from rafka.core.metadata.topics.auto_creation import all_brokers_can_host
 
 INCOMING: Final = 5
 """How many new replicas a broker copies at a time."""
+MOVES_AT_ONCE: Final = 250
+"""The most moves that one check starts. Choosing a target looks at every broker."""
 
 
 def heal(draft: Draft, away: Collection[int]) -> bool:
@@ -37,14 +40,17 @@ def heal(draft: Draft, away: Collection[int]) -> bool:
 
     `away` has the brokers that are still registered, but have been fenced for too long.
     """
-    brokers = draft.image.brokers
-    targets = _ReplacementTargets(draft)
+    brokers, replica_counts = draft.image.brokers, draft.image.replica_counts()
+    if not any(node_id in away or node_id not in brokers for node_id in replica_counts):
+        return False
+    targets = _ReplacementTargets(draft, replica_counts)
     if targets.is_wide_outage():
         return False
     offline_racks = _offline_racks(brokers.values())
     away = [node_id for node_id in away if brokers[node_id].rack not in offline_racks]
+    dead = [node_id for node_id in sorted(replica_counts) if node_id in away or node_id not in brokers]
     has_more = False
-    for topic, partition in draft.partitions():
+    for topic, partition in _partitions_on(draft, dead):
         remaining_replicas = [
             node_id for node_id in partition.replicas if node_id not in partition.removing_replicas
         ]
@@ -57,6 +63,8 @@ def heal(draft: Draft, away: Collection[int]) -> bool:
             or not all_brokers_can_host(topic.name, draft.image)
         ):
             continue
+        if len(draft.records) >= MOVES_AT_ONCE or targets.are_all_busy():
+            return True
         target = targets.instead(remaining_replicas, dead_replicas)
         has_more = has_more or target is None
         if (
@@ -66,6 +74,12 @@ def heal(draft: Draft, away: Collection[int]) -> bool:
         ):
             move(draft, topic, partition, target)
     return has_more
+
+
+def _partitions_on(draft: Draft, node_ids: list[int]) -> Iterator[tuple[TopicImage, PartitionImage]]:
+    """Yield the partitions of each of these brokers, as they are once those of the previous broker have changed."""
+    for node_id in node_ids:
+        yield from draft.partitions_on(node_id)
 
 
 def _offline_racks(brokers: Iterable[BrokerImage]) -> set[str]:
@@ -79,7 +93,7 @@ def _offline_racks(brokers: Iterable[BrokerImage]) -> set[str]:
 class _ReplacementTargets:
     """The brokers that can take replicas, with their counts of held and incoming replicas."""
 
-    def __init__(self, draft: Draft) -> None:
+    def __init__(self, draft: Draft, replica_counts: Counter[int]) -> None:
         image = draft.image
         self._racks = {broker.node_id: broker.rack for broker in image.brokers.values()}
         self._able = [
@@ -88,10 +102,9 @@ class _ReplacementTargets:
             if broker.is_active and not image.is_cordoned(broker.node_id)
         ]
         self._brokers = image.brokers.values()
-        self._held: Counter[int] = Counter()
+        self._held = replica_counts.copy()
         self._incoming: Counter[int] = Counter()
         for topic, partition in draft.partitions():
-            self._held.update(partition.replicas)
             if partition.adding_replicas and all_brokers_can_host(topic.name, image):
                 self._incoming.update(partition.adding_replicas)
 
@@ -99,6 +112,10 @@ class _ReplacementTargets:
         """Whether fenced brokers with replicas are at least as many as unfenced brokers."""
         fenced = sum(broker.fenced and self._held[broker.node_id] > 0 for broker in self._brokers)
         return fenced >= sum(not broker.fenced for broker in self._brokers)
+
+    def are_all_busy(self) -> bool:
+        """Whether there are candidates, and all are at their INCOMING limit."""
+        return bool(self._able) and all(self._incoming[node_id] >= INCOMING for node_id in self._able)
 
     def instead(self, replicas: list[int], gone: list[int]) -> tuple[int, ...] | None:
         """Return `replicas` with the dead brokers in `gone` replaced, as far as candidates exist.

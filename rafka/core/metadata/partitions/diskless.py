@@ -8,8 +8,9 @@ from collections.abc import Mapping
 from zlib import crc32
 
 from rafka.core.metadata.draft import Draft
-from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
+from rafka.core.metadata.image import NO_LEADER, TopicImage
 from rafka.core.metadata.nodes.directories import LOST
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.types import Uuid
 
 

@@ -8,6 +8,7 @@ Source: `ReplicationControlManager.electLeaders`, `maybeBalancePartitionLeaders`
 `maybeElectUncleanLeaders` of Kafka 4.4.
 """
 
+from collections import deque
 from typing import Final
 
 from rafka.core.api.elect_leaders_request import ElectLeadersRequest
@@ -19,14 +20,23 @@ from rafka.core.api.elect_leaders_response import (
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.draft import Draft
-from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
+from rafka.core.metadata.image import NO_LEADER, TopicImage
 from rafka.core.metadata.nodes.directories import is_reserved
 from rafka.core.metadata.nodes.log_reports import LogReports
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.partitions.log_comparison import elect_by_logs
 from rafka.core.metadata.partitions.partition_change import ElectionType, PartitionChange
+from rafka.core.shape import field, mutable
+from rafka.core.types import Uuid
 
 AT_ONCE: Final = 100
 """The most partitions in one periodic election, which a node applies in one turn. The next round follows directly."""
+VISITS_AT_ONCE = 20_000
+"""The most partitions that a periodic election looks at in one turn."""
+_VISITS_PER_TOPIC: Final = 10
+"""Looking at a topic costs about as much as looking at so many partitions."""
+_VISITS_PER_ELECTION: Final = 50
+"""The same for an attempt to elect a leader, which may well change nothing."""
 
 
 def elect_leaders(request: ElectLeadersRequest, context: ControllerContext) -> ControllerResult:
@@ -126,14 +136,70 @@ def _result(index: int, refusal: Refusal | None) -> PartitionResult:
 # ---- periodic elections ------------------------------------------------------------------------
 
 
-def balance(draft: Draft) -> bool:
-    """Elect preferred leaders where possible. Return whether more partitions may remain."""
-    return _elect_where(draft, ElectionType.PREFERRED)
+@mutable
+class PeriodicElection:
+    """A pass over all partitions that elects preferred leaders, or unclean leaders where topics allow them.
 
+    A pass takes several steps if it finds much to do or the cluster is large. Each step goes on where the last ended.
+    """
 
-def elect_uncleanly(draft: Draft) -> bool:
-    """Elect unclean leaders for leaderless partitions that allow it. Return whether more may remain."""
-    return _elect_where(draft, ElectionType.UNCLEAN)
+    election: ElectionType
+    _topic_ids: deque[Uuid] = field(factory=deque)
+    """The topics that the pass has not finished."""
+    _next_index: int = 0
+    """The next partition of the first of these topics."""
+
+    @property
+    def is_under_way(self) -> bool:
+        """Whether the next step continues a pass, instead of beginning one."""
+        return bool(self._topic_ids)
+
+    def step(self, draft: Draft) -> bool:
+        """Add the next elections to the draft. Return whether the pass has more partitions to visit."""
+        if not self.is_under_way:
+            self._topic_ids = deque(draft.image.topics_by_id)
+        visits_left = VISITS_AT_ONCE
+        while self._topic_ids:
+            if visits_left <= 0:
+                return True
+            topic = draft.image.topic_by_id(self._topic_ids[0])
+            if topic is not None:
+                partitions = topic.partitions[self._next_index : self._next_index + visits_left]
+                for partition in self._in_need(draft, topic, partitions):
+                    if len(draft.records) >= AT_ONCE or visits_left <= 0:
+                        self._next_index = partition.index
+                        return True
+                    PartitionChange(
+                        draft, topic, draft.partition(topic, partition.index), self.election
+                    ).decide()
+                    visits_left -= _VISITS_PER_ELECTION
+                self._next_index += len(partitions)
+                visits_left -= len(partitions) + _VISITS_PER_TOPIC
+            if topic is None or self._next_index >= len(topic.partitions):
+                self._topic_ids.popleft()
+                self._next_index = 0
+        return False
+
+    def _in_need(
+        self, draft: Draft, topic: TopicImage, partitions: list[PartitionImage]
+    ) -> list[PartitionImage]:
+        """Return the partitions that need an election."""
+        if self.election is ElectionType.UNCLEAN:
+            # If the replicas' logs are compared, that comparison elects the leader (`log_comparison.py`).
+            return [
+                partition
+                for partition in partitions
+                if partition.leader == NO_LEADER
+                and draft.allows_unclean(topic)
+                and not draft.compares_logs(partition)
+            ]
+        if not draft.image.log_config(topic.name).preferred_leader_rack:  # the usual case needs no call
+            return [partition for partition in partitions if partition.leader != partition.replicas[0]]
+        return [
+            partition
+            for partition in partitions
+            if partition.leader != draft.preferred_leaders(topic, partition.replicas)[0]
+        ]
 
 
 def end_moves(draft: Draft) -> None:
@@ -144,21 +210,3 @@ def end_moves(draft: Draft) -> None:
     for topic, partition in draft.partitions():
         if partition.leader != NO_LEADER and (partition.adding_replicas or partition.removing_replicas):
             PartitionChange(draft, topic, partition).decide()
-
-
-def _elect_where(draft: Draft, election: ElectionType) -> bool:
-    for topic, partition in draft.partitions():
-        if len(draft.records) >= AT_ONCE:
-            return True
-        if election is ElectionType.PREFERRED:
-            needs_election = partition.leader != draft.preferred_leaders(topic, partition.replicas)[0]
-        else:
-            # If the replicas' logs are compared, that comparison elects the leader (`log_comparison.py`).
-            needs_election = (
-                partition.leader == NO_LEADER
-                and draft.allows_unclean(topic)
-                and not draft.compares_logs(partition)
-            )
-        if needs_election:
-            PartitionChange(draft, topic, partition, election).decide()
-    return False

@@ -24,9 +24,10 @@ from collections.abc import Collection, Iterator, Mapping
 from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest, LogEnd
 from rafka.core.metadata.decision import ControllerContext
 from rafka.core.metadata.draft import Draft
-from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
+from rafka.core.metadata.image import NO_LEADER, TopicImage
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
 from rafka.core.metadata.nodes.log_reports import UNREADABLE
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.partitions.partition_change import PartitionChange
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs

@@ -40,15 +40,9 @@ from enum import IntEnum
 from typing import TypeVar
 
 from rafka.core.metadata.draft import Draft
-from rafka.core.metadata.image import (
-    NO_LEADER,
-    RECOVERED,
-    RECOVERING,
-    UNCHANGED_LEADER,
-    PartitionImage,
-    TopicImage,
-)
+from rafka.core.metadata.image import NO_LEADER, UNCHANGED_LEADER, TopicImage
 from rafka.core.metadata.nodes.directories import LOST
+from rafka.core.metadata.partition_image import RECOVERED, RECOVERING, PartitionImage
 from rafka.core.metadata.partitions.reassignment_throttle import unthrottle
 from rafka.core.shape import field, mutable
 from rafka.core.stored.partition_change_record import PartitionChangeRecord

@@ -38,7 +38,8 @@ from rafka.core.errors import ErrorCode
 from rafka.core.metadata.configs.racks import refusal_of_racks
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.draft import Draft
-from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
+from rafka.core.metadata.image import NO_LEADER, TopicImage
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.partitions.partition_change import ElectionType, PartitionChange
 from rafka.core.metadata.topics.creation import refusal_of_replicas
 from rafka.core.metadata.topics.kinds import refusal_of_combination

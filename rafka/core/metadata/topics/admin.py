@@ -22,7 +22,8 @@ from rafka.core.metadata.configs.racks import refusal_of_racks
 from rafka.core.metadata.configs.topic_bounds import refusal_of_count
 from rafka.core.metadata.configs.topic_configs import created_configs
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import PartitionImage, TopicImage
+from rafka.core.metadata.image import TopicImage
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.tenants.limits import reserve_partitions
 from rafka.core.metadata.topics.audit_topic import ONE_PARTITION, audit_topic, refusal_of_deletion
 from rafka.core.metadata.topics.creation import (

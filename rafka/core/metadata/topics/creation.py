@@ -23,8 +23,9 @@ from rafka.core.metadata.configs.racks import in_rack, refusal_of_racks
 from rafka.core.metadata.configs.topic_bounds import bounded_default, refusal_of_count
 from rafka.core.metadata.configs.topic_configs import checked
 from rafka.core.metadata.decision import ControllerContext, Refusal
-from rafka.core.metadata.image import TOPIC, Image, PartitionImage, TopicImage
+from rafka.core.metadata.image import TOPIC, Image, TopicImage
 from rafka.core.metadata.nodes.directories import directory_for_new
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.tenants.limits import reserve_partitions
 from rafka.core.metadata.topics.kinds import refusal_of_combination
 from rafka.core.metadata.topics.names import unified, wrong_with

@@ -21,9 +21,10 @@ from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.authorized_operations import ON_CLUSTER, ON_TOPIC
 from rafka.core.metadata.decision import INT32_MIN, ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
+from rafka.core.metadata.image import NO_LEADER, TopicImage
 from rafka.core.metadata.nodes.addresses import addresses, controller_id, endpoint_of
 from rafka.core.metadata.nodes.directories import is_online
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.topics.auto_creation import absent, plan_automatic
 from rafka.core.metadata.topics.creation import PARTITIONS_MAX, TopicPlan, check_collision
 from rafka.core.metadata.topics.histories import earlier_ids, failover_epoch

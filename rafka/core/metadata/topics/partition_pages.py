@@ -13,7 +13,8 @@ from rafka.core.api.describe_topic_partitions_response import (
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.authorized_operations import ON_TOPIC
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
-from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
+from rafka.core.metadata.image import NO_LEADER, TopicImage
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.topics.auto_creation import absent
 from rafka.core.metadata.topics.descriptions import is_advertised, offline_replicas
 from rafka.core.metadata.topics.names import is_internal

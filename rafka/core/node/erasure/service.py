@@ -31,8 +31,9 @@ from rafka.core.log.directory import ROOT
 from rafka.core.log.erasure.eraser import Eraser, next_pass
 from rafka.core.machine import bind
 from rafka.core.metadata.capabilities import has_backup
-from rafka.core.metadata.image import PartitionImage, TopicImage
+from rafka.core.metadata.image import TopicImage
 from rafka.core.metadata.mirrors.model import source_id
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.topics.erasures import ERASURES_AT_ONCE, erasures_of
 from rafka.core.node.context import NodeContext
 from rafka.core.node.script_pool import ScriptPool
@@ -117,7 +118,7 @@ class ErasureService:
                 node.out.alarms.set(self._check, MonoNs(0))
         # A reassignment may have taken a replica away from this broker, while the journal still has its records.
         if any(
-            topic.name in image.erasures and image.node_id not in topic.partitions[index].replicas
+            topic.name in image.erasures and not topic.has_replica(index, image.node_id)
             for topic, index in image.changes.led
         ):
             self._purge_journal()

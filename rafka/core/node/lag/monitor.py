@@ -13,7 +13,8 @@ from rafka.core.config.observability import LAG_INTERVAL_ROW, number_of
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import bind
 from rafka.core.metadata.capabilities import LAG_REQUESTS
-from rafka.core.metadata.image import NO_LEADER, Image, PartitionImage
+from rafka.core.metadata.image import NO_LEADER, Image
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, SHARE_GROUP_STATE
 from rafka.core.node import channels
 from rafka.core.node.context import NodeContext

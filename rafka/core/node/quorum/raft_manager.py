@@ -8,13 +8,14 @@ no more, and sets the alarm for its next deadline. A sole voter elects itself at
 code and waits only for its own disk.
 
 The image is snapshotted when the log has grown by `snapshot_bytes` since the last snapshot (KIP-630), or earlier if
-that growth is twice the size of the live state, because each start replays it. The snapshot is written in the
-background, and handed to Raft once it is durable.
+that growth is twice the size of the live state, because each start replays it. The snapshot is encoded and written in
+the background, and handed to Raft once it is durable.
 Source: KIP-595, 630, 853; Kafka's `KafkaRaftClient`, `QuorumController`, `MetadataLoader`.
 """
 
 from collections.abc import Callable
-from typing import Any, Final
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 from rafka.core.api_rules import API_KEYS
 from rafka.core.config import LogConfig
@@ -43,7 +44,7 @@ from rafka.core.raft.messages import UNKNOWN_OFFSET, SnapshotId
 from rafka.core.raft.raft import PersistentState, Raft
 from rafka.core.raft.roles import NEVER, Follower, Leader
 from rafka.core.raft.storage.files import RaftStorage
-from rafka.core.raft.storage.records import build_data, encoded, with_data
+from rafka.core.raft.storage.records import SnapshotBuilder, build_data, encoded, with_data
 from rafka.core.raft.storage.recovery import load
 from rafka.core.raft.voters import ReplicaKey, Voter
 from rafka.core.record.builder import records_of
@@ -51,6 +52,9 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import Script
 from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, Token
+
+if TYPE_CHECKING:
+    from rafka.core.node.quorum.image_snapshot import ImageEncoder
 
 SNAPSHOT_RETRY_NS: Final = 60_000 * MS
 EARLY_SNAPSHOT_BYTES: Final = 128 << 10
@@ -117,6 +121,7 @@ class RaftManager:
         self._early_snapshot_bytes = EARLY_SNAPSHOT_BYTES
         """The growth at which the log is next compared with the live state."""
         self._is_saving = False
+        self._encoder: ImageEncoder | None = None
         self._snapshot_at = 0
         """The earliest time for a snapshot after one failed on a full disk."""
         self._contained_ms = 0
@@ -199,6 +204,11 @@ class RaftManager:
         return self.files.is_settled
 
     @property
+    def is_saving(self) -> bool:
+        """Whether a snapshot is being encoded or written."""
+        return self._is_saving
+
+    @property
     def refusal(self) -> ErrorCode | None:
         """The error for a proposal; None: proposals are accepted."""
         if self.broken is not None:
@@ -228,6 +238,12 @@ class RaftManager:
         if isinstance(role, Leader) and role.voters:
             self.raft.resign(now.mono)
             self.is_due = True
+
+    def end(self, now: Now) -> None:
+        """Prepare for the node's shutdown: resign, and give up a snapshot that is still being encoded."""
+        self.resign(now)
+        if self._encoder is not None:
+            self._encoder.cancel()
 
     # ---- the turn ------------------------------------------------------------------------------------
 
@@ -260,6 +276,8 @@ class RaftManager:
             is_done = not effects or (deadline > now.mono and not raft.out)
             if is_done and not self.is_due:
                 break
+        if not raft.has_listener:
+            raft.log.forget_bytes(raft.applied_offset)
         if deadline < NEVER:
             self.out.alarms.set(self._on_alarm, MonoNs(deadline))
         else:
@@ -539,7 +557,8 @@ class RaftManager:
         except CorruptRecord as error:
             self._break(f"snapshot {snapshot.id}: {error}", ErrorCode.UNKNOWN_SERVER_ERROR, now)
             return
-        self._count_from_snapshot(len(snapshot.data))
+        self._bytes_since_snapshot = 0
+        self._early_snapshot_bytes = max(EARLY_SNAPSHOT_BYTES, 2 * len(snapshot.data))
 
     def _answer(self, effect: raft_effects.TicketResolved, now: Now) -> None:
         waiter = self._waiters.pop(effect.ticket)
@@ -588,35 +607,33 @@ class RaftManager:
         self._early_snapshot_bytes = max(self._early_snapshot_bytes, 2 * PARTITION_BYTES * partition_count)
         return self._bytes_since_snapshot >= self._early_snapshot_bytes
 
-    def _count_from_snapshot(self, size_bytes: int) -> None:
-        self._bytes_since_snapshot = 0
-        self._early_snapshot_bytes = max(EARLY_SNAPSHOT_BYTES, 2 * size_bytes)
-
     def _snapshot(self, now: Now) -> None:
         """Write a snapshot of the image once the log since the last has grown enough."""
         raft = self.raft
         end_offset = raft.applied_offset
-        if self._is_saving or raft.saving is not None or now.mono < self._snapshot_at:
+        if self.is_saving or raft.saving is not None or now.mono < self._snapshot_at:
             return
         if end_offset <= raft.log.start_offset:
             return
-        from rafka.core.node.quorum.image_snapshot import encode_image
+        from rafka.core.node.quorum.image_snapshot import ImageEncoder
 
         snapshot = SnapshotId(end_offset, raft.log.epoch_at(end_offset))
-        self._is_saving = True
-        data = encode_image(
-            self.image,
-            snapshot.epoch,
-            raft.log.voters_at(end_offset),
-            contained_ms=self._contained_ms or now.wall,
-            wall_ms=now.wall,
+        voters = raft.log.voters_at(end_offset)
+        builder = SnapshotBuilder(
+            snapshot.epoch, voters, contained_ms=self._contained_ms or now.wall, wall_ms=now.wall
         )
-        self._count_from_snapshot(len(data))
+        self._is_saving, self._bytes_since_snapshot = True, 0
+        self._encoder = ImageEncoder(self.out.alarms, builder, partial(self._write_snapshot, snapshot))
+        self._encoder.begin(self.image, now)
+
+    def _write_snapshot(self, snapshot: SnapshotId, data: bytes, now: Now) -> None:
+        self._encoder = None
+        self._early_snapshot_bytes = max(EARLY_SNAPSHOT_BYTES, 2 * len(data))
 
         def saved(is_durable: bool, now: Now) -> None:
             self._is_saving = False
             if is_durable:
-                raft.save_snapshot(end_offset, data)
+                self.raft.save_snapshot(snapshot.end_offset, data)
                 self.is_due = True
             else:
                 self._bytes_since_snapshot = self.config.snapshot_bytes

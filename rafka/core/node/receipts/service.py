@@ -26,7 +26,7 @@ from rafka.core.events import Requested
 from rafka.core.machine import bind
 from rafka.core.message.base import replaced
 from rafka.core.metadata.configs.receipts import has_receipts, public_keys, tree_start
-from rafka.core.metadata.image import RECOVERING
+from rafka.core.metadata.partition_image import RECOVERING
 from rafka.core.node.context import NodeContext
 from rafka.core.node.receipts.copier import TreeCopier, answer_replica
 from rafka.core.node.receipts.keeper import ReceiptCounts, TreeKeeper, guarded

@@ -72,9 +72,8 @@ class DirectoryAssignments:
             for topic in self.image.topics.values():
                 partitions = [
                     PartitionData(partition_index=partition.index)
-                    for partition in topic.partitions
+                    for partition in topic.partitions_on(broker.node_id)
                     if (partition.leader != NO_LEADER) == has_leader
-                    and broker.node_id in partition.replicas
                     and _is_unknown(partition.directory_of(broker.node_id), broker)
                 ]
                 if partitions and room > 0:

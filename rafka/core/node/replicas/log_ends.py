@@ -10,8 +10,9 @@ report says where its batches end, if that is known, so that a replica with all 
 
 from rafka.core.api.broker_heartbeat_request import LogEnd
 from rafka.core.metadata.capabilities import compares_logs
-from rafka.core.metadata.image import NO_LEADER, Image, PartitionImage
+from rafka.core.metadata.image import NO_LEADER, Image
 from rafka.core.metadata.nodes.log_reports import UNREADABLE
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.node.partitions import Partitions
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable

@@ -23,8 +23,9 @@ from rafka.core.config.settings import Settings
 from rafka.core.log.log import Log
 from rafka.core.log.truncation import NOT_COPIED, START_PASSED
 from rafka.core.machine import Address, CommitWaiter, Outbox, bind
-from rafka.core.metadata.image import Image, PartitionImage, TopicImage
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.nodes.directories import LOST
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.node import channels
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.replicas.alter_partition import AlterPartitionManager

@@ -32,8 +32,9 @@ from rafka.core.events import DiskEvent, Measured
 from rafka.core.log.directory import measure_volume
 from rafka.core.machine import Outbox
 from rafka.core.message import Message
-from rafka.core.metadata.image import Image, PartitionImage
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.nodes.directories import LOST
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.node import channels
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.replicas.successors import has_successor

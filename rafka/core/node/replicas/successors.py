@@ -4,8 +4,9 @@ A follower cannot rejoin the ISR if the batches that it still needs are the corr
 record nevertheless. If the controller knows that too, it elects the follower once the leader has gone offline.
 """
 
-from rafka.core.metadata.image import Image, PartitionImage
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.nodes.directories import LOST
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.replication.partition import Partition
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from rafka.core.api.create_topics_request import CreateTopicsRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.api_rules import API_KEYS
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.security.sasl import SIGNING_KEY, SWEEP_INTERVAL
 from rafka.core.effects import Reply
@@ -29,7 +30,7 @@ from rafka.core.node.requests.metadata_notes import MetadataNotes
 from rafka.core.note_limit import LimitedNote
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
-from rafka.core.types import MonoNs, Now
+from rafka.core.types import ConnId, MonoNs, Now
 
 if TYPE_CHECKING:
     from rafka.core.node.security.authorization.stage import AuthorizationStage
@@ -41,6 +42,7 @@ RECORDS_AT_ONCE = 500
 """A decision with more records is encoded in a later turn than the one that made it, to keep both turns short."""
 REPLACED = "it has been away for broker.replacement.delay.ms; its replicas are copied to others"
 """The reason in the log line about a replaced broker."""
+_REPEATED_APIS = (API_KEYS["BrokerRegistration"], API_KEYS["BrokerHeartbeat"])
 
 
 class _ProposedDecision:
@@ -169,6 +171,9 @@ class ControllerRuntime:
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Decide a request."""
+        if self._is_deciding and self._line and self.controller.is_costly_write(event, now):
+            self._line.append((event, client))
+            return
         self.controller.voters = self.quorum.voter_ids if self.quorum.has_peers else ()
         # The allowance is what the client's controller mutation quota still permits (KIP-599).
         allowance: MutationAllowance | None = None
@@ -191,6 +196,19 @@ class ControllerRuntime:
         self._request = event, client
         self._decide(decision, now)
         self._request = None
+
+    def disconnected(self, conn: ConnId) -> None:
+        """Drop the queued registrations and heartbeats of a closed connection.
+
+        A broker whose request has timed out closes its connection and asks again. If many brokers start at once, the
+        line would otherwise grow faster than it is served.
+        """
+        if any(event.conn == conn for event, _ in self._line):
+            self._line = deque(
+                (event, client)
+                for event, client in self._line
+                if event.conn != conn or event.api_key not in _REPEATED_APIS
+            )
 
     def _log_wanted_topics(self, requests: Sequence[Message], client: ClientIdentity, now: Now) -> None:
         """Log for which client this broker asks for a topic. The active controller sees only the broker."""
@@ -288,10 +306,13 @@ class ControllerRuntime:
             self._decide(self._boot, now)
             return
         queued, self._line = self._line, deque()
-        for event, client in queued:
+        # Once a decision is in flight, the other requests stay in line: their records would only be dropped again.
+        while queued and not self._is_deciding:
+            event, client = queued.popleft()
             admitted = event if self.authorization is None else self.authorization.readmit(event, client, now)
             if admitted is not None:
                 self.handle(admitted, client, now)
+        self._line += queued
         self._arm(now)
 
     def _decide(self, decision: Decision[Message], now: Now) -> None:

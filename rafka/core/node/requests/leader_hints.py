@@ -5,7 +5,8 @@ Source: KIP-951; Kafka's `KafkaApis.getCurrentLeader`.
 
 from rafka.core.api.produce_response import LeaderIdAndEpoch, NodeEndpoint, ProduceResponse
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import Image, PartitionImage
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.node.partitions import Partitions
 from rafka.core.shape import mutable
 from rafka.core.types import Uuid

@@ -18,7 +18,7 @@ from rafka.core.events import Entry
 from rafka.core.log.formats.log_ends import LOG_ENDS, NO_END, DurableEnd
 from rafka.core.machine import Outbox
 from rafka.core.metadata.capabilities import compares_logs
-from rafka.core.metadata.image import PartitionImage
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS, read_high_watermarks

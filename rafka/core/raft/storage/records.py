@@ -197,34 +197,61 @@ def snapshot_bytes(
     values: Iterable[bytes], epoch: int, voters: VoterSet, *, contained_ms: int, wall_ms: int
 ) -> bytes:
     """Encode a snapshot whose data records have the given values. `epoch` is the epoch of its id."""
-    head = [
-        _control(control.SNAPSHOT_HEADER, SnapshotHeaderRecord(last_contained_log_timestamp=contained_ms), 0)
-    ]
-    if len(voters):
-        head.append(_control(control.KRAFT_VERSION, KRaftVersionRecord(k_raft_version=KRAFT_VERSION), 0))
-        head.append(_control(control.KRAFT_VOTERS, voters_record(voters), 0))
-    foot = [_control(control.SNAPSHOT_FOOTER, SnapshotFooterRecord(), 0)]
-    out = bytearray()
-    offset = 0
-    for records, is_control in ((head, True), *((part, False) for part in _parts(values)), (foot, True)):
-        out += build_batch(
-            records, timestamp=wall_ms, base_offset=offset, leader_epoch=epoch, control=is_control
+    builder = SnapshotBuilder(epoch, voters, contained_ms=contained_ms, wall_ms=wall_ms)
+    builder.add(values)
+    return builder.finish()
+
+
+class SnapshotBuilder:
+    """Encodes a snapshot whose data records arrive a few at a time."""
+
+    def __init__(self, epoch: int, voters: VoterSet, *, contained_ms: int, wall_ms: int) -> None:
+        self._epoch, self._wall_ms = epoch, wall_ms
+        self._batches: list[bytearray] = []
+        self._offset = 0
+        self._pending: list[Record] = []
+        """The data records that are in no batch yet."""
+        self._pending_bytes = 0
+        head = [
+            _control(
+                control.SNAPSHOT_HEADER, SnapshotHeaderRecord(last_contained_log_timestamp=contained_ms), 0
+            )
+        ]
+        if len(voters):
+            head.append(_control(control.KRAFT_VERSION, KRaftVersionRecord(k_raft_version=KRAFT_VERSION), 0))
+            head.append(_control(control.KRAFT_VOTERS, voters_record(voters), 0))
+        self._add_batch(head, is_control=True)
+
+    def add(self, values: Iterable[bytes]) -> None:
+        """Add data records with these values."""
+        for record_value in values:
+            self._pending.append(Record(None, record_value))
+            self._pending_bytes += len(record_value)
+            if self._pending_bytes >= SNAPSHOT_BATCH_BYTES:
+                self._end_data_batch()
+
+    def finish(self) -> bytes:
+        """Add the footer, and return the whole snapshot."""
+        self._end_data_batch()
+        self._add_batch([_control(control.SNAPSHOT_FOOTER, SnapshotFooterRecord(), 0)], is_control=True)
+        return b"".join(self._batches)
+
+    def _end_data_batch(self) -> None:
+        if self._pending:
+            self._add_batch(self._pending, is_control=False)
+            self._pending, self._pending_bytes = [], 0
+
+    def _add_batch(self, records: list[Record], *, is_control: bool) -> None:
+        self._batches.append(
+            build_batch(
+                records,
+                timestamp=self._wall_ms,
+                base_offset=self._offset,
+                leader_epoch=self._epoch,
+                control=is_control,
+            )
         )
-        offset += len(records)
-    return bytes(out)
-
-
-def _parts(values: Iterable[bytes]) -> Iterable[list[Record]]:
-    part: list[Record] = []
-    size_bytes = 0
-    for record_value in values:
-        part.append(Record(None, record_value))
-        size_bytes += len(record_value)
-        if size_bytes >= SNAPSHOT_BATCH_BYTES:
-            yield part
-            part, size_bytes = [], 0
-    if part:
-        yield part
+        self._offset += len(records)
 
 
 def read_snapshot(data: Buffer) -> ParsedSnapshot:

@@ -9,7 +9,7 @@ from rafka.core.api.alter_partition_request import (
     TopicData,
 )
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import RECOVERED, RECOVERING
+from rafka.core.metadata.partition_image import RECOVERED, RECOVERING
 from rafka.core.types import Uuid
 from tests.core.metadata.cluster import Cluster
 

@@ -11,7 +11,8 @@ from rafka.core.api.incremental_alter_configs_request import (
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import RECOVERED, RECOVERING, TOPIC
+from rafka.core.metadata.image import TOPIC
+from rafka.core.metadata.partition_image import RECOVERED, RECOVERING
 from rafka.core.metadata.partitions import elections
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
 from rafka.core.stored.partition_change_record import PartitionChangeRecord

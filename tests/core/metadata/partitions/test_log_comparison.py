@@ -3,9 +3,9 @@
 import pytest
 
 from rafka.core.api.broker_heartbeat_request import LogEnd
-from rafka.core.metadata.image import RECOVERED, RECOVERING
 from rafka.core.metadata.nodes.directories import LOST
 from rafka.core.metadata.nodes.log_reports import UNREADABLE
+from rafka.core.metadata.partition_image import RECOVERED, RECOVERING
 from tests.core.metadata.cluster import SESSION_MS, Cluster, directory_of
 from tests.core.metadata.nodes.test_assign_directories import assign
 from tests.core.metadata.partitions.test_alter_partition import alter, elr_of

@@ -36,6 +36,8 @@ from tests.core.node.world import KEYS, key_of
 
 CLUSTER = "a-cluster-of-quorums"
 WALL_MS = 1_700_000_000_000
+FIRST_BROKER = 20
+"""Observers from this id on have no controller listener, like nodes that are only brokers."""
 MESSAGE, DISK, WAKE, START = range(4)
 
 
@@ -102,7 +104,7 @@ class Member:
             CLUSTER,
             self.key,
             self.voters,
-            endpoints(self.id),
+            () if self.id >= FIRST_BROKER else endpoints(self.id),
             bootstrap,
             world.settings,
             world.snapshot_bytes,
@@ -206,6 +208,8 @@ class Member:
             assert known == (self.id, self.life), f"two lead epoch {raft.epoch}"
         for batch in raft.log.batches:
             if self.seen <= batch.base_offset and batch.end_offset <= raft.high_watermark:
+                if batch.data is None and self.id >= FIRST_BROKER:
+                    continue  # a broker drops what it has applied; `settle` compares its image
                 assert batch.data is not None
                 what = (batch.end_offset, batch.epoch, crc32(bytes(batch.data)))
                 assert world.history.setdefault(batch.base_offset, what) == what, "other bytes are committed"
@@ -215,7 +219,7 @@ class Member:
 
 
 class World:
-    def __init__(self, *ids, seed=1, observers=(), snapshot_bytes=1 << 30, faults=(0, 0, 0)):
+    def __init__(self, *ids, seed=1, observers=(), snapshot_bytes=1 << 30, faults=(0, 0, 0), **settings):
         self.seed = seed
         self.rng = Random(seed)
         self.ns = 0
@@ -226,6 +230,7 @@ class World:
             request_timeout_ns=200 * MS,
             fetch_wait_ns=50 * MS,
             snapshot_bytes_max=300,
+            **settings,
         )
         self.snapshot_bytes = snapshot_bytes
         self.bootstrap = ids

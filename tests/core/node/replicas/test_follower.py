@@ -4,7 +4,7 @@ from random import Random
 
 from rafka.core.api.elect_leaders_request import ElectLeadersRequest, TopicPartitions
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import RECOVERED
+from rafka.core.metadata.partition_image import RECOVERED
 from tests.core.metadata.cluster import Cluster as Controlled
 from tests.core.node import brokers
 from tests.core.node.brokers import Cluster

@@ -22,7 +22,8 @@ from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest,
 from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
 from rafka.core.effects import MakeDir, Read, Sync, Write
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import RECOVERED, TOPIC
+from rafka.core.metadata.image import TOPIC
+from rafka.core.metadata.partition_image import RECOVERED
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.script import run
 from rafka.core.types import File

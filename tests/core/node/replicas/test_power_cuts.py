@@ -17,7 +17,7 @@ from rafka.core.api.elect_leaders_request import ElectLeadersRequest
 from rafka.core.events import Terminated
 from rafka.core.log.directory import IDENTITY
 from rafka.core.log.formats.log_ends import LOG_ENDS
-from rafka.core.metadata.image import RECOVERED
+from rafka.core.metadata.partition_image import RECOVERED
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.node.restart.incarnations import INCARNATIONS
 from rafka.core.node.startup import Stage

@@ -29,7 +29,8 @@ from rafka.core.events import Requested
 from rafka.core.message import Message, decode
 from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.features import disabled_message
-from rafka.core.metadata.image import Image, PartitionImage, TopicImage
+from rafka.core.metadata.image import Image, TopicImage
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.shape import field, mutable
 from rafka.core.stored import GROUP_KEYS, GROUP_VALUES, stored_class
 from rafka.core.types import Now
