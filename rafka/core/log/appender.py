@@ -13,7 +13,8 @@ from rafka.core.log import roll
 from rafka.core.log.formats.chain import PREFIX_BYTES
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState, PendingWrite
-from rafka.core.record.batch import CODEC_MASK, ENCRYPTED, TRANSACTIONAL, Batch, place
+from rafka.core.record.batch import CODEC_MASK, ENCRYPTED, TRANSACTIONAL, Batch, Header, place
+from rafka.core.record.compression import ZSTD
 from rafka.core.record.crc64 import summed
 from rafka.core.types import Now
 
@@ -55,27 +56,24 @@ def append(log: LogState, batches: Sequence[Batch], leader_epoch: int, now: Now)
     return first_offset
 
 
-def append_plain(
-    log: LogState, view: memoryview, last_offset_delta: int, max_timestamp: int, leader_epoch: int, now: Now
-) -> int:
-    """Append one batch on the fast path and return its offset.
+def append_plain(log: LogState, view: memoryview, header: Header, leader_epoch: int, now: Now) -> bool:
+    """Append one batch on the fast path. Its bytes already have the log end offset and the leader epoch.
 
-    The result is -1 if the batch may need a new segment or a new leader epoch, or if the log refuses appends.
-    Nothing has changed then, and the caller must take the general path, `append`. The caller has read the batch's
-    header, and updates the producer state itself.
+    The result is False if the batch is unusual, if it may need a new segment or a new leader epoch, or if the log
+    refuses appends. Nothing has changed then, and the caller must take the general path.
     """
-    segment = log.active
+    if not 0 <= header.attributes <= ZSTD:  # it has an attribute other than a codec
+        return False
     limits = log.roll_limits
-    if limits is None or limits.segment is not segment or limits.config is not log.config:
-        limits = log.roll_limits = roll.limits_of(segment, log.config, log.epochs.latest)
+    if limits is None or limits.segment is not log.active or limits.config is not log.config:
+        limits = log.roll_limits = roll.limits_of(log.active, log.config, log.epochs.latest)
         if limits is None:
-            return -1
-    assert segment is not None
-    offset = log.log_end_offset
-    last_offset = offset + last_offset_delta
+            return False
+    segment, offset, max_timestamp = limits.segment, log.log_end_offset, header.max_timestamp
+    last_offset = offset + header.last_offset_delta
     if (
         segment.size_bytes + len(view) > limits.end
-        or max_timestamp > limits.latest
+        or not 0 <= max_timestamp <= limits.latest
         or last_offset > limits.last_offset_max
         or leader_epoch != limits.epoch
         or log.is_offline
@@ -83,11 +81,11 @@ def append_plain(
         or now.mono < log.retry_at
     ):
         log.roll_limits = None
-        return -1
-    place(view, offset, leader_epoch)
+        return False
     segment.modified_ms = now.wall
     _enqueue(log, segment, view, offset, last_offset, max_timestamp)
-    return offset
+    log.producers.update(header, offset, now.wall)
+    return True
 
 
 def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_leader: bool = False) -> None:
@@ -104,6 +102,10 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_
     log.is_copying = not is_leader
     for batch in batches:
         view, header = batch
+        # The usual batch follows the last one without a gap, and has all its records.
+        is_usual = header.base_offset == log.log_end_offset and header.count == header.last_offset_delta + 1
+        if is_usual and append_plain(log, view, header, header.leader_epoch, now):
+            continue
         if is_leader and log.config.encryption_key_ids and header.count and not header.is_control:
             view, header = log.encrypt(view)
         offset, log_end_offset = header.base_offset, log.log_end_offset

@@ -18,8 +18,8 @@ from rafka.core.log.log import IndexCache, Log
 from rafka.core.log.traffic import TenantTraffic, Traffic
 from rafka.core.machine import Outbox
 from rafka.core.node.free_space import FreeSpaceGuard
-from rafka.core.record.batch import Batch, Header
-from rafka.core.record.compression import ZSTD, Codecs
+from rafka.core.record.batch import Batch, Header, place
+from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import NO_KEYS, Keyring
 from rafka.core.replication.partition import Partition
 from rafka.core.replication.policy import ORDINARY, PartitionPolicy
@@ -89,6 +89,10 @@ class Partitions:
     def by_id(self, topic_id: Uuid) -> dict[int, Partition] | None:
         """Return a topic's partitions by index."""
         return self._by_id.get(topic_id)
+
+    def by_name_or_id(self, topic: str | bytes) -> dict[int, Partition] | None:
+        """Return a topic's partitions by index."""
+        return self._by_name.get(topic) if isinstance(topic, str) else self._by_id.get(Uuid(topic))
 
     def find(self, topic: str, index: int) -> Partition | None:
         """Return one partition."""
@@ -196,15 +200,12 @@ class Partitions:
     def append_one(self, partition: Partition, view: memoryview, header: Header, now: Now) -> int:
         """Like `append`, for one batch of a producer. The usual batch takes fewer steps."""
         log = partition.log
-        offset = -1
-        if 0 <= header.attributes <= ZSTD and header.max_timestamp >= 0 and not log.config.is_restoring:
-            offset = log.append_plain(
-                view, header.last_offset_delta, header.max_timestamp, partition.leader_epoch, now
-            )
-        if offset < 0:
+        offset = log.log_end_offset
+        if log.config.is_restoring:
             return self.append(partition, [(view, header)], now)
-        if header.producer_id >= 0:
-            log.producers.update(header, offset, now.wall)
+        place(view, offset, partition.leader_epoch)
+        if not log.append_plain(view, header, partition.leader_epoch, now):
+            return self.append(partition, [(view, header)], now)
         if not partition.is_dirty:
             self.mark(partition)
         # Only followers fetch uncommitted records. The commit wakes the sessions of consumers.

@@ -102,6 +102,12 @@ class SessionEntry:
         self.version, self.log_end_offset = partition.version, partition.log.log_end_offset
         partition.watch(self)
 
+    def rest_if_settled(self, partition: Partition, node_id: int) -> None:
+        """Become idle if this follower has everything, and no request waits for its next fetch."""
+        leading = partition.leading
+        if leading is not None and leading.is_settled(node_id) and not (partition.purges or partition.doubts):
+            self.rest(partition, leading.copies[node_id])
+
     def wake(self) -> None:
         """Cease to be idle. A parked fetch of the session now waits in the partition, as if it had read it."""
         partition, session = self.idle_in, self.session
@@ -111,7 +117,9 @@ class SessionEntry:
             session.awake[self] = None
             fetch = session.current
             if fetch is not None and fetch.ticket:
-                fetch.wait_in(partition, None)
+                # A consumer has nothing to get from an append or a follower's progress that commits no record.
+                seen = self.log_start_offset, self.high_watermark, self.high_watermark
+                fetch.wait_in(partition, seen if self.copy is None else None)
                 if fetch.on_change is not None:
                     fetch.on_change(fetch.ticket)
 

@@ -40,7 +40,7 @@ from rafka.core.errors import CorruptRecord
 from rafka.core.log.formats.producer_snapshot import snapshot_of
 from rafka.core.log.log import Log
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX
-from rafka.core.record.batch import HEADER_BYTES, Batch, check, size_at
+from rafka.core.record.batch import HEADER_BYTES, LENGTH_OVERHEAD, Batch, check, size_at
 from rafka.core.replication.leader import LONG_AGO
 from rafka.core.shape import mutable, value
 from rafka.core.types import MonoNs, Now
@@ -177,7 +177,7 @@ class FollowerState:
             self.asks_to_verify = True
             return FetchVerified()
         # The first batch begins before the end of this log; the table in the module docstring has this case.
-        if batches and batches[0][1].base_offset < fetch_offset <= batches[0][1].last_offset:
+        if not is_regular and batches[0][1].base_offset < fetch_offset <= batches[0][1].last_offset:
             is_empty = log.log_start_offset == log.log_end_offset
             return (
                 self._restart_empty(batches[0][1].base_offset)
@@ -213,7 +213,7 @@ class FollowerState:
                 return f"offset {header.base_offset} where {end} is due"
             if not epoch <= header.leader_epoch <= self.leader_epoch:
                 return f"epoch {header.leader_epoch} after {epoch}, from a leader of {self.leader_epoch}"
-            end, epoch = header.last_offset + 1, header.leader_epoch
+            end, epoch = header.base_offset + header.last_offset_delta + 1, header.leader_epoch
         return None
 
     def diverged(self, epoch: int, end_offset: int) -> FollowerAction:
@@ -289,15 +289,15 @@ def whole_batches(records: memoryview) -> list[Batch]:
     batches: list[Batch] = []
     position, size_bytes = 0, len(records)
     while size_bytes - position >= HEADER_BYTES:
-        size = size_at(records, position)[1]
-        if position + size > size_bytes and size >= HEADER_BYTES:
-            break
         try:
             header = check(records, position)
         except CorruptRecord:
-            if batches:
+            size = size_at(records, position)[1]
+            is_partial = size >= HEADER_BYTES and position + size > size_bytes
+            if batches or is_partial:
                 break
             raise
-        batches.append((records[position : position + size], header))
-        position += size
+        end = position + header.length + LENGTH_OVERHEAD
+        batches.append((records[position:end], header))
+        position = end
     return batches

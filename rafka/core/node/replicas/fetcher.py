@@ -491,7 +491,8 @@ class ReplicaFetcher:
             self._act(partition, following.diverged(epoch.epoch, epoch.end_offset), now)
             return
         records = data.records if isinstance(data.records, bytes | bytearray | memoryview) else b""
-        self.throttle.record(len(records), partition.log.config.follower_quota, partition.index, now)
+        if (quota := partition.log.config.follower_quota) is not None:
+            self.throttle.record(len(records), quota, partition.index, now)
         fetched = FetchedRecords(memoryview(records), data.high_watermark, data.log_start_offset)
         self.append(partition, following, fetched, entry.offset, now)
 
@@ -529,7 +530,8 @@ class ReplicaFetcher:
         elif len(records) and outcome is None:
             self.delay(partition, now)  # no batch could be appended
         self.out.moved.append(partition.log)
-        self._act(partition, outcome, now, given)
+        if outcome is not None:
+            self._act(partition, outcome, now, given)
 
     def _share_of(self, records: memoryview) -> memoryview:
         """Return the first batches of `records` that fit into this turn's share, but at least one, and charge for

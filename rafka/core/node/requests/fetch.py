@@ -1,6 +1,7 @@
 """Serves Fetch (key 1): returns the available records, or waits for `min_bytes` or the client's timeout.
 
-This module is the general path. A consumer that follows the ends of its logs is served by `fetch_fast_path.py`.
+This module is the general path. A consumer that follows the ends of its logs is served by `fetch_fast_path.py`, and
+a follower that keeps up by `replica_fetch_fast_path.py`.
 
 Records are never read here: a response holds slices, which are byte ranges of segment files. The positions of the
 newest batches are in memory. For older ones a lookup reads batch headers from the nearest index entry, and the
@@ -73,12 +74,17 @@ from rafka.core.node.requests.idle_followers import IdleFollowers
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, LoadedReplies
 from rafka.core.node.requests.repeated_fetches import RepeatedFetches
+from rafka.core.node.requests.replica_fetch_fast_path import (
+    read_for_follower,
+    record_progress,
+    response_for_follower,
+)
 from rafka.core.replication.fetch_session import FetchSessions, SessionEntry, SessionKey
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.replication.throttle import Throttle
 from rafka.core.script import run
 from rafka.core.shape import field, mutable
-from rafka.core.types import ConnId, MonoNs, Now, Ticket, Uuid
+from rafka.core.types import ConnId, MonoNs, Now, Ticket
 
 if TYPE_CHECKING:
     from rafka.core.node.requests.replica_selector import RackAwareSelector
@@ -281,15 +287,19 @@ class FetchHandler:
         self.out.alarms.set(self._continue, MonoNs(0))
 
     def _try_fast_path(self, fetch: DelayedFetch, now: Now) -> bool:
-        """Answer or park a consumer's usual fetch; return False if it needs the general path."""
-        context, request = fetch.context, fetch.request
-        if fetch.replica_id >= 0 or fetch.is_native or fetch.missing or self.nearest is not None:
-            return False
-        if not context.is_current_increment:
+        """Answer or park a usual incremental fetch; return False if it needs the general path."""
+        context = fetch.context
+        if fetch.is_native or fetch.missing or self.nearest is not None or not context.is_current_increment:
             return False
         entries = context.awake()
         if len(entries) > FAST_PARTITIONS_A_TURN:
             return False
+        if fetch.replica_id >= 0:
+            return self._try_follower(fetch, entries, now)
+        return self._try_consumer(fetch, entries, now)
+
+    def _try_consumer(self, fetch: DelayedFetch, entries: list[SessionEntry], now: Now) -> bool:
+        request = fetch.request
         bytes_max = min(request.max_bytes, self.bytes_max)
         found = find_new_batches(entries, self.partitions, request.min_bytes, bytes_max, now)
         if found is None:
@@ -297,12 +307,36 @@ class FetchHandler:
         fetch.missing = {}
         if not found and request.min_bytes > 0 and now.mono < fetch.until_ns:
             self._park(fetch, fetch.until_ns - now.mono, now)
-            return True
-        response = response_with(fetch, found, self.repeats, now)
-        self._forget(fetch)
-        context.end()
-        self.out.effects.append(Reply(fetch.conn, fetch.correlation, response))
+        else:
+            self._reply(fetch, response_with(fetch, found, self.repeats, now))
         return True
+
+    def _try_follower(self, fetch: DelayedFetch, entries: list[SessionEntry], now: Now) -> bool:
+        request = fetch.request
+        result = read_for_follower(fetch, entries, self.partitions, now)
+        if result is None or request.isolation_level == READ_COMMITTED:
+            return False
+        reads, size_bytes = result
+        if size_bytes and not request.min_bytes <= size_bytes <= min(request.max_bytes, self.bytes_max):
+            return False
+        is_first = fetch.missing is None
+        if is_first:
+            fetch.missing = {}
+            for entry, partition, leading, _ in reads:
+                record_progress(fetch, partition, leading, entry.wanted, self.partitions.history, now)
+        if size_bytes or request.min_bytes <= 0 or now.mono >= fetch.until_ns:
+            self._reply(fetch, response_for_follower(fetch, reads, self.repeats, now))
+            return True
+        self._adjust_wait(fetch, now, is_first=is_first)
+        self._park(fetch, fetch.until_ns - now.mono, now)
+        for _, partition, _, _ in reads:
+            fetch.context.wait_in(partition, partition.visible_offsets(to_follower=True))
+        return True
+
+    def _reply(self, fetch: DelayedFetch, response: FetchResponse) -> None:
+        self._forget(fetch)
+        fetch.context.end()
+        self.out.effects.append(Reply(fetch.conn, fetch.correlation, response))
 
     def _continue(self, now: Now) -> None:
         """Give a turn to the next follower's and the next consumer's attempt: commits must not wait for consumers."""
@@ -406,9 +440,7 @@ class FetchHandler:
 
     def _partition(self, key: SessionKey) -> Partition | ErrorCode:
         topic, index = key
-        topic_partitions = (
-            self.partitions.by_name(topic) if isinstance(topic, str) else self.partitions.by_id(Uuid(topic))
-        )
+        topic_partitions = self.partitions.by_name_or_id(topic)
         partition = None if topic_partitions is None else topic_partitions.get(index)
         return self.hints.refusal(topic, index) if partition is None else partition
 
@@ -544,14 +576,7 @@ class FetchHandler:
             if outdated_result := outdated_refusal(fetch, partition, requested, self.hints.image, attempt.at):
                 return outdated_result
         if now is not None:
-            node_id, start = fetch.replica_id, requested.log_start_offset
-            if requested.fetch_offset > leading.copies[node_id].end_offset:
-                epoch = partition.leader_epoch
-                self.partitions.history.replicated(partition.log, epoch, node_id, requested.fetch_offset, now)
-            has_moved = leading.fetched(node_id, state.replica_epoch, requested.fetch_offset, start, now)
-            # DeleteRecords requests (`purges`) and delayed produce errors (`doubts`) also wait for followers' fetches.
-            if has_moved or partition.purges or partition.doubts:
-                self.out.moved.append(partition.log)
+            record_progress(fetch, partition, leading, requested, self.partitions.history, now)
         quota = partition.log.config.leader_quota
         if self.throttle.spent_until(quota, partition.index, attempt.at) and leading.can_spare(
             fetch.replica_id
@@ -626,13 +651,15 @@ class FetchHandler:
     def _mark_idle(self, fetch: DelayedFetch, row: PartitionRead) -> None:
         """Skip a partition until it changes, if the reader is caught up and knows the high watermark."""
         entry, partition = row.entry, row.partition
-        if partition is None or partition.purges or partition.doubts or row.has_changed:
+        if partition is None or row.has_changed:
             return
         if fetch.replica_id >= 0:
-            leading = partition.leading
-            if leading is not None and leading.is_settled(fetch.replica_id):
-                entry.rest(partition, leading.copies[fetch.replica_id])
-        elif self.nearest is None and entry.wanted.fetch_offset == partition.high_watermark:
+            entry.rest_if_settled(partition, fetch.replica_id)
+        elif (
+            self.nearest is None
+            and entry.wanted.fetch_offset == partition.high_watermark
+            and not (partition.purges or partition.doubts)
+        ):
             entry.rest(partition, None)
 
     def _count_served(self, fetch: DelayedFetch, row: PartitionRead, now: Now) -> None:
@@ -658,11 +685,7 @@ class FetchHandler:
 
     def _wait(self, fetch: DelayedFetch, attempt: FetchAttempt, now: Now) -> None:
         """Park a fetch until one of its partitions changes, or until its time is up."""
-        if fetch.request.idle_wait_ms > 0 and fetch.replica_id >= 0:
-            self.idle_followers.set_wait(fetch, now, is_first=attempt.is_first)
-        is_awaited = now.mono < self._awaited.get(fetch.replica_id, 0)
-        if is_awaited and not self.idle_followers.will_interrupt(fetch, now):
-            fetch.until_ns = min(fetch.until_ns, now.mono + SOON_NS)
+        self._adjust_wait(fetch, now, is_first=attempt.is_first)
         self._park(fetch, SOON_NS if attempt.is_doubtful else fetch.until_ns - now.mono, now)
         context = fetch.context
         for row in attempt.rows:
@@ -673,6 +696,14 @@ class FetchHandler:
                     None if attempt.is_divided else partition.visible_offsets(to_follower=context.is_follower)
                 )
                 context.wait_in(partition, seen_offsets)
+
+    def _adjust_wait(self, fetch: DelayedFetch, now: Now, *, is_first: bool) -> None:
+        """Extend or shorten the wait of a follower's fetch that is about to be parked, on either path."""
+        if fetch.request.idle_wait_ms > 0 and fetch.replica_id >= 0:
+            self.idle_followers.set_wait(fetch, now, is_first=is_first)
+        is_awaited = now.mono < self._awaited.get(fetch.replica_id, 0)
+        if is_awaited and not self.idle_followers.will_interrupt(fetch, now):
+            fetch.until_ns = min(fetch.until_ns, now.mono + SOON_NS)
 
     def _park(self, fetch: DelayedFetch, wait_ns: int, now: Now) -> None:
         wait_ms = -(-wait_ns // 1_000_000)  # rounded up

@@ -17,7 +17,7 @@ from rafka.core.node.requests.fetch_results import (
 from rafka.core.node.requests.repeated_fetches import RepeatedFetches
 from rafka.core.replication.fetch_session import SessionEntry
 from rafka.core.replication.partition import Partition
-from rafka.core.types import FileSlice, Now, Uuid
+from rafka.core.types import FileSlice, Now
 
 NewBatches = tuple[SessionEntry, Partition, int, FileSlice]
 """An entry, its partition, the high watermark, and the batches from the fetch offset up to that."""
@@ -38,7 +38,7 @@ def find_new_batches(
     for entry in entries:
         if entry.key[0] != topic:
             topic = entry.key[0]
-            hosted = partitions.by_name(topic) if isinstance(topic, str) else partitions.by_id(Uuid(topic))
+            hosted = partitions.by_name_or_id(topic)
         wanted = entry.wanted
         partition = None if hosted is None else hosted.get(wanted.partition)
         if partition is None or partition.following is not None:
