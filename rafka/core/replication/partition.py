@@ -287,7 +287,7 @@ class Partition:
             return None
         return ErrorCode.FENCED_LEADER_EPOCH if epoch < self.leader_epoch else ErrorCode.UNKNOWN_LEADER_EPOCH
 
-    def append_refusal(self, *, acks: int, now: Now) -> ErrorCode | None:
+    def append_refusal(self, acks: int, now: Now) -> ErrorCode | None:
         """Return the error for an append; None: the append is allowed."""
         if self.following is not None:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER

@@ -15,7 +15,7 @@ from rafka.sim.snapshots.converter import Converter
 
 def renew_produces(converter: Converter, node: Node) -> None:
     """Translate all that the converter has met."""
-    waiters = ProduceWaiters(node.out, node.purgatory, node.partitions.history, node.produces.refuse_plain)
+    waiters = ProduceWaiters(node.out, node.purgatory, node.partitions.history, node.produces.reply_in_full)
     node.produces.fast_path.waiters = waiters
     cohorts = []
     for old, new in list(converter.objects.items()):

@@ -124,8 +124,12 @@ def _acks_one_early(plant: Plant) -> None:
     def try_plain(original: Any, produces: Any, produce: Any, now: Now) -> Any:
         return produce.head.acks != 1 and original(produces, produce, now)
 
+    def try_topics(original: Any, produces: Any, event: Any, request: Any, now: Now) -> Any:
+        return request.acks != 1 and original(produces, event, request, now)
+
     plant.patch(ProduceHandler, "handle", handle)
     plant.patch(ProduceFastPath, "try_plain", try_plain)
+    plant.patch(ProduceFastPath, "try_topics", try_topics)
 
 
 @bug("P07", "here", "a batch larger than the fetch limit is never returned", "LV", fetch_bytes=1)

@@ -13,14 +13,16 @@ once that batch is committed and `validation/repeats.py` has compared the two. A
 first passes `node/transactions/writes.py`.
 
 This module is the general path. The usual request, for partitions of one topic, is a `PlainProduce`, and comes
-here only if the fast path (`produce_fast_path.py`) declines it. A sender inside the node may attach options to a
-batch, such as the offset that it must get (`core/append.py`).
+here only if the fast path (`produce_fast_path.py`) declines it. A request for several topics is offered to the fast
+path from here. A sender inside the node may attach options to a batch, such as the offset that it must get
+(`core/append.py`).
 
 Sources: KIP-98; Kafka's `ReplicaManager.appendRecords` and `LogValidator`.
 """
 
 from collections import Counter
 from collections.abc import Callable
+from itertools import islice
 from typing import TYPE_CHECKING, cast
 
 from rafka.core.api.produce_request import ProduceRequest
@@ -42,7 +44,7 @@ from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import RECHECK_MS, Purgatory
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.requests.produce_fast_path import ProduceFastPath
-from rafka.core.node.requests.produce_waiters import Failures, ProduceWaiters
+from rafka.core.node.requests.produce_waiters import Failures, MultiTopicProduce, ProduceWaiters
 from rafka.core.node.routing.produce_messages import accepted, produce_response, topic_results
 from rafka.core.node.validation.acceptance import accept
 from rafka.core.node.validation.backlog import Backlog
@@ -147,7 +149,7 @@ class ProduceHandler:
         self.backlog = Backlog(
             Validator(self.partitions, self.codecs, self.schema_check), self.out.alarms, self.resume
         )
-        waiters = ProduceWaiters(self.out, self.purgatory, self.partitions.history, self.refuse_plain)
+        waiters = ProduceWaiters(self.out, self.purgatory, self.partitions.history, self.reply_in_full)
         self.fast_path = ProduceFastPath(self.partitions, self.backlog, waiters, self.is_verified)
 
     def schema_check(self) -> "SchemaCheck":
@@ -166,9 +168,12 @@ class ProduceHandler:
 
     def handle(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
         """Validate a request and append its batches: at once, or in `resume` if validation takes long."""
+        request = event.body
+        assert isinstance(request, ProduceRequest)
         if self.partitions.unopened:
-            assert isinstance(event.body, ProduceRequest)
-            self.open_logs(event.body, now)
+            self.open_logs(request, now)
+        if len(request.topic_data) > 1 and self.fast_path.try_topics(event, request, now):
+            return
         validated = self.backlog.submit(event, now)
         if validated is not None:
             self._admit(event, validated, now)
@@ -270,20 +275,26 @@ class ProduceHandler:
             assert isinstance(pending, PartitionAppend)
             self.lost(pending, pending.verdict)
 
-    def refuse_plain(self, produce: PlainProduce, failures: Failures) -> None:
-        """Answer a plain produce, which the fast path has appended, with errors for some of its partitions."""
-        results = []
-        for index, base_offset, log_append_time_ms, log_start_offset in produce.results:
-            result = accepted(index)
-            result.base_offset, result.log_append_time_ms = base_offset, log_append_time_ms
-            result.log_start_offset = log_start_offset
-            if index in failures:
-                self._fail(result, *failures[index])
-            results.append(result)
-        response = produce_response([topic_results(produce.head.topic, produce.head.topic_id, results)])
-        refused = DelayedProduce(produce.conn, produce.correlation, response, produce.head.acks)
-        refused.is_hinted = produce.head.api_version >= HINTS_FROM
-        self._reply(refused)
+    def reply_in_full(self, produce: PlainProduce, failures: Failures) -> None:
+        """Answer a produce that the fast path has appended, and that has errors or several topics."""
+        head, appended = produce.head, iter(produce.results)
+        topics = [(head.topic, head.topic_id, len(produce.results))]
+        if isinstance(produce, MultiTopicProduce):
+            topics = produce.topics
+        response = produce_response([])
+        for name, topic_id, batch_count in topics:
+            results: dict[int, PartitionProduceResponse] = {}
+            for index, base_offset, log_append_time_ms, log_start_offset in islice(appended, batch_count):
+                result = results[index] = accepted(index)
+                result.base_offset, result.log_append_time_ms = base_offset, log_append_time_ms
+                result.log_start_offset = log_start_offset
+            for partition, code in failures.items():
+                if partition.topic == name or partition.topic_id == topic_id:
+                    self._fail(results[partition.index], code, partition)
+            response.responses.append(topic_results(name, topic_id, list(results.values())))
+        request = DelayedProduce(produce.conn, produce.correlation, response, head.acks)
+        request.is_hinted = head.api_version >= HINTS_FROM
+        self._reply(request)
 
     def _timed_out(self, request: DelayedProduce, now: Now) -> None:
         """Answer a request whose timeout has passed; its batches may still be committed later."""

@@ -1,31 +1,40 @@
 """The fast path of Produce, which gives the same result as the general path (`produce.py`) with less work.
 
-It serves a `PlainProduce`: a request for partitions of one topic, as nearly all are. It checks all batches in one
-pass and appends them in a second. It never rejects a batch: if any batch or partition is unusual, nothing is
-appended, and the whole request is left to the general path. A small batch in a transaction, or for a topic that sets
-its timestamps or recompresses it, gets the general path's checks here, but no messages are built for it.
+It serves a `PlainProduce`, which is a request for partitions of one topic, and decoded requests for several topics.
+It checks all batches in one pass and appends them in a second. It never rejects a batch: if any batch or partition
+is unusual, nothing is appended, and the whole request is left to the general path. A small batch in a transaction,
+or for a topic that sets its timestamps or recompresses it, gets the general path's checks here, but no messages are
+built for it.
 
 `produce_waiters.py` makes the appended requests wait for their commits.
 """
 
 from collections.abc import Callable, Sequence
 
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, SEGMENT_BYTES_MIN, LogConfig
+from rafka.core.events import Requested
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.node.partitions import Partitions
-from rafka.core.node.requests.produce_waiters import ProduceWaiters
+from rafka.core.node.requests.produce_waiters import MultiTopicProduce, ProduceWaiters
 from rafka.core.node.validation.acceptance import timed
 from rafka.core.node.validation.backlog import Backlog
 from rafka.core.node.validation.division import PART_PARTITIONS
 from rafka.core.node.validation.validator import IDS_FROM, SMALL_BYTES
-from rafka.core.plain_produce import PlainProduce, PlainResult
+from rafka.core.plain_produce import (
+    PLAIN_FROM,
+    PLAIN_PARTITIONS_MAX,
+    PlainBatch,
+    PlainHead,
+    PlainProduce,
+    PlainResult,
+)
 from rafka.core.record.batch import (
     CRC_STARTS,
     HEADER_BYTES,
     LENGTH_OVERHEAD,
     LOG_APPEND_TIME,
     MAGIC,
-    Batch,
     Header,
 )
 from rafka.core.record.compression import ZSTD
@@ -34,10 +43,12 @@ from rafka.core.record.stream import TURN_NS
 from rafka.core.record.validate import BatchRejection, check_header, one_batch, scan_usual
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import mutable
-from rafka.core.types import Now
+from rafka.core.types import ZERO_UUID, Now
 
-CheckedBatch = tuple[Partition, Batch]
-"""A batch that may be appended to its partition."""
+Target = tuple[Partition, memoryview]
+"""A partition, and the records that a request has for it."""
+CheckedBatch = tuple[Partition, memoryview, Header]
+"""A partition, and a batch that may be appended to it, with the batch's header."""
 
 
 @mutable(repr=False)
@@ -52,7 +63,29 @@ class ProduceFastPath:
 
     def try_plain(self, produce: PlainProduce, now: Now) -> bool:
         """Append a plain produce. Return False if nothing was done, so that it needs the general path."""
-        batches = self._check(produce, now)
+        head = produce.head
+        targets = self._targets(
+            head.topic_id if head.api_version >= IDS_FROM else head.topic, produce.batches
+        )
+        batches = None if targets is None else self._check(produce, targets, now)
+        if batches is None:
+            return False
+        self._append(produce, batches, now)
+        return True
+
+    def try_topics(self, event: Requested, request: ProduceRequest, now: Now) -> bool:
+        """Like `try_plain`, for a request to several topics, which the session has decoded in full."""
+        if event.api_version < PLAIN_FROM or request.acks not in (1, -1):
+            return False
+        targets: list[Target] = []
+        for topic in request.topic_data:
+            name_or_id = topic.topic_id if event.api_version >= IDS_FROM else topic.name
+            topic_targets = self._targets(name_or_id, _plain_batches(topic))
+            if topic_targets is None or len(targets) + len(topic_targets) > PLAIN_PARTITIONS_MAX:
+                return False
+            targets += topic_targets
+        produce = _produce_of(event, request)
+        batches = self._check(produce, targets, now)
         if batches is None:
             return False
         self._append(produce, batches, now)
@@ -66,11 +99,9 @@ class ProduceFastPath:
         first, queues = produces[0], self.backlog.queues
         if queues and any(produce.conn in queues for produce in produces):
             return False
-        batches = self._check(first, now)
-        if batches is None:
+        partition = self.partitions.find(first.head.topic, first.batches[0][0])
+        if partition is None or not self.try_plain(first, now):
             return False
-        self._append(first, batches, now)
-        partition = batches[0][0]
         index, base_offset, log_append_time_ms, log_start_offset = first.results[0]
         for produce, offset_delta in zip(produces[1:], offset_deltas[1:], strict=True):
             produce.results = [(index, base_offset + offset_delta, log_append_time_ms, log_start_offset)]
@@ -79,35 +110,46 @@ class ProduceFastPath:
 
     # ---- checking ----------------------------------------------------------------------------------
 
-    def _check(self, produce: PlainProduce, now: Now) -> list[CheckedBatch] | None:
+    def _targets(self, topic: str | bytes, batches: list[PlainBatch]) -> list[Target] | None:
+        """Find the partition of each of a topic's batches; None if there is no batch, or one may not be written."""
+        hosted = self.partitions.by_name_or_id(topic)
+        if hosted is None or not batches:
+            return None
+        try:
+            targets = [(hosted[index], view) for index, view in batches]
+        except KeyError:
+            return None
+        return None if targets[0][0].topic in INTERNAL_TOPICS else targets
+
+    def _check(self, produce: PlainProduce, targets: list[Target], now: Now) -> list[CheckedBatch] | None:
         """Return the batches to append, or None if the request needs the general path.
 
         Neither a log nor the request changes, since a later batch may still send all of them to the general path.
         """
-        head, conn, backlog = produce.head, produce.conn, self.backlog
-        by_id, batch_count = head.api_version >= IDS_FROM, len(produce.batches)
-        hosted = self.partitions.by_id(head.topic_id) if by_id else self.partitions.by_name(head.topic)
+        head, conn, backlog, batch_count = produce.head, produce.conn, self.backlog, len(targets)
         if (
-            hosted is None
-            or conn in backlog.queues
+            conn in backlog.queues
             or (head.options is not None and not head.options.allows_plain())
-            or (batch_count > 1 and len(dict(produce.batches)) < batch_count)
+            or (batch_count > 1 and len(dict(targets)) < batch_count)
+            # Creating the first files of so many logs takes several turns.
+            or (
+                batch_count > PART_PARTITIONS
+                and any(partition.log.active is None for partition, _ in targets)
+            )
         ):
             return None
-        validator, acks, is_wide = backlog.validator, head.acks, batch_count > PART_PARTITIONS
+        validator, acks, transactional_id = backlog.validator, head.acks, head.transactional_id
         # Validation may take only so much of a turn for each connection.
         spent_ns = backlog.spent.get(conn, 0)
         checked: list[CheckedBatch] = []
         size_bytes = 0
-        for index, view in produce.batches:
-            partition = hosted.get(index)
-            if partition is None or partition.append_refusal(acks=acks, now=now) is not None:
+        for target in targets:
+            partition, view = target
+            if partition.append_refusal(acks, now) is not None:
                 return None
             log = partition.log
             config = log.config
-            if is_wide and log.active is None:
-                return None  # creating so many files takes several turns
-            is_unchanged = config.stores_unchanged and head.transactional_id is None
+            is_unchanged = config.stores_unchanged and transactional_id is None
             if is_unchanged:
                 header = _usual_header(view, config, head.is_built_here, now)
             else:
@@ -119,9 +161,8 @@ class ProduceFastPath:
             ):
                 return None
             may_be_in_transaction = log.transactions is not None or not is_unchanged
-            if may_be_in_transaction and not self._fits_transaction(partition, header, head.transactional_id):
+            if may_be_in_transaction and not self._fits_transaction(partition, header, transactional_id):
                 return None
-            batch: Batch | None = (view, header)
             cost_ns = 0
             if is_unchanged and config.reads_all and not config.checks_schemas:
                 cost_ns = scan_usual(view, header, config, validator.codecs, partition.topic)
@@ -129,14 +170,15 @@ class ProduceFastPath:
                 batch, cost_ns = validator.validate_at_once(
                     conn, partition, (view, header), now, TURN_NS - spent_ns
                 )
+                if batch is None:
+                    return None
+                view, header = batch
             spent_ns += cost_ns
-            if batch is None or (cost_ns and spent_ns > TURN_NS):
+            if spent_ns > TURN_NS and cost_ns:
                 return None
-            checked.append((partition, batch))
-            size_bytes += len(batch[0])
-        if checked[0][0].topic in INTERNAL_TOPICS or not self.partitions.space.has_plenty(
-            batch_count, size_bytes
-        ):
+            checked.append((partition, view, header))
+            size_bytes += len(view)
+        if not self.partitions.space.has_plenty(batch_count, size_bytes):
             return None
         if spent_ns:
             backlog.spent[conn] = spent_ns
@@ -155,15 +197,44 @@ class ProduceFastPath:
         results: list[PlainResult] = []
         produce.results = results
         arrivals = waiters.admit(produce, len(batches), now)
-        for partition, batch in batches:
+        for batch in batches:
+            partition, view, header = batch
             log = partition.log
-            view, header = batch if log.config.stores_unchanged else timed(batch, log.config, now)
+            if not log.config.stores_unchanged:
+                view, header = timed((view, header), log.config, now)
             segment = log.active
             base_offset = partitions.append_one(partition, view, header, now)
             partitions.space.spend(log, len(view), now)
             log_append_time_ms = header.max_timestamp if header.attributes & LOG_APPEND_TIME else -1
             results.append((partition.index, base_offset, log_append_time_ms, log.log_start_offset))
             waiters.wait(arrivals, produce, partition, base_offset, log.active is segment, now)
+
+
+def _plain_batches(topic: TopicProduceData) -> list[PlainBatch]:
+    """Return a topic's batches; none if any is null, cannot be changed in place, or has options (`core/append.py`)."""
+    batches: list[PlainBatch] = []
+    for data in topic.partition_data:
+        records = data.records
+        if type(data) is not PartitionProduceData or not isinstance(records, memoryview) or records.readonly:
+            return []
+        batches.append((data.index, records))
+    return batches
+
+
+def _produce_of(event: Requested, request: ProduceRequest) -> MultiTopicProduce:
+    produce = MultiTopicProduce()
+    produce.conn, produce.correlation, produce.batches = event.conn, event.correlation, []
+    produce.head = PlainHead(
+        event.api_version,
+        event.client_id,
+        request.acks,
+        request.timeout_ms,
+        "",
+        ZERO_UUID,
+        transactional_id=request.transactional_id,
+    )
+    produce.topics = [(topic.name, topic.topic_id, len(topic.partition_data)) for topic in request.topic_data]
+    return produce
 
 
 def _usual_header(view: memoryview, config: LogConfig, is_built_here: bool, now: Now) -> Header | None:

@@ -17,10 +17,22 @@ from rafka.core.node.purgatory import RECHECK_MS, Purgatory
 from rafka.core.plain_produce import Acknowledge, PlainProduce
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
-from rafka.core.types import Now, Ticket
+from rafka.core.types import Now, Ticket, Uuid
 
-Failures = dict[int, tuple[ErrorCode, Partition]]
-"""The errors of a produce, by partition index."""
+Failures = dict[Partition, ErrorCode]
+"""The errors of a produce."""
+
+
+class MultiTopicProduce(PlainProduce):
+    """A decoded request for several topics that the fast path has appended. Its head names no topic.
+
+    Its session has no template for it, so it is answered with a full response, and not with `Acknowledge`.
+    """
+
+    __slots__ = ("topics",)
+
+    topics: list[tuple[str, Uuid, int]]
+    """The name and the id of each topic as the request has them, and the topic's number of `results`."""
 
 
 class Arrivals:
@@ -34,7 +46,7 @@ class Arrivals:
         self.cohorts: list[Cohort] = []
         self.unanswered = 0
         self.failures: dict[PlainProduce, Failures] = {}
-        """The errors of the produces that have lost a batch, and still wait for others."""
+        """The unanswered produces that need a full response, with their errors so far."""
         self.ticket = Ticket(0)
 
 
@@ -67,7 +79,7 @@ class Cohort:
         """See `CommitWaiter`."""
         for produce in self.members:
             if produce.missing > 0:
-                self.arrivals.failures.setdefault(produce, {})[self.partition.index] = code, self.partition
+                self.arrivals.failures.setdefault(produce, {})[self.partition] = code
         self.committed(now)
 
 
@@ -78,8 +90,8 @@ class ProduceWaiters:
     out: Outbox
     purgatory: Purgatory
     history: HistoryStore
-    refuse: Callable[[PlainProduce, Failures], None]
-    """Answers a produce of which some batches are lost, or are not committed in time."""
+    reply_in_full: Callable[[PlainProduce, Failures], None]
+    """Answers a produce that has errors or several topics."""
     _arrivals: dict[int, Arrivals] = field(factory=dict)
     """Those of this turn, by their timeout in milliseconds."""
     _cohorts: dict[Partition, Cohort] = field(factory=dict)
@@ -95,6 +107,8 @@ class ProduceWaiters:
         arrivals.produces.append(produce)
         arrivals.unanswered += 1
         produce.missing = batch_count
+        if isinstance(produce, MultiTopicProduce):
+            arrivals.failures[produce] = {}
         return arrivals
 
     def wait(
@@ -151,8 +165,8 @@ class ProduceWaiters:
         """Answer produces that wait for nothing more."""
         if arrivals.failures:
             for produce in produces:
-                if failures := arrivals.failures.pop(produce, None):
-                    self.refuse(produce, failures)
+                if produce in arrivals.failures:
+                    self.reply_in_full(produce, arrivals.failures.pop(produce))
                 else:
                     self.out.effects.append(Acknowledge([produce]))
         else:
@@ -175,7 +189,7 @@ class ProduceWaiters:
             if not any(partition.awaits_only_disk(produce.head.acks) for partition in partitions):
                 failures = arrivals.failures.setdefault(produce, {})
                 for partition in partitions:
-                    failures[partition.index] = partition.late_refusal, partition
+                    failures[partition] = partition.late_refusal
                 produce.missing = 0
                 self.answer(arrivals, [produce])
         if arrivals.unanswered:

@@ -1,0 +1,99 @@
+"""A request for several topics has the same effects and the same response on the fast path as on the general path."""
+
+import errno
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from rafka.core.errors import ErrorCode
+from rafka.core.node.requests.produce_fast_path import ProduceFastPath
+from rafka.core.node.requests.produce_waiters import Arrivals
+from rafka.core.types import ConnId
+from tests.core.node.brokers import Cluster
+from tests.core.node.test_plain import anything, idempotent, made, producing_to, sound, twins, waiting_kinds
+
+TOPICS = ["plain", "os", "stamped", "keyed", "full"]
+
+
+def producing_to_topics(world, version, parts, **fields):
+    """Build a request from triples of a topic's name, partition indexes and the records for each of them."""
+    requests = []
+    for name, indexes, records in parts:
+        topic = world.node.image.topic(name)
+        name_or_id = name if version < 13 else (topic.topic_id if topic else bytes(16))
+        requests.append(producing_to(name_or_id, [(index, records) for index in indexes], **fields))
+    requests[0].topic_data = [request.topic_data[0] for request in requests]
+    return requests[0]
+
+
+def results(client):
+    (response,) = client.answers().values()
+    return [
+        [(result.index, result.error_code, result.base_offset) for result in topic.partition_responses]
+        for topic in response.responses
+    ]
+
+
+parts = st.tuples(
+    st.sampled_from(TOPICS * 4 + ["absent"]),
+    st.sampled_from([(0,), (1,), (0, 1), (1, 0)] * 4 + [(), (0, 0), (7,)]),
+    st.one_of(*[sound] * 6, idempotent, anything),
+)
+requests = st.tuples(
+    st.integers(2, 4),
+    st.sampled_from([6, 7, 9, 12, 13]),
+    st.lists(parts, min_size=2, max_size=3),
+    st.sampled_from([-1, -1, 1, 1, 0]),
+)
+turns = st.tuples(
+    st.sampled_from([0, 0, 0, errno.ENOSPC, errno.EIO]), st.lists(requests, min_size=1, max_size=3)
+)
+
+
+@pytest.mark.pure
+@settings(max_examples=40)
+@given(st.lists(turns, min_size=1, max_size=4))
+def test_whatever_is_produced_to_several_topics_the_world_sees_no_difference(program):
+    fast, general = twins(*TOPICS)
+    for twin in (fast, general):
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            if twin is general:
+                monkeypatch.setattr(ProduceFastPath, "try_topics", lambda *_: False)
+            for failure, turn_requests in program:
+                for conn, version, request_parts, acks in turn_requests:
+                    if (client := twin.clients[ConnId(conn)]).closed is None:
+                        client.send(producing_to_topics(twin, version, request_parts, acks=acks), version)
+                twin.failing = failure
+                twin.run()
+                twin.failing = 0
+                twin.wait(1500)
+    assert fast.heard == general.heard
+    assert fast.sent() == general.sent()
+
+
+@pytest.mark.parametrize("version", [7, 9, 13])
+def test_the_usual_request_for_several_topics_takes_the_fast_path(version):
+    world = twins("plain", "os")[0]
+    client = world.connect()
+    for offset in range(2):
+        records = made([b"v"])
+        client.send(
+            producing_to_topics(world, version, [("plain", (1, 0), records), ("os", (0,), records)]), version
+        )
+        assert waiting_kinds(world) == [Arrivals]
+        world.run()
+        assert results(client) == [[(1, 0, offset), (0, 0, offset)], [(0, 0, offset)]]
+
+
+@pytest.mark.parametrize("version", [6, 9, 13])
+def test_a_timeout_does_not_fail_the_partition_with_the_same_index_in_another_topic(version):
+    cluster = Cluster()
+    cluster.topic("alone", (1,))
+    cluster.topic("replicated", (1, 2, 3))
+    leader, records = cluster[1], made([b"v"])
+    client = leader.connect()
+    request_parts = [("alone", (0,), records), ("replicated", (0,), records)]
+    client.send(producing_to_topics(leader, version, request_parts, timeout_ms=50), version)
+    leader.wait(60)  # the followers stand still
+    assert results(client) == [[(0, 0, 0)], [(0, ErrorCode.REQUEST_TIMED_OUT, -1)]]
