@@ -46,8 +46,13 @@ SYNCS_AT_ONCE: Final = 4
 
 More would make the journal's own sync wait for the device, or for one of the driver's threads.
 """
+SYNC_BYTES_AT_ONCE: Final = 1 << 20
+"""Fewer segments are synced at the same time if they would have more unsynced bytes than this together.
+
+The journal's own sync, and so every producer, waits while the device writes those bytes.
+"""
 SYNCS_AT_THE_END: Final = 64
-"""The same during shutdown, when the journal takes no more writes."""
+"""How many segments are synced at the same time during shutdown, when the journal takes no more writes."""
 
 
 class JournalFile:
@@ -247,7 +252,7 @@ class Journal:
         if now.mono < self._retry_at:
             self.out.alarms.set(self._wake, MonoNs(self._retry_at))
         elif closed is not None:
-            if self._sync_logs(now) and closed is not self._frame_file:
+            if self._sync_logs(closed, now) and closed is not self._frame_file:
                 self._start(self._retire(closed, may_reuse=is_wanted))
         elif is_wanted:
             if self._spare is None:
@@ -276,9 +281,9 @@ class Journal:
         ):
             self.out.alarms.set(self._expire, MonoNs(now.mono + AGE_NS))  # old records must not stay for ever
 
-    def _sync_logs(self, now: Now) -> bool:
+    def _sync_logs(self, closed: JournalFile, now: Now) -> bool:
         """Have a few logs of the closed file sync their segments; return whether all have done so, or have failed."""
-        limit = SYNCS_AT_THE_END if self._is_closing else SYNCS_AT_ONCE
+        limit = SYNCS_AT_THE_END if self._is_closing else _syncs_at_once(closed)
         for log, end_offset in list(self._syncing.items()):
             if self._is_done(log, end_offset, now):
                 del self._syncing[log]
@@ -358,6 +363,12 @@ class Journal:
         blocked, queue.blocked = queue.blocked, {}
         for log in blocked:
             writer.flush(log, now)
+
+
+def _syncs_at_once(file: JournalFile) -> int:
+    """Return how many segments the checkpoint of a file syncs at the same time, by their average share of the file."""
+    segment_bytes = file.size_bytes // max(len(file.logs), 1)
+    return max(1, min(SYNCS_AT_ONCE, SYNC_BYTES_AT_ONCE // max(segment_bytes, 1)))
 
 
 def _has_rolled_after(log: LogState, write: PendingWrite) -> bool:
