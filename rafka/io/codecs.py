@@ -15,6 +15,8 @@ from rafka.observe.tally import CodecCounters
 from rafka.observe.topic_labels import OTHER
 
 COMPRESS, DECOMPRESS = "compress", "decompress"
+SMALL_FRAME_NS_MAX = 500_000
+"""More than one block of zstd takes to decompress. Any further time was spent waiting for a core."""
 T = TypeVar("T")
 
 
@@ -73,16 +75,24 @@ class MeasuredCodecs(Compression):
 
     def decompress_pieces(self, codec: int, data: Buffer, limit: int, topic: str = "") -> Iterator[bytes]:
         """Decompress in pieces, as `Compression` does."""
-        if codec == ZSTD:
-            began = time.thread_time_ns()
-            self._zstd = self._zstd or SmallZstdFrames()
-            if (piece := self._zstd.decompress(data)) is not None:
-                self.decompressed += 1
-                self._account(topic, codec, DECOMPRESS).add(
-                    time.thread_time_ns() - began, len(piece), len(data)
-                )
-                return iter((piece,))
+        if codec == ZSTD and (piece := self._small_zstd_frame(data, topic)) is not None:
+            return iter((piece,))
         return self._measured_pieces(codec, data, limit, topic)
+
+    def _small_zstd_frame(self, data: Buffer, topic: str) -> bytes | None:
+        """Decompress and count a frame of one block; return None for any other data.
+
+        The elapsed time is counted in place of the thread's CPU time. Reading that clock twice takes nearly as long
+        as such a frame, and at each reading the kernel may hand the core to another process.
+        """
+        self._zstd = self._zstd or SmallZstdFrames()
+        began = time.perf_counter_ns()
+        piece = self._zstd.decompress(data)
+        if piece is not None:
+            self.decompressed += 1
+            cpu_ns = min(time.perf_counter_ns() - began, SMALL_FRAME_NS_MAX)
+            self._account(topic, ZSTD, DECOMPRESS).add(cpu_ns, len(piece), len(data))
+        return piece
 
     def _measured_pieces(self, codec: int, data: Buffer, limit: int, topic: str) -> Iterator[bytes]:
         """Decompress in pieces, and count each. The compressed size is counted with the first piece."""

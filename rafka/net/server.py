@@ -43,6 +43,8 @@ if TYPE_CHECKING:
     from rafka.net.peers import Peers
 
 W = TypeVar("W", bound=WireProtocol)
+_SERVER_EFFECTS = frozenset((Acknowledge, Reply, Ask, Mute, Limit))
+"""The node's effects that the server carries out itself. It passes all others on to the driver."""
 
 
 @value
@@ -162,7 +164,9 @@ class Server(Generic[W]):
         """Return the turn's effects: the node's own, then one Send per connection with responses."""
         for effect in self.node.drain():
             kind = type(effect)
-            if isinstance(effect, Acknowledge):
+            if kind not in _SERVER_EFFECTS:
+                self._effects.append(effect)
+            elif isinstance(effect, Acknowledge):
                 self._acknowledge(effect.produces)
             elif kind is Reply:
                 self._answer(effect)  # type: ignore[arg-type]  # here and below: `kind` has the type
@@ -170,10 +174,8 @@ class Server(Generic[W]):
                 self._ask(effect)  # type: ignore[arg-type]
             elif kind is Mute:
                 self._mute(effect)  # type: ignore[arg-type]
-            elif kind is Limit:
-                self._dynamic = effect  # type: ignore[assignment]
             else:
-                self._effects.append(effect)
+                self._dynamic = effect  # type: ignore[assignment]  # a Limit
         if self.peers is not None and self.peers.has_effects:
             self._effects += self.peers.drain()
         large_requests = self.room.whole

@@ -341,8 +341,7 @@ class LeaderState:
 
     def advance(self) -> bool:
         """Raise the high watermark to the offset that all in-sync replicas have reached. Return whether it rose."""
-        has_enough = self.has_enough
-        if has_enough and not self.isr.is_confirmed:
+        if not self.isr.is_confirmed and self.has_enough:
             if self.isr.pending is None:
                 self._propose(self.isr.members, is_known_enough=True)
             return False
@@ -350,7 +349,7 @@ class LeaderState:
         if reached_offset <= self.high_watermark:
             return False
         # With too few replicas in sync, only what every replica has is committed.
-        needed_replicas = self.isr.maximal if has_enough else tuple(self.copies)
+        needed_replicas = self.isr.maximal if self.has_enough else tuple(self.copies)
         for copy in self.copies.values():
             if copy.end_offset < reached_offset and (copy.node_id in needed_replicas or copy.is_joining):
                 reached_offset = copy.end_offset

@@ -320,7 +320,9 @@ class Partition:
         """Return the offsets that bound a fetch. While they stay the same, a healthy leader has nothing new for it."""
         if to_follower:
             return self.log.log_start_offset, self.log.written_offset
-        return self.log.log_start_offset, self.last_stable_offset, self.high_watermark
+        log, high_watermark = self.log, self.high_watermark
+        stable_offset = high_watermark if log.transactions is None else self.last_stable_offset
+        return log.log_start_offset, stable_offset, high_watermark
 
     def diverging_epoch(self, last_epoch: int, offset: int) -> tuple[int, int] | ErrorCode | None:
         """Find where a fetcher's log, which ends at `offset` in `last_epoch`, diverges from this log.

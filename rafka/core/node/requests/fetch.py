@@ -176,7 +176,8 @@ class FetchHandler:
         """Mark all fetches that wait in a partition, oldest first."""
         if partition.watchers:
             partition.wake_watchers()
-        for ticket in sorted(partition.readers):
+        readers = partition.readers
+        for ticket in sorted(readers) if len(readers) > 1 else readers:
             self._marked[ticket] = None
         if partition.copiers:
             self._marked |= dict.fromkeys(sorted(partition.copiers))
