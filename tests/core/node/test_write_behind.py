@@ -130,3 +130,24 @@ def test_a_record_whose_write_behind_fails_is_restored_from_the_journal(error):
     world.disk.crash(Random(0), "everything")
     world.boot()
     assert world.node.partitions.find("t", 0).high_watermark == 2
+
+
+@pytest.mark.parametrize(("partitions", "syncs_at_once"), [(4, 1), (40, 4)])
+def test_a_checkpoint_syncs_fewer_segments_at_once_if_each_has_much_data(partitions, syncs_at_once):
+    journal_bytes = 4 << 20
+    world = Watched(partitions, log_journal_bytes=str(journal_bytes))
+    request = producing_to(
+        "t", [(index, batch(bytes(2_000_000 // partitions // 10))) for index in range(partitions)]
+    )
+    segment_syncs = []
+    while not segment_syncs:
+        world.effects.clear()
+        world.client.send(request, 9)
+        for _ in range(4):
+            world.turn()
+            segment_syncs = segment_syncs or [
+                effect
+                for effect in world.effects
+                if isinstance(effect, Sync) and effect.file.endswith(".log")
+            ]
+    assert len(segment_syncs) == syncs_at_once
