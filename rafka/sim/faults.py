@@ -230,6 +230,24 @@ KINDS: Mapping[str, Kind] = {
         ],
     ),
 }
+LAYOUT_KINDS: Mapping[str, Kind] = {
+    **kinds_of(
+        "rack",
+        [
+            ("cut", 0.003, 0.015, "a rack is cut off, or the way from it to another"),
+            ("power", 0.003, 0.015, "all hosts of a rack lose power for a while"),
+            ("lost", 0.6, 1.0, "a rack loses power when the other faults end, and the rest must go on"),
+        ],
+    ),
+    **kinds_of(
+        "controller",
+        [
+            ("active", 0.01, 0.04, "the active controller is killed, paused or cut off"),
+            ("lost", 0.6, 1.0, "the active controller loses power when the other faults end"),
+        ],
+    ),
+}
+"""The kinds that strike only clusters with racks or separate controllers; see chaos/layout_faults.py."""
 CLUSTER = ("part", "node", "operator", "outage")
 """The groups of kinds that need several hosts."""
 NAMED = ("node.unanswered", "node.deaf")

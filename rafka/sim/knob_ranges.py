@@ -9,14 +9,17 @@ from typing import Any
 from rafka.core.config.setting import nearest
 from rafka.core.record.compression import ZSTD
 from rafka.sim.knobs import SEQUENCES, Knob, Knobs, as_dict
+from rafka.sim.layout import BROKERS_MAX, VOTERS_MAX
 from rafka.sim.workloads.table import workloads
 
 INT_MAX = (1 << 31) - 1
 RANGES: Mapping[str, tuple[int, int]] = {
-    "nodes": (1, 7),
+    "nodes": (1, BROKERS_MAX),
+    "controllers": (0, VOTERS_MAX),
+    "racks": (0, BROKERS_MAX),
     "segment_bytes": (1, INT_MAX),
     "topics": (1, 50),
-    "partitions": (1, 50),
+    "partitions": (1, 100),
     "offsets_partitions": (1, 50),
     "producers": (0, 64),
     "readers": (0, 64),

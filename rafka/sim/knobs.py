@@ -13,6 +13,7 @@ import attrs
 from rafka.core.config.scrub import LOG_INTERVAL, STORE_INTERVAL
 from rafka.core.record.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD
 from rafka.core.shape import value
+from rafka.sim.layout import ClusterLayout, cluster_layout
 from rafka.sim.random_streams import RandomStream
 
 SEQUENCES = 1 << 31
@@ -43,6 +44,10 @@ class Knobs:
 
     nodes: int = 1
     """The number of brokers, each on its own host; never drawn."""
+    controllers: int = 0
+    """The number of controllers on hosts of their own; 0: none up to 7 brokers, and 3 for more; never drawn."""
+    racks: int = 0
+    """The number of racks; 0: none up to 7 brokers, and 3 for more; 1: none; never drawn."""
     flush_os: bool = False
     """Whether the broker acknowledges writes before they are synced."""
     segment_bytes: int = 20_000
@@ -200,6 +205,11 @@ class Knobs:
     def beyond(self) -> dict[str, str]:
         """Return settings outside their valid ranges, which expose more bugs in less time."""
         return {"log.segment.bytes": str(self.segment_bytes)}
+
+    @property
+    def layout(self) -> ClusterLayout:
+        """The roles and racks of the cluster's hosts."""
+        return cluster_layout(self.nodes, self.controllers, self.racks)
 
     @property
     def replicas(self) -> int:

@@ -15,16 +15,17 @@ these:
 
 import tomllib
 from collections.abc import Iterator, Mapping
+from math import ceil
 from pathlib import Path
 
-import attrs
-
 from rafka.core.errors import RafkaError
+from rafka.core.shape import evolve
 from rafka.sim.fault_profiles import FAULT_PROFILES, SWARM, Profile
 from rafka.sim.faults import CLUSTER, EVERYWHERE, HEAVY, LEVELS, LIGHT, OFF, Kind, hint
 from rafka.sim.knob_ranges import knob_defaults, knob_error
 from rafka.sim.knobs import Knobs
 from rafka.sim.knobs import drawn as drawn_knobs
+from rafka.sim.layout import VOTERS_MAX
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.workloads.table import TABLE, fault_kinds, switched_on, workload_named
 
@@ -40,6 +41,15 @@ __all__ = [
 ]
 
 _LEVEL_NAMES = (*LEVELS, "swarm")
+_LIKE_FAULTS = {
+    "rack.cut": "part.isolate",
+    "rack.power": "proc.power",
+    "rack.lost": "proc.power",
+    "controller.active": "proc.kill",
+    "controller.lost": "proc.power",
+}
+"""For each fault of a rack or of the active controller, the fault of one host with which a profile enables it."""
+_LARGE_TOPICS = 3
 
 
 class _Profiles(Mapping[str, Profile]):
@@ -81,13 +91,54 @@ def profile_of(name: str) -> Profile:
         raise ProfileError(f"{name}: {error}") from error
 
 
-def with_nodes(profile: Profile, nodes: int) -> Profile:
-    """Return the profile for a number of nodes. Raises: ProfileError for crash enumeration with several nodes."""
+def with_nodes(
+    profile: Profile, nodes: int, *, controllers: int | None = None, racks: int | None = None
+) -> Profile:
+    """Return the profile for a number of brokers. Raises: ProfileError if it cannot run on such a cluster.
+
+    `controllers` and `racks` replace the profile's knobs of those names.
+    """
+    options = {"nodes": nodes, "controllers": controllers, "racks": racks}
+    given = {name: count for name, count in options.items() if count is not None}
+    for name, count in given.items():
+        if problem := knob_error(name, count):
+            raise ProfileError(problem)
+    knobs = Knobs().changed({**profile.knobs, **given})
+    _check_cluster(profile, knobs)
     if nodes == 1:
         return profile
-    if profile.faults.get(EVERYWHERE):
+    profile = evolve(profile, knobs={**profile.knobs, **given})
+    return profile if knobs.layout.is_basic else _for_large_cluster(profile, knobs)
+
+
+def _check_cluster(profile: Profile, knobs: Knobs) -> None:
+    """Refuse a cluster that cannot exist, or on which a profile cannot run. Raises: ProfileError."""
+    if knobs.racks > knobs.nodes:
+        raise ProfileError(
+            f"{knobs.racks} racks need at least as many brokers: give --nodes {knobs.racks} or more"
+        )
+    if knobs.controllers and knobs.nodes == 1:
+        raise ProfileError("separate controllers need several brokers: give --nodes 2 or more")
+    if knobs.nodes > 1 and profile.faults.get(EVERYWHERE):
         raise ProfileError(f"{profile.name} enumerates crashes ({EVERYWHERE}), which needs a single node")
-    return attrs.evolve(profile, knobs={**profile.knobs, "nodes": nodes})  # type: ignore[misc]  # an attrs class
+    for workload in switched_on(knobs):
+        if workload.run is not None and not knobs.layout.is_basic:
+            raise ProfileError(
+                f"the workload {workload.profile.name} sets up its own cluster: "
+                f"give at most {VOTERS_MAX} nodes, and neither controllers nor racks"
+            )
+
+
+def _for_large_cluster(profile: Profile, knobs: Knobs) -> Profile:
+    """Add the faults of racks and controllers, and enough work for many brokers. The profile's own choices win."""
+    faults = {kind: LIGHT for kind, like in _LIKE_FAULTS.items() if profile.faults.get(like)}
+    load: dict[str, object] = {}
+    if knobs.nodes > VOTERS_MAX:
+        topics = knobs.topics if "topics" in profile.knobs else _LARGE_TOPICS
+        partitions = ceil(knobs.nodes / topics)  # about one leader on each broker
+        producers = 3 + knobs.nodes // 10
+        load = {"topics": topics, "partitions": partitions, "producers": producers, "think_ms": 50}
+    return evolve(profile, faults={**faults, **profile.faults}, knobs={**load, **profile.knobs})
 
 
 def setup_stream(profile: Profile, chance: RandomStream) -> RandomStream:

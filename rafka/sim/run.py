@@ -58,10 +58,15 @@ def run(  # noqa: PLR0913 – the options of a run
 
 def _kind_of(profile: Profile) -> Callable[..., Simulation]:
     """Return the class of run for a profile. The rarer ones are imported on demand."""
-    for workload in switched_on(Knobs().changed(profile.knobs)):
+    knobs = Knobs().changed(profile.knobs)
+    for workload in switched_on(knobs):
         if workload.run is not None:
             return workload.run
-    if profile.knobs.get("nodes", 1) != 1:
+    if not knobs.layout.is_basic:
+        from rafka.sim.runs.large_cluster import LargeClusterRun
+
+        return LargeClusterRun
+    if knobs.nodes > 1:
         from rafka.sim.runs.cluster import ReplicatedRun
 
         return ReplicatedRun

@@ -26,6 +26,7 @@ from rafka.cli.options import F, need_writable, refuse_ahead, refuse_idle, with_
 from rafka.cli.terminal.output import show_json, show_plain
 from rafka.core.errors import RafkaError
 from rafka.formats.units import counted
+from rafka.sim.layout import BROKERS_MAX, USUAL_CONTROLLERS, USUAL_RACKS, VOTERS_MAX, layout_in
 
 if TYPE_CHECKING:
     from rafka.cli.sim.shares import SweepCoverage
@@ -59,7 +60,7 @@ PROFILES_HELP = {
 OF_ONE = ("only", "history_file", "timeline", "out", "shrink", "curve")
 OF_MANY = ("jobs", "fresh", "summary", "min_shares", "record_shares")
 """The options that need --seed, and those that need --seeds."""
-OF_DRAWN = ("profile", "time_ms", "clients", "nodes")
+OF_DRAWN = ("profile", "time_ms", "clients", "nodes", "controllers", "racks")
 """The options that a saved failure case already determines."""
 SHOWN = 5
 """The number of unfired faults that are listed."""
@@ -113,6 +114,7 @@ class _SimGroup(LazyGroup):
     examples=[
         "rafka sim --seed 7 --timeline run.html",
         "rafka sim --seed 5 --nodes 3 --time 1000",
+        "rafka sim --seed 5 --nodes 50 --controllers 5 --racks 4 --time 2000",
         "rafka sim --seeds 1..200 --jobs 4 --profile storage",
         "rafka sim --seeds 1..70 --jobs 4 --profile all --time 2000",
         "rafka sim --seed 7 --only rafka-sim-7/faults.json",
@@ -141,8 +143,20 @@ class _SimGroup(LazyGroup):
 )
 @click.option(
     "--nodes",
-    type=click.IntRange(1, 7),
+    type=click.IntRange(1, BROKERS_MAX),
     help="The number of brokers.  [default: 1; with --profile all, 3 for a quarter of the seeds]",
+)
+@click.option(
+    "--controllers",
+    type=click.IntRange(1, VOTERS_MAX),
+    help="The number of controllers on hosts of their own, beside the brokers.  "
+    f"[default: {USUAL_CONTROLLERS} with more than {VOTERS_MAX} brokers; otherwise every broker is a controller]",
+)
+@click.option(
+    "--racks",
+    type=click.IntRange(1, BROKERS_MAX),
+    help="The number of racks, which can fail as a whole.  "
+    f"[default: {USUAL_RACKS} with more than {VOTERS_MAX} brokers; otherwise 1, which means no racks]",
 )
 @click.option("--only", type=click.Path(), help="With --seed: inject only the faults that this file lists.")
 @click.option(
@@ -187,6 +201,8 @@ def sim(  # noqa: PLR0913 – one parameter for each option
     time_ms: int | None,
     clients: int | None,
     nodes: int | None,
+    controllers: int | None,
+    racks: int | None,
     only: str | None,
     history_file: str | None,
     timeline: str | None,
@@ -218,7 +234,7 @@ def sim(  # noqa: PLR0913 – one parameter for each option
         refuse_idle(ctx, ("summary",), "--json")
     from rafka.sim.runs.campaign import Job
 
-    job = Job(profile, time_ms, clients, nodes)
+    job = Job(profile, time_ms, clients, nodes, controllers, racks)
     chosen_profile = _profile(job.of_seed(seed or 0))
     if seed is not None:
         saved = _saved_faults(ctx, only, seed)
@@ -361,7 +377,7 @@ def _show(outcome: "Outcome") -> None:
     ratio = outcome.virtual_ns / 1e9 / max(outcome.real_s, 1e-9)
     knobs: Mapping[str, Any] = outcome.knobs
     click.echo(
-        f"seed {outcome.seed}, profile {outcome.profile}: {counted(knobs['nodes'], 'broker')} ("
+        f"seed {outcome.seed}, profile {outcome.profile}: {_hosts(knobs)} ("
         f"{counted(outcome.lives, 'life', 'lives')}, flush={'os' if knobs['flush_os'] else 'fsync'}), "
         f"{counted(knobs['producers'], 'producer')}, {counted(knobs['readers'], 'reader')}, "
         f"{counted(knobs['groups'], 'group')} of {knobs['members']}, "
@@ -388,6 +404,17 @@ def _show(outcome: "Outcome") -> None:
     promised = meaning(outcome.violation)
     if promised:
         click.echo(f"promised: {promised}")
+
+
+def _hosts(knobs: Mapping[str, Any]) -> str:
+    """Describe the hosts of a run, for example as "20 brokers and 3 controllers in 3 racks"."""
+    layout = layout_in(knobs)
+    text = counted(layout.brokers, "broker")
+    if layout.controllers:
+        text += f" and {counted(layout.controllers, 'controller')}"
+    if layout.racks > 1:
+        text += f" in {layout.racks} racks"
+    return text
 
 
 def _show_unfired(only: "Sequence[str] | None", outcome: "Outcome") -> None:
@@ -559,4 +586,4 @@ def _table(verdicts: list["Verdict"], job: "Job", coverage: "SweepCoverage") -> 
 def _site(entity: str) -> str:
     """Return a crash point without the node's name."""
     host, _, rest = entity.partition(" ")
-    return rest if host.startswith("node-") else entity
+    return rest if host.startswith(("node-", "controller-")) else entity

@@ -52,6 +52,8 @@ class HostFaults(EffectHook):
     def __init__(self, host: Host, chance: RandomStream, budget: FaultBudget) -> None:
         self.host = host
         self.is_active = False
+        self.rate_factor = 1.0
+        """The factor on the rates of the faults that disturb a running broker."""
         self.on_listen: Callable[[Host], None] = lambda _: None
         """Called just before the broker listens, when all logs are open and unchanged."""
         self.on_isolate: Callable[[Host, float], None] = lambda *_: None
@@ -83,10 +85,10 @@ class HostFaults(EffectHook):
     def tick(self) -> None:
         """Decide on the periodic faults."""
         world, host = self._world, self.host
-        strengths = {kind: self._strikes(kind) for kind in PERIODIC}
-        deaf = self._strikes("deaf")
+        strengths = {kind: self._strikes(kind, self.rate_factor) for kind in PERIODIC}
+        deaf = self._strikes("deaf", self.rate_factor)
         step = self._step.strikes() if self._step is not None else 0.0
-        dead, blank = self._strikes("dead"), self._strikes("blank")
+        dead, blank = self._strikes("dead", self.rate_factor), self._strikes("blank", self.rate_factor)
         process = host.process
         if process is not None:
             if strengths["pause"]:
@@ -230,7 +232,7 @@ class HostFaults(EffectHook):
         if self._sources["trigger"] is None or not self.is_active:
             return 0.0
         hits = self._hits[name] = self._hits.get(name, 0) + 1
-        return self._strikes("trigger", share / (1 + hits / 20))
+        return self._strikes("trigger", self.rate_factor * share / (1 + hits / 20))
 
     def is_unanswered(self) -> float:
         """Return the strength of a fault in the host's AlterPartition request, or 0.0."""
@@ -242,13 +244,13 @@ class HostFaults(EffectHook):
         if self._sources[kind] is None or not self.is_active:
             return
         hits = self._hits[kind] = self._hits.get(kind, 0) + 1
-        strength = self._strikes(kind, 1 / (1 + hits / 20))
+        strength = self._strikes(kind, self.rate_factor / (1 + hits / 20))
         if strength:
             delay_ns = 1 + int(self._chance.draw() ** 2 * 400 * MS)
-            self._world.at(self._world.time_ns + delay_ns, self._strike_leader, strength)
+            self._world.at(self._world.time_ns + delay_ns, self.strike_leader, strength)
 
-    def _strike_leader(self, strength: float) -> None:
-        """Cut a new leader off, pause it, kill it or cut its power, by the range in which the strength lies."""
+    def strike_leader(self, strength: float) -> None:
+        """Cut a leader off, pause it, kill it or cut its power, by the range in which the strength lies."""
         process = self.host.process
         if process is None:
             return
@@ -285,7 +287,7 @@ class HostFaults(EffectHook):
         if source is None:
             return False
         hits = self._hits[site] = self._hits.get(site, 0) + 1
-        return source.strikes(1 / (1 + hits / 50)) > 0
+        return source.strikes(self.rate_factor / (1 + hits / 50)) > 0
 
 
 @lru_cache(maxsize=1024)

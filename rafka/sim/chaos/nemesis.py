@@ -61,6 +61,8 @@ class Nemesis:
         """The clients that faults can strike, by name."""
         self.killed_clients: list[str] = []
         """The names of killed clients, which the run restarts."""
+        self.on_power_cut: Callable[[float], None] = lambda _: None
+        """Called with the strength of a power loss of all hosts, which other hosts may have to share."""
         hosts = self._hosts = world.clusters[cluster]
         self.budget = FaultBudget(hosts, len(hosts) if is_beyond else minority(len(hosts)), respite_ms)
         self._chance = chance
@@ -288,6 +290,7 @@ class Nemesis:
     def fail_power_of_all(self, strength: float) -> None:
         """Cut the power of all hosts at once. They restart one by one."""
         world = self.world
+        self.on_power_cut(strength)
         for faults in self.host_faults:
             host = faults.host
             down_ns = 1 + int(self._chance.draw() * strength * ALL_DOWN_NS)

@@ -78,6 +78,7 @@ class Outages:
     def _cut_power(self, strength: float) -> None:
         """Cut the power of all hosts, and perhaps keep a minority of them down until the faults end."""
         nemesis, world, budget = self._nemesis, self._nemesis.world, self._nemesis.budget
+        nemesis.on_power_cut(strength)
         for host in world.hosts:
             if host.process is not None:
                 host.crash(power=True, is_silent=True)

@@ -13,6 +13,7 @@ from rafka.core.time_units import MS
 from rafka.sim.chaos.budget import FaultBudget
 from rafka.sim.faults import Source
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.host import Host
 from rafka.sim.world.links import LinkPath
 from rafka.sim.world.world import World
 
@@ -100,7 +101,7 @@ class NetworkPartitions:
 
     def __init__(self, world: World, chance: RandomStream, budget: FaultBudget, cluster: str) -> None:
         self._world = world
-        self._hosts = world.clusters[cluster]
+        self._hosts = list(world.clusters[cluster])
         self._chance = chance
         self._budget = budget
         self._sources: dict[str, Source] = {}
@@ -108,6 +109,10 @@ class NetworkPartitions:
             source = world.book.source(f"part.{kind}", cluster or "links")
             if source is not None:
                 self._sources[kind] = source
+
+    def include(self, hosts: Iterable[Host]) -> None:
+        """Let the partitions divide further hosts too, such as the cluster's separate controllers."""
+        self._hosts += hosts
 
     def tick(self, clients: Iterable[str]) -> None:
         """Decide on new partitions. `clients` holds the names under which the network knows the current clients."""

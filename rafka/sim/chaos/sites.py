@@ -4,7 +4,7 @@ A cut either isolates a site, or blocks only the direction from it to one other 
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final
+from typing import ClassVar, Final
 
 from rafka.core.time_units import MS
 from rafka.sim.chaos.nemesis import NEMESIS_MS, Nemesis
@@ -35,6 +35,9 @@ class SiteFaults:
     `sites` holds the hosts of each site. `start` starts a host, unless the host is running or must stay down.
     """
 
+    KINDS: ClassVar[Sequence[str]] = tuple(SITE_FAULTS)
+    """The names of the cut and of the power loss."""
+
     def __init__(
         self,
         nemesis: Nemesis,
@@ -44,7 +47,7 @@ class SiteFaults:
     ) -> None:
         self._nemesis, self._world, self._chance = nemesis, nemesis.world, chance
         self._sites, self._start = sites, start
-        sources = ((site, self._world.book.source(kind, site)) for kind in SITE_FAULTS for site in sites)
+        sources = ((site, self._world.book.source(kind, site)) for kind in self.KINDS for site in sites)
         self._sources = [(site, source) for site, source in sources if source is not None]
 
     def begin(self) -> None:
@@ -71,7 +74,7 @@ class SiteFaults:
             if not (strength := source.strikes()):
                 continue
             until = world.time_ns + 1 + int(strength**2 * CUT_NS)
-            if source.kind == "site.power":
+            if source.kind.endswith(".power"):
                 self.cut_power(site)
                 world.at(until, self.restore_power, site)
             else:

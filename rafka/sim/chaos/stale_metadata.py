@@ -68,7 +68,7 @@ class StaleMetadataFaults:
         faults = self._nemesis.of(joining)
         if not (faults.shut_down() if strength < 0.5 else faults.crash(power=True, down_ns=1)):
             return
-        wires = self._between(host, self._world.hosts[controller - 1])
+        wires = self._between(host, self._world.all_hosts[controller - 1])
         for wire in wires:
             wire.stop()
         cut = self._world.links.cut(between([host.name], [joining.name]))  # or it would catch up meanwhile

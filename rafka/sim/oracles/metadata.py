@@ -17,8 +17,8 @@ class MetadataOracle:
         self.counts: dict[str, int] = {}
         self.on_register: Callable[[int], None] = lambda _: None
         """Called with the node id of each new broker registration."""
-        self._content: dict[int, int] = {}
-        """By offset, the hash of the state of the first node that applied it."""
+        self._content: dict[int, object] = {}
+        """By offset, the state of the first node that applied it."""
         self._applied: dict[int, int] = {}
         """Node → the last offset that its current process has applied."""
         self._epochs: dict[int, tuple[int, bytes]] = {}
@@ -42,8 +42,8 @@ class MetadataOracle:
         """Record the start of a node, which applies the log from a snapshot or from the beginning."""
         self._applied.pop(node_id, None)
 
-    def applied(self, node_id: int, offset: int, content: int) -> None:
-        """Check a node's state after it has applied an offset. `content` is a hash of that state."""
+    def applied(self, node_id: int, offset: int, content: object) -> None:
+        """Check a node's state after it has applied an offset. `content` is a summary of that state."""
         self._count("IS10")
         last = self._applied.get(node_id, -1)
         if offset <= last:

@@ -15,6 +15,7 @@ from typing import Final
 
 from rafka.core.shape import value
 from rafka.sim.fault_profiles import DAMAGING
+from rafka.sim.layout import layout_in
 from rafka.sim.oracles.allowances import ALLOWANCES, EVERY_PROMISE
 from rafka.sim.outcome import Outcome
 from rafka.sim.workloads.table import workload_named, workloads
@@ -109,8 +110,11 @@ def _general_promises(outcome: Outcome) -> Iterator[str]:
         yield from (f"IS{number}" for number in (*range(1, 13), 14))
         if knobs["compacts"]:
             yield "IS13"
-        if "node.blank" in outcome.fired:
+        layout = layout_in(knobs)
+        if "node.blank" in outcome.fired and not layout.controllers:
             yield "QV1"
+        if layout.racks > 1:
+            yield "RK1"
     else:
         yield from ("LO5", "MD1")
         if not outcome.fired.keys().isdisjoint(DAMAGING):

@@ -38,6 +38,7 @@ PROMISES = {
     "LV": "Every operation finishes once the faults are over",
     "MD1": "A partition that was created survives a restart",
     "QV1": "No lost disk, and no address at which it does not answer, makes a node a voter",
+    "RK1": "The replicas of a new partition are in as many racks as possible",
     "TX1": "An idempotent producer's records are in the log once each, in the order in which they were sent",
     "TX5": "A replica's open and aborted transactions match its batches",
     "history": "The history that the clients saw has no anomaly",

@@ -39,6 +39,7 @@ from rafka.core.machine import Entropy
 from rafka.core.message import Message
 from rafka.core.types import ConnId, FileSlice, MonoNs, Now
 from rafka.sim.clients.scripted_client import ScriptDisconnected, ScriptedClient, Wait, WorkloadScript
+from rafka.sim.layout import CONTROLLER_GROUP, layout_in
 from rafka.sim.report.messages import End, Messages
 from rafka.sim.run import Outcome, Run, Wrap
 from rafka.sim.shrink import Case, entity_of, kind_of
@@ -109,9 +110,8 @@ class _Exchange:
 
 def record(case: Case, wrap: Wrap | None = None) -> RunLog:
     """Run a case, and return its log."""
-    nodes = case.knobs.get("nodes", 1)
-    assert isinstance(nodes, int)
-    recorder = RunLogger(wrap, nodes)
+    layout = layout_in(case.knobs)
+    recorder = RunLogger(wrap, layout.brokers, layout.controllers)
     outcome = case.run(keep_trace=True, wrap=recorder.wrap, prepare=recorder.prepare)
     return recorder.recording(outcome)
 
@@ -119,11 +119,13 @@ def record(case: Case, wrap: Wrap | None = None) -> RunLog:
 class RunLogger:
     """Builds the log of one run. `wrap` is a further wrapper of boot functions, such as one that plants a bug."""
 
-    def __init__(self, wrap: Wrap | None = None, nodes: int = 1) -> None:
+    def __init__(self, wrap: Wrap | None = None, nodes: int = 1, controllers: int = 0) -> None:
         self._wrap = wrap
         self._process_names: Callable[[], dict[int, str]] = dict
         self._world: World | None = None
-        names = LANES if nodes == 1 else ("faults", *node_lanes(nodes))
+        hosts = [f"node-{number}" for number in range(1, nodes + 1)]
+        hosts += [f"{CONTROLLER_GROUP}-{number}" for number in range(1, controllers + 1)]
+        names = LANES if nodes == 1 else ("faults", *node_lanes(hosts))
         self._lanes: dict[str, int] = {name: number for number, name in enumerate(names)}
         self._fixed = len(names)
         self._spans: list[Span] = []
@@ -133,7 +135,7 @@ class RunLogger:
         self._open: dict[int, _Exchange] = {}
         self._messages = Messages()
         self._host_loggers = [
-            _HostLogger(self, number, is_alone=nodes == 1) for number in range(1, nodes + 1)
+            _HostLogger(self, number, name, is_alone=nodes == 1) for number, name in enumerate(hosts, 1)
         ]
         self._wrapped = 0
 
@@ -178,7 +180,7 @@ class RunLogger:
 
     def host(self, number: int) -> Host | None:
         """Return a host, once there is a world."""
-        return None if self._world is None else self._world.hosts[number - 1]
+        return None if self._world is None else self._world.all_hosts[number - 1]
 
     def span(self, lane: int, began_ns: int, kind: str, words: str) -> None:
         """Record a span that ends now."""
@@ -334,11 +336,11 @@ class RunLogger:
 class _HostLogger:
     """The logger of one host."""
 
-    def __init__(self, recorder: RunLogger, number: int, *, is_alone: bool) -> None:
+    def __init__(self, recorder: RunLogger, number: int, name: str, *, is_alone: bool) -> None:
         self.broker: CheckedBroker | None = None
         self.started_ns = -1
-        self.lane = BROKER if is_alone else recorder.lane(f"node-{number}")
-        self._of = "" if is_alone else f" on node-{number}"
+        self.lane = BROKER if is_alone else recorder.lane(name)
+        self._of = "" if is_alone else f" on {name}"
         disk = self.lane + 1
         self._lane_of = LANE_OF if is_alone else dict.fromkeys(LANE_OF, disk) | {Sync: disk + 1}
         self._recorder = recorder
@@ -462,20 +464,18 @@ class _LoggedMachine:
         self._machine.check()
 
 
-def node_lanes(nodes: int) -> list[str]:
+def node_lanes(hosts: list[str]) -> list[str]:
     """Name the lanes of several hosts."""
-    return [
-        lane
-        for number in range(1, nodes + 1)
-        for lane in (f"node-{number}", f"node-{number}: disk", f"node-{number}: syncs")
-    ]
+    return [lane for host in hosts for lane in (host, f"{host}: disk", f"{host}: syncs")]
 
 
 def place_of(entity: str) -> str:
     """Return the lane of a fault's entity: the host's lane for its links and sites, the disk lane for its disk."""
     if entity.startswith("disk-"):
-        return f"node-{entity.removeprefix('disk-')}: disk"
-    return entity.partition(">")[0].partition(" ")[0] if entity.startswith("node-") else entity
+        host = entity.removeprefix("disk-")
+        return f"node-{host}: disk" if host.isdecimal() else f"{host}: disk"
+    is_of_host = entity.startswith(("node-", f"{CONTROLLER_GROUP}-"))
+    return entity.partition(">")[0].partition(" ")[0] if is_of_host else entity
 
 
 def entity_from(name: str) -> str:

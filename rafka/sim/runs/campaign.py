@@ -19,9 +19,10 @@ import attrs
 
 import rafka
 from rafka.compiled import FINDER
-from rafka.core.shape import value
+from rafka.core.shape import evolve, value
 from rafka.sim.fault_profiles import OF_CLUSTERS
 from rafka.sim.knobs import Knobs
+from rafka.sim.layout import cluster_layout
 from rafka.sim.profile import Profile, ProfileError, profile_of, with_nodes
 from rafka.sim.report.coverage import promises_checked
 from rafka.sim.run import Outcome, run
@@ -73,6 +74,8 @@ class Job:
     time_ms: int | None = None
     clients: int | None = None
     nodes: int | None = None
+    controllers: int | None = None
+    racks: int | None = None
 
     def turns(self) -> list["Job"]:
         """Return one job for each combination of a profile and a number of nodes that the campaign covers."""
@@ -81,15 +84,18 @@ class Job:
         else:
             sizes = [self.nodes] if self.nodes else NODES_BY_TURN
             workloads = {name: workload_named(name) for name in TABLE}
+            layout = cluster_layout(self.nodes or 1, self.controllers or 0, self.racks or 0)
             names = [
                 name
                 for name, workload in workloads.items()
-                if workload.is_in_all and workload.unavailable() is None
+                if workload.is_in_all
+                and workload.unavailable() is None
+                and (layout.is_basic or workload.run is None)  # a run of its own has its own cluster
             ]
             turns = [
                 (name, nodes) for nodes in sizes for name in (*names, *(OF_CLUSTERS if nodes > 1 else ()))
             ]
-        return [Job(name, self.time_ms, self.clients, nodes) for name, nodes in turns]
+        return [evolve(self, profile=name, nodes=nodes) for name, nodes in turns]
 
     def of_seed(self, seed: int) -> "Job":
         """Return the job, out of `turns`, with which a seed runs."""
@@ -102,7 +108,7 @@ class Job:
         for workload in switched_on(Knobs().changed(profile.knobs)):
             if reason := workload.unavailable():
                 raise ProfileError(f"the profile {workload.profile.name} cannot run here: {reason}")
-        return with_nodes(profile, self.nodes or 1)
+        return with_nodes(profile, self.nodes or 1, controllers=self.controllers, racks=self.racks)
 
     def options(self) -> list[str]:
         """Return the options of `rafka sim` that give this job."""
@@ -111,7 +117,13 @@ class Job:
             arguments += ["--time", str(self.time_ms)]
         if self.clients is not None:
             arguments += ["--clients", str(self.clients)]
-        return arguments if self.nodes in (None, 1) else [*arguments, "--nodes", str(self.nodes)]
+        if self.nodes not in (None, 1):
+            arguments += ["--nodes", str(self.nodes)]
+        if self.controllers is not None:
+            arguments += ["--controllers", str(self.controllers)]
+        if self.racks is not None:
+            arguments += ["--racks", str(self.racks)]
+        return arguments
 
 
 def verdict_of(outcome: Outcome) -> Verdict:

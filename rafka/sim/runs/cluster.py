@@ -13,7 +13,6 @@ LV5 or IS6 name the invariant that a `Violation` reports. Knobs are the run's pa
 """
 
 from collections.abc import Iterable, Iterator
-from zlib import crc32
 
 import attrs
 
@@ -118,10 +117,7 @@ class ReplicatedRun(MultiHostRun):
         """The offset up to which the log must become committed, by partition and leader epoch."""
         count = self.knobs.nodes
         settings = [self._settings(number, f"10.0.0.{number}") for number in range(1, count + 1)]
-        self._replicas = {
-            node_config.node_id: Voter(_key(node_config.node_id), controller_endpoints(node_config))
-            for node_config in settings
-        }
+        self._replicas = {node_config.node_id: first_replica(node_config) for node_config in settings}
         self._first_voters = VoterSet(self._replicas.values())
         return [self._boot(node_config) for node_config in settings]
 
@@ -216,17 +212,24 @@ class ReplicatedRun(MultiHostRun):
                 node, host.disk, host.damaged, self.is_watched, tracks_offsets=self._tracks_offsets()
             )
             self.monitor.began(broker.probe)
+        self._check_metadata(broker)
+        self.monitor.turned(number)
+
+    def _check_metadata(self, broker: MonitoredBroker) -> None:
+        """Check a node's role in the quorum, and the metadata that it has applied."""
+        node = broker.core
+        number = node.identity.node_id
         role, epoch = node.quorum.raft.role, node.quorum.epoch
         if isinstance(role, Leader) and self._terms.get(number) != epoch:
             self._terms[number] = epoch
             self.metadata.led(number, epoch)
-            self.nemesis.of(self.world.hosts[number - 1]).leads("quorum")
+            host = self.world.all_hosts[number - 1]
+            self._nemesis_of(host).of(host).leads("quorum")
         if isinstance(role, Leader) and self.nemesis.budget.joining:
             self._update_joining(node)
         if node.image.offset > broker.offset:
             broker.offset = node.image.offset
             self._applied(number, node.image, is_news=node.image.offset > self.monitor.newest)
-        self.monitor.turned(number)
 
     def _applied(self, number: int, image: Image, *, is_news: bool) -> None:
         """Compare a node's metadata image with the images of other nodes at the same offset."""
@@ -241,9 +244,9 @@ class ReplicatedRun(MultiHostRun):
             image.next_producer_id,
             sorted(image.features.items()),
             [(broker.node_id, broker.epoch, broker.fenced) for broker in image.brokers.values()],
-            sorted((topic.name, topic.partitions) for topic in image.topics.values()),
+            {topic.name: tuple(topic.partitions) for topic in image.topics.values()},
         )
-        self.metadata.applied(number, image.offset, crc32(repr(summary).encode()))
+        self.metadata.applied(number, image.offset, summary)
 
     def is_watched(self, topic: str) -> bool:
         """Return whether a topic is permanent. The oracles would confuse a recreated topic with its predecessor."""
@@ -341,18 +344,24 @@ class ReplicatedRun(MultiHostRun):
 
     def _joining(self) -> list[int]:
         """Return the ids of the nodes whose disk was replaced and that are not yet voters again."""
-        return [host.number for host in self.nemesis.budget.joining]
+        return [host.number for host in self.nemesis.budget.joining if host in self._voters()]
+
+    def _voters(self) -> list[Host]:
+        """Return the hosts that form the metadata quorum."""
+        return self.world.hosts
 
     def _update_joining(self, node: Node) -> None:
-        """Count a host as healthy once its vote and its broker's new directory are both committed."""
+        """Count a host as healthy once its broker's new directory is committed, and its vote if it is a controller."""
         raft, joining = node.quorum.raft, self.nemesis.budget.joining
         if raft.log.voters.latest_offset >= raft.high_watermark:
             return
         for host in list(joining):
             key = self._replicas[host.number].key
-            if raft.voters.has(key) and key.directory_id in node.image.brokers[key.id].directories:
+            is_voter = host in self._voters()
+            lacks_vote = is_voter and not raft.voters.has(key)
+            if not lacks_vote and key.directory_id in node.image.brokers[key.id].directories:
                 del joining[host]
-                self.ledger.count("voters replaced")
+                self.ledger.count("voters replaced" if is_voter else "brokers replaced")
 
     # ---- phases --------------------------------------------------------------------------------------
 
@@ -458,13 +467,17 @@ class ReplicatedRun(MultiHostRun):
 
     def _wrong_clocks(self) -> list[str]:
         """Report the nodes that use a wrong time although all nodes are up to compare clocks."""
-        processes = {host.number: host.process for host in self.world.hosts if host.process is not None}
+        processes = {host.number: host.process for host in self._clock_hosts() if host.process is not None}
         clocks = {number: process.now.wall for number, process in processes.items()}
         corrected_clocks = {}
         for number, probe in self.monitor.probes.items():
             assert probe.node.member is not None
             corrected_clocks[number] = clocks[number] + probe.node.member.clock.correction_ms
         return wrong_clocks(clocks, corrected_clocks)
+
+    def _clock_hosts(self) -> list[Host]:
+        """Return the hosts among whose clocks the controller seeks a majority."""
+        return self.world.hosts
 
     def _can_be_served(self, state: PartitionView, core: frozenset[int]) -> bool:
         """Return whether the core can still serve a partition despite its corrupt replicas (docs/guarantees.md)."""
@@ -507,15 +520,21 @@ class ReplicatedRun(MultiHostRun):
 
     def _verify_restart(self) -> None:
         self._phase = "stop"
-        for host in self.world.hosts:
-            code = host.stop()
-            if code != 0:
-                raise Violation("LV", f"{host.name} exits with {code} on a controlled shutdown")
+        self._stop_all()
         self._phase = "reopen"
-        self.world.start()
+        for host in self._cluster_hosts():
+            if host.process is None:  # the delayed end of a fault may have started it
+                host.start()
         self._await_convergence()
         self._check_strays()
         check_coordinators(filter(None, map(self._node, self.world.hosts)), self.ledger)
+
+    def _stop_all(self) -> None:
+        """Shut the nodes down, one after the other."""
+        for host in self._cluster_hosts():
+            code = host.stop()
+            if code != 0:
+                raise Violation("LV", f"{host.name} exits with {code} on a controlled shutdown")
 
     def _await_convergence(self) -> None:
         """Wait for a healthy cluster, then check that replicas are equal and have all acknowledged records."""
@@ -625,5 +644,8 @@ def _is_log_file(file: str) -> bool:
     return _is_partition_file(file) and not is_journal_file(file)
 
 
-def _key(number: int) -> ReplicaKey:
-    return ReplicaKey(number, Uuid(b"simulated-disk-%d" % number))
+def first_replica(settings: Settings) -> Voter:
+    """Return a node as a replica of the metadata log, with its first disk."""
+    digits = b"%d" % settings.node_id
+    directory_id = Uuid(b"simulated-disk-"[: 16 - len(digits)] + digits)
+    return Voter(ReplicaKey(settings.node_id, directory_id), controller_endpoints(settings))

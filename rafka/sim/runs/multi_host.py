@@ -11,6 +11,7 @@ A subclass defines the hosts' machines and the clients. The idea of a core is fr
 """
 
 from abc import abstractmethod
+from collections.abc import Sequence
 
 from rafka.sim.chaos.budget import minority
 from rafka.sim.oracles.ledger import Ledger, Violation
@@ -50,7 +51,7 @@ class MultiHostRun(Run):
     def _settle(self) -> None:
         self._check_core_liveness()
         self._phase = "settle"
-        self.nemesis.heal()
+        self._end_faults(None)
         self.shared.is_over = True
         self._restart_clients()
         self.world.pass_time(STEP_MS)
@@ -61,6 +62,10 @@ class MultiHostRun(Run):
                 client.hang_up()
         self.world.run(limit_ms=SETTLE_MS, events_max=SETTLE_EVENTS)
 
+    def _end_faults(self, core: Sequence[Host] | None) -> None:
+        """Heal the hosts of a core, or all hosts if `core` is None."""
+        self.nemesis.heal(core)
+
     def _supervise_on(self, _: None = None) -> None:
         """Supervise all hosts periodically from now on."""
         self._supervise()
@@ -69,7 +74,7 @@ class MultiHostRun(Run):
     def _check_core_liveness(self) -> None:
         self._phase = "core"
         world, core = self.world, self._core()
-        self.nemesis.heal(core)
+        self._end_faults(core)
         until, events_before = world.time_ns + CORE_MS * 1_000_000, world.popped
         unmet = ["not checked yet"]
         while unmet and world.time_ns < until and world.popped - events_before < CORE_EVENTS:

@@ -298,8 +298,17 @@ class Run:
 
     def _supervise(self) -> None:
         """Restart each broker whose start-up failed because of a disk fault."""
-        for host in self.world.hosts:
+        for host in self._cluster_hosts():
             self._supervise_host(host)
+
+    def _cluster_hosts(self) -> list[Host]:
+        """Return the hosts that the run looks after."""
+        return self.world.hosts
+
+    def _nemesis_of(self, host: Host) -> Nemesis:
+        """Return the fault injector that crashes and restarts a host."""
+        del host
+        return self.nemesis
 
     def _supervise_host(self, host: Host) -> None:
         process = host.process
@@ -311,7 +320,7 @@ class Run:
             raise Violation("LV", f"the broker does not start on a healthy disk: {reasons}")
         self.ledger.count("starts given up")
         host.process = None
-        self.world.at(self.world.time_ns + RESTART_NS, self.nemesis.start, host)
+        self.world.at(self.world.time_ns + RESTART_NS, self._nemesis_of(host).start, host)
 
     def _heal(self) -> None:
         """End all ongoing faults, and restart a broker that may have offline logs."""

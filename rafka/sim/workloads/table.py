@@ -10,7 +10,7 @@ Add rows at the end: their order affects what a seed does.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from rafka.sim.faults import KINDS, Kind
+from rafka.sim.faults import KINDS, LAYOUT_KINDS, Kind
 
 if TYPE_CHECKING:
     from rafka.sim.knobs import Knobs
@@ -76,5 +76,9 @@ def switched_on(knobs: "Knobs") -> list["Workload"]:
 
 
 def fault_kinds() -> dict[str, Kind]:
-    """Return the world's kinds of faults, and then those of the workloads."""
-    return {**KINDS, **{name: kind for workload in workloads() for name, kind in workload.faults.items()}}
+    """Return the world's kinds of faults, then those of the workloads, then those of racks and controllers.
+
+    A seed draws the levels of the kinds in this order.
+    """
+    of_workloads = {name: kind for workload in workloads() for name, kind in workload.faults.items()}
+    return {**KINDS, **of_workloads, **LAYOUT_KINDS}
