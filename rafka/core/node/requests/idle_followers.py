@@ -25,6 +25,9 @@ from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Ticket
 
+SLOTS_A_WAIT = 5
+"""Extended waits end at only so many points in time per wait."""
+
 
 @mutable(repr=False)
 class IdleFollowers:
@@ -57,7 +60,7 @@ class IdleFollowers:
         allowed_until = self._allowed_until()
         if fetch.context.is_idle and self.will_interrupt(fetch, now) and now.mono < allowed_until:
             wait_ns = min(request.idle_wait_ms * MS, self._wait_max_ns)
-            fetch.until_ns = max(fetch.until_ns, now.mono + wait_ns)
+            fetch.until_ns = max(fetch.until_ns, now.mono + _aligned(wait_ns, now))
             fetch.context.on_change = self.retry
             self._extended[fetch] = None
             if allowed_until != FOREVER:
@@ -88,3 +91,12 @@ class IdleFollowers:
                 self.retry(fetch.ticket)
         elif self._extended:
             self.out.alarms.set(self._check_allowed, MonoNs(allowed_until))
+
+
+def _aligned(wait_ns: int, now: Now) -> int:
+    """Shorten a wait so that it ends together with others, on this broker and on its peers.
+
+    Waking up costs an idle broker more than an empty fetch does. The wall clock is the time that the brokers share.
+    """
+    slot_ns = max(wait_ns // SLOTS_A_WAIT, 1)
+    return wait_ns - (now.wall * MS + wait_ns) % slot_ns
