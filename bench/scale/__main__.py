@@ -20,7 +20,7 @@ sys.path.insert(1, str(Path(__file__).resolve().parent.parent))
 from nodes import Installation, LargeCluster, NodeStopped
 from peers import BUILD_VARIABLES, ROOT
 from steps import REPLICAS, STEPS, Steps
-from usage import HEADINGS, table_line
+from usage import HEADINGS, Meter, table_line
 
 from rafka.core.errors import RafkaError
 
@@ -80,7 +80,9 @@ def measure(size: Size, args: argparse.Namespace) -> None:
         )
         try:
             cluster.format()
+            meter = Meter(cluster)
             cluster.start()
+            print(meter.row("starting the nodes").text(), flush=True)
             steps = Steps(cluster, size.partitions, args.restarts)
             for name, step in STEPS.items():
                 if name == "create" or name in args.steps:
