@@ -88,7 +88,8 @@ class MetadataPublisher:
         created = self._open(0 if takes_turns and not changes.led else len(self.partitions.unopened), now)
         if self.member is not None:
             for topic, index in changes.led:
-                self.member.partition_changed(topic.topic_id, index, now)
+                if topic.has_replica(index, image.node_id):
+                    self.member.partition_changed(topic.topic_id, index, now)
         self.events.leadership_changed(self.replicas.follow(created, now), now)
         self.coordinators.metadata_changed(now)
         self.services.metadata_changed(names, now)
@@ -115,7 +116,7 @@ class MetadataPublisher:
         return [
             (topic.topic_id, index)
             for topic, index in self.image.changes.created
-            if node_id in topic.partitions[index].replicas
+            if topic.has_replica(index, node_id)
         ]
 
     def _continue(self, now: Now) -> None:
