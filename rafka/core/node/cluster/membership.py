@@ -203,7 +203,7 @@ class ClusterMembership:
         return None if self.lifecycle is None else self.lifecycle.failed
 
     def needs_followers_from(self) -> int:
-        """Return the time from which only frequent fetches of its followers show that this broker is not cut off."""
+        """Return the time from which only frequent fetches of its followers show that this broker still leads."""
         return 0 if self.isolation is None else self.isolation.needs_followers_from()
 
     def compare_clocks(self) -> None:

@@ -10,7 +10,7 @@ An extension delays nothing, because it ends as soon as either side needs an exc
     a partition changes        the ordinary wait begins, and new records end it at once
     the follower has news      it *interrupts* its fetch with an empty one on the same connection
     leadership must be proven  only later fetches give that proof, so the followers fetch in quick succession
-    the controller is silent   the broker then relies on its followers to know that it is not cut off
+    the controller is silent   a group coordinator then relies on its followers to know that it still leads
 
 The promise to interrupt also spares a new leader from polling such a follower until that has seen the election.
 """
@@ -19,6 +19,7 @@ from collections.abc import Callable
 
 from rafka.core.config.settings import Settings
 from rafka.core.machine import Outbox
+from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.replication.leader import FOREVER, SILENCE_NS, LeaderState
 from rafka.core.shape import field, mutable
@@ -37,15 +38,20 @@ class IdleFollowers:
     retry: Callable[[Ticket], None]
     """Schedules another attempt of a parked fetch."""
     allowed_until: Callable[[], int] | None = None
-    """Returns the time up to which the broker can do without its followers' fetches; None: there is no such limit."""
+    """Returns the time up to which the group coordinators can do without frequent fetches; None: they always can."""
     _wait_max_ns: int = 0
     _extended: dict[DelayedFetch, None] = field(factory=dict)
     _proving_until: dict[int, int] = field(factory=dict)
     """By follower id: the time until which its offers are ignored, because a request waits for its fetches."""
 
     def configure(self, settings: Settings) -> None:
-        """Set the longest wait. A follower's lag counts from its last fetch, so most of the allowed lag must remain."""
-        self._wait_max_ns = settings.replica_lag_time_max_ms * MS // 4
+        """Set the longest wait.
+
+        A follower's lag counts from its last fetch, so most of the allowed lag must remain. And a broker suspects
+        that it is cut off after a whole session without a fetch (`network_isolation.py`).
+        """
+        wait_max_ms = min(settings.replica_lag_time_max_ms // 4, settings.broker_session_timeout_ms * 5 // 6)
+        self._wait_max_ns = wait_max_ms * MS
 
     def will_interrupt(self, fetch: DelayedFetch, now: Now) -> bool:
         """Whether a fetch may be left waiting although its follower is about to get a new partition."""
@@ -57,13 +63,15 @@ class IdleFollowers:
         if not is_first:
             fetch.until_ns = min(fetch.until_ns, now.mono + request.max_wait_ms * MS)
             return
+        if not (fetch.context.is_idle and self.will_interrupt(fetch, now)):
+            return
         allowed_until = self._allowed_until()
-        if fetch.context.is_idle and self.will_interrupt(fetch, now) and now.mono < allowed_until:
+        if now.mono < allowed_until or not _copies_offsets(fetch):
             wait_ns = min(request.idle_wait_ms * MS, self._wait_max_ns)
             fetch.until_ns = max(fetch.until_ns, now.mono + _aligned(wait_ns, now))
             fetch.context.on_change = self.retry
             self._extended[fetch] = None
-            if allowed_until != FOREVER:
+            if now.mono < allowed_until < FOREVER:
                 self.out.alarms.set(self._check_allowed, MonoNs(allowed_until))
 
     def unparked(self, fetch: DelayedFetch) -> None:
@@ -84,13 +92,19 @@ class IdleFollowers:
         return FOREVER if self.allowed_until is None else self.allowed_until()
 
     def _check_allowed(self, now: Now) -> None:
-        """End all extended waits, unless the controller has responded since this alarm was set."""
+        """End the waits of the coordinators' followers, unless the controller has responded in the meantime."""
         allowed_until = self._allowed_until()
         if now.mono >= allowed_until:
-            for fetch in self._extended:
+            for fetch in filter(_copies_offsets, self._extended):
                 self.retry(fetch.ticket)
         elif self._extended:
             self.out.alarms.set(self._check_allowed, MonoNs(allowed_until))
+
+
+def _copies_offsets(fetch: DelayedFetch) -> bool:
+    """Whether an idle fetch includes a partition of the group coordinators' topic."""
+    partitions = (entry.idle_in for entry in fetch.context.entries())
+    return any(partition is not None and partition.topic == CONSUMER_OFFSETS for partition in partitions)
 
 
 def _aligned(wait_ns: int, now: Now) -> int:

@@ -56,6 +56,12 @@ def test_idle_followers_fetch_rarely_and_stay_in_sync(settings, rounds):
     assert cluster.image().isr == (1, 2, 3)
 
 
+def test_a_silent_controller_does_not_make_the_followers_of_ordinary_topics_fetch_more():
+    cluster = Watched()
+    cluster[1].node.fetches.idle_followers.allowed_until = lambda: 0
+    assert cluster.fetches_in(4_000) == 2 * 2 * FETCHERS
+
+
 def test_a_follower_with_few_fetchers_offers_no_longer_wait():
     cluster = Watched(num_replica_fetchers="5")
     assert cluster.fetches_in(1_000) == 2 * 2 * 5
