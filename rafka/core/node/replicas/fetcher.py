@@ -290,8 +290,8 @@ class ReplicaFetcher:
         if not entries:
             return
         request = self._request(entries)
-        has_news = request.topics or request.forgotten_topics_data or len(entries) < len(self.followed)
-        if not has_news and self.idle_wait_ms is not None:
+        is_unchanged = not request.topics and not request.forgotten_topics_data
+        if is_unchanged and len(entries) == len(self.followed) and self.idle_wait_ms is not None:
             request.idle_wait_ms = self.idle_wait_ms()
             self._must_interrupt = request.idle_wait_ms > 0
         self.is_asked = True
