@@ -1,7 +1,7 @@
 """Rafka beside Apache Kafka and other servers under the same loads: Markdown tables of ratios and goals.
 
-    make bench                                                  # every row and every build
-    make bench BENCH="--rows 'app-*' --no-pure --no-compiled"   # the applications on the default build: 11 minutes
+    make bench                                                              # every row and every build
+    make bench BENCH="--rows 'app-*' --no-pure --no-compiled --rounds 2"    # the default build: 10 minutes
     make bench BENCH="--rows 'small-*,fsync' --redis 127.0.0.1:6379@PID --nats 127.0.0.1:4222@PID"
 
 Rafka is measured in three builds. The default build is what `make run` and pip install: Python with the small C module.
@@ -268,6 +268,11 @@ class Comparison:
                 "\nThe same rounds in detail. Ratios are to Kafka, and CPU times are in µs a record.\n"
             )
             lines += report.applications(results)
+            lines.append(
+                "\nWhere the time goes in the rows that miss a goal, in cores. The interpreter is the broker's\n"
+                "time in user space, and the kernel its time in system calls. A node can use only one core.\n"
+            )
+            lines += report.causes(results)
         if results := self.results_of(FSYNC_COSTS):
             lines.append(f"\nThe cost of fsync with three replicas. Medians of {timing}.\n")
             lines += report.fsync_costs(results)

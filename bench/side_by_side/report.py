@@ -1,5 +1,6 @@
 """Formats the results as Markdown."""
 
+import os
 from collections.abc import Iterator
 from statistics import median
 
@@ -27,7 +28,7 @@ from bench.side_by_side.rows import (
 )
 
 FIGURE_NAMES = "median", "99th percentile", "CPU time"
-CIRCUMSTANCES = "user + system", "load generator", "rate", "other load"
+CIRCUMSTANCES = "user space", "kernel", "load generator", "rate", "other load"
 UNITS = {
     "small": "requests/s",
     "produce": "MB/s",
@@ -88,21 +89,60 @@ def applications(results: Results) -> Iterator[str]:
     yield line(
         "load", "broker", "median ms", "ratio", "p99 ms", "ratio", "CPU µs a record", "ratio", *CIRCUMSTANCES
     )
-    yield "|---|---|--:|---|--:|---|--:|---|--:|--:|---|--:|"
+    yield "|---|---|--:|---|--:|---|--:|---|--:|--:|--:|---|--:|"
     for row, by_server in without_failures(results).items():
         kafka = kafka_figures(by_server) or Figures(0, 0, 0)
-        goals_by_name = APPLICATION_GOALS if row.nodes == 1 else REPLICATED_GOALS
         for index, (server, samples) in enumerate(by_server.items()):
-            cells, limits = [], goals_by_name.get(server.name, [None] * 3)
+            cells, limits = [], goals_of(row, server)
             for ours, theirs, goal in zip(figures(samples), kafka, limits, strict=True):
                 is_compared = ours and theirs and server.name != KAFKA
                 cells += number(ours), beside(ours / theirs, goal) if is_compared else ""
             yield line("" if index else row.title, server.name, *cells, *circumstances(row, samples))
 
 
+def causes(results: Results) -> Iterator[str]:
+    """Yield a table of the applications that miss a goal, with the cores that each part keeps busy."""
+    yield line("load", "broker", "missed", "interpreter", "kernel", "load generator", "other load")
+    yield "|---|---|---|--:|--:|--:|--:|"
+    for row, by_server in without_failures(results).items():
+        kafka = kafka_figures(by_server)
+        for server, samples in by_server.items():
+            if kafka and (missed := missed_goals(row, server, figures(samples), kafka)):
+                cores = (f"{share:.2f}" for share in busy_cores(samples))
+                yield line(row.title, server.name, ", ".join(missed), *cores)
+
+
+def goals_of(row: Row, server: Server) -> tuple[float | None, ...]:
+    """Return the highest ratio to Kafka for each of an application's figures."""
+    return (APPLICATION_GOALS if row.nodes == 1 else REPLICATED_GOALS).get(server.name, (None,) * 3)
+
+
+def missed_goals(row: Row, server: Server, measured: Figures, kafka: Figures) -> list[str]:
+    return [
+        name
+        for name, ours, theirs, goal in zip(FIGURE_NAMES, measured, kafka, goals_of(row, server), strict=True)
+        if goal is not None and theirs and ours / theirs > goal
+    ]
+
+
+def busy_cores(samples: list[Sample]) -> list[float]:
+    """Return the cores used by the broker in user space and in the kernel, by the load generator, and by the rest."""
+    rounds = [
+        (
+            *(
+                cpu_us * sample.records_per_s / 1e6
+                for cpu_us in (sample.user, sample.kernel, sample.client_cpu)
+            ),
+            sample.others * os.cpu_count(),
+        )
+        for sample in samples
+    ]
+    return [median(column) for column in zip(*rounds, strict=True)]
+
+
 def fsync_costs(results: Results) -> Iterator[str]:
     yield line("load", "nodes", "median ms", "ratio", "p99 ms", "CPU µs a record", *CIRCUMSTANCES)
-    yield "|---|---|--:|---|--:|--:|--:|--:|---|--:|"
+    yield "|---|---|--:|---|--:|--:|--:|--:|--:|---|--:|"
     for row, by_server in without_failures(results).items():
         unsynced_ms = {
             server.build: figures(samples).median_ms
@@ -124,7 +164,7 @@ def circumstances(row: Row, samples: list[Sample]) -> tuple[str, ...]:
     user, kernel, client, others = (median(column) for column in zip(*rounds, strict=True))
     verdict = "**falls behind**" if falls_behind(row, samples) else "keeps up"
     rate = f"{share_of_rate(row, samples):.0%}: {verdict}"
-    return f"{number(user)} + {number(kernel)}", number(client), rate, f"{others:.0%}"
+    return number(user), number(kernel), number(client), rate, f"{others:.0%}"
 
 
 def goals(results: Results) -> Iterator[str]:

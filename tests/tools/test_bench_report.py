@@ -130,3 +130,14 @@ def test_the_command_names_the_missing_tools(tmp_path):
     done = subprocess.run(command, env={"PATH": str(tmp_path)}, capture_output=True, text=True, check=False)
     assert done.returncode == 2
     assert done.stderr.startswith("The benchmark needs a JDK (javac) and Maven (mvn).")
+
+
+def test_each_row_that_misses_a_goal_is_listed_with_the_cores_that_it_keeps_busy():
+    slow, fast = Sample(10, 60, 20, 0, 10, 10_000, 35), Sample(5, 15, 5, 0, 10, 10_000, 35)
+    results = {
+        ONE_PARTITION: {kafka(): [sample(5, 20, 60)], rafka("default"): [slow]},
+        MANY_PARTITIONS: {kafka(): [sample(5, 20, 60)], rafka("default"): [fast]},
+    }
+    assert list(report.causes(results))[2:] == [
+        f"| {ONE_PARTITION.title} | Rafka, default | median, CPU time | 0.60 | 0.20 | 0.35 | 0.00 |"
+    ]
