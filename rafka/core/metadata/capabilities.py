@@ -15,6 +15,7 @@ In this module, `own` is the settings that a topic, a broker or a tenant overrid
 """
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final
 
 from rafka.core.api import APIS
@@ -359,6 +360,10 @@ BY_API: Final = {name: capability for capability in CAPABILITIES for name in cap
 
 def node_without(capability: Capability, image: Image) -> int | None:
     """Return another registered node that lacks a capability, or None."""
+    return image.node_fact(f"node without {capability.subject}", partial(_find_node_without, capability))
+
+
+def _find_node_without(capability: Capability, image: Image) -> int | None:
     controllers = image.controllers
     if capability.feature == STORE_FEATURE:
         # For a node with both roles, only its broker counts: after a restart it is ready before its controller

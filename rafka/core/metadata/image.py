@@ -15,7 +15,7 @@ Sources: KIP-631, KIP-858 (directories), KIP-966 (eligible leader replicas); Kaf
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.cordoned import ALL, CORDONED, is_cordoned, names_of
@@ -74,8 +74,10 @@ _UNCHANGED_RECOVERY: Final = -1
 FENCE: Final = 1
 UNFENCE: Final = -1
 """Values of BrokerRegistrationChangeRecord.fenced; 0: unchanged."""
-PACKING_BROKERS_MIN = 10
-"""With fewer brokers, partitions share so many of their tuples that packing them would save little memory."""
+MANY_BROKERS = 10
+"""With fewer brokers, neither packing the partitions nor caching facts about the nodes would save much."""
+
+T = TypeVar("T")
 
 
 @mutable(eq=True)
@@ -256,6 +258,8 @@ class Image:
     """The partitions of each broker. Only the controllers of a cluster keep this index."""
     may_pack: bool = field(default=False, eq=False)
     """Whether a large cluster's topics get `PackedPartitions`. True on a broker that is not a controller."""
+    _node_facts: dict[str, Any] = field(factory=dict, eq=False)
+    """The cache behind `node_fact`."""
 
     # ---- queries -------------------------------------------------------------------------------
 
@@ -293,6 +297,19 @@ class Image:
             return self.replica_index.counts()
         partitions = (partition for topic in self.topics.values() for partition in topic.partitions)
         return Counter(node_id for partition in partitions for node_id in _distinct(partition.replicas))
+
+    def node_fact(self, name: str, compute: "Callable[[Image], T]") -> T:
+        """Return a fact that takes a look at every node. A large cluster computes it once after each change.
+
+        `compute` may read only the nodes' registrations and the brokers' settings. The caller must not change the
+        result.
+        """
+        if len(self.brokers) < MANY_BROKERS:
+            return compute(self)
+        if name not in self._node_facts:
+            self._node_facts[name] = compute(self)
+        fact: T = self._node_facts[name]
+        return fact
 
     def own_config(self, topic: str) -> Mapping[str, str]:
         """Return a topic's overrides."""
@@ -360,6 +377,10 @@ class Image:
         """Invalidate the cached log configurations."""
         self._log_configs.clear()
 
+    def forget_node_facts(self) -> None:
+        """Invalidate the cache behind `node_fact`."""
+        self._node_facts.clear()
+
     def index_replicas(self) -> None:
         """Keep `replica_index` from now on."""
         self.replica_index = ReplicaIndex()
@@ -399,13 +420,15 @@ class Image:
                 self.changes.quotas = self.changes.is_unseen = True
         else:
             fold(self, record)
+            if self._node_facts and not _concerns_only_topics(record):
+                self.forget_node_facts()
             self.changes.is_unseen = True
 
     def _topic(self, record: TopicRecord) -> None:
         if record.name in self.topics or record.topic_id in self.topics_by_id:
             return
         topic = TopicImage(record.name, record.topic_id)
-        if self.may_pack and len(self.brokers) >= PACKING_BROKERS_MIN:
+        if self.may_pack and len(self.brokers) >= MANY_BROKERS:
             topic.partitions = PackedPartitions(self.node_id)
         self.topics[record.name] = self.topics_by_id[record.topic_id] = topic
         key = unified(record.name)
@@ -574,6 +597,13 @@ _FOLDS: dict[type[Message], Callable[[Image, Any], None]] = {
     ProducerIdsRecord: Image._producer_ids,  # noqa: SLF001
 }
 """The method that applies each class of record to the image."""
+_TOPIC_RECORDS: Final = (PartitionChangeRecord, PartitionRecord, TopicRecord, RemoveTopicRecord)
+
+
+def _concerns_only_topics(record: Message) -> bool:
+    if isinstance(record, ConfigRecord):
+        return record.resource_type == TOPIC
+    return isinstance(record, _TOPIC_RECORDS)
 
 
 def registered(record: RegisterBrokerRecord, offset: int) -> BrokerImage:

@@ -112,6 +112,7 @@ def restore(image: Image, records: Iterable[Message], offset: int) -> None:
     image.acls.tenant_admins = new.acls.tenant_admins
     image.acls.replace(new.acls.by_id, offset)
     image.forget_log_configs()
+    image.forget_node_facts()
 
 
 def _compare(old: Image, new: Image) -> None:

@@ -8,13 +8,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rafka.core.machine import Outbox
-from rafka.core.metadata.image import PACKING_BROKERS_MIN, Image
+from rafka.core.metadata.capabilities import CAPABILITIES
+from rafka.core.metadata.image import BROKER, MANY_BROKERS, Image
 from rafka.core.metadata.packed_partitions import PackedPartitions
 from rafka.core.metadata.records import decode, encode
 from rafka.core.metadata.snapshot import records_of_image, restore
 from rafka.core.node.quorum.image_snapshot import ImageEncoder, encode_image
 from rafka.core.raft.storage.records import SnapshotBuilder
 from rafka.core.raft.voters import NO_VOTERS
+from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.core.stored.partition_record import PartitionRecord
 from rafka.core.stored.register_broker_record import RegisterBrokerRecord
@@ -47,7 +49,7 @@ def image_of(records, *, may_pack=False, is_indexed=False):
     image = Image(NODE, {}, "/data", may_pack=may_pack)
     if is_indexed:
         image.index_replicas()
-    for node_id in range(PACKING_BROKERS_MIN):
+    for node_id in range(MANY_BROKERS):
         image.apply(RegisterBrokerRecord(broker_id=node_id))
     for record in records:
         image.apply(record)
@@ -160,3 +162,25 @@ def test_a_snapshot_that_takes_many_turns_shows_the_image_as_it_was_at_first():
         turns += 1
     assert turns >= 4
     assert snapshots == [expected]
+
+
+def test_facts_about_many_nodes_are_computed_again_when_a_node_or_its_settings_change():
+    image, computations = image_of([]), []
+
+    def ask():
+        return image.node_fact("count", lambda image: computations.append(1) or len(image.brokers))
+
+    assert ask() == MANY_BROKERS
+    image.apply(TopicRecord(name="t", topic_id=TOPIC_IDS[0]))
+    image.apply(new_partition(TOPIC_IDS[0], 0, [2]))
+    assert (ask(), len(computations)) == (MANY_BROKERS, 1)
+    image.apply(RegisterBrokerRecord(broker_id=77))
+    assert (ask(), len(computations)) == (MANY_BROKERS + 1, 2)
+    image.apply(ConfigRecord(resource_type=BROKER, resource_name="2", name="cordoned.log.dirs", value="*"))
+    assert (ask(), len(computations)) == (MANY_BROKERS + 1, 3)
+    restore(image, records_of_image(image_of([])), 99)
+    assert ask() == MANY_BROKERS
+
+
+def test_capabilities_have_different_subjects_because_their_facts_are_cached_by_subject():
+    assert len({capability.subject for capability in CAPABILITIES}) == len(CAPABILITIES)

@@ -112,13 +112,19 @@ def has_unguarded_controller(image: Image) -> bool:
 
 def default_key(image: Image, settings: Settings) -> str:
     """Return the encryption key of new topics: this node's default, or else that of a running broker."""
+    return settings.given.get(DEFAULT_KEY) or image.node_fact(
+        "default encryption key", _default_key_of_brokers
+    )
+
+
+def _default_key_of_brokers(image: Image) -> str:
     running = (
         broker
         for _, broker in sorted(image.brokers.items())
         if not broker.fenced and broker.node_id != image.node_id
     )
     names = (_values_in(broker.features).get(DEFAULT_KEY) for broker in running)
-    return settings.given.get(DEFAULT_KEY) or next(filter(None, names), "")
+    return next(filter(None, names), "")
 
 
 def _default(name: str) -> str:

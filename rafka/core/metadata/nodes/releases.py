@@ -86,12 +86,16 @@ def leader_records(image: Image, *, is_upgrading: bool, created_by: int) -> list
 
 def _oldest(image: Image, *, with_own_broker: bool) -> int:
     """Return the oldest registered release of Rafka. A lone broker registers none, and passes for 0.1.0."""
-    releases = list(node_releases(image).values())
+    releases = list(image.node_fact("releases of the other nodes", _distinct_releases))
     if image.node_id in image.controllers:
         releases.append(release_of(image.controllers[image.node_id].features))
     if with_own_broker and image.node_id in image.brokers:
         releases.append(release_of(image.brokers[image.node_id].features))
     return min([RELEASE, *filter(None, releases)])
+
+
+def _distinct_releases(image: Image) -> list[int]:
+    return sorted(set(node_releases(image).values()))
 
 
 def _registered(image: Image) -> Iterator[tuple[int, int]]:

@@ -50,12 +50,11 @@ class _BrokerList:
 
     __slots__ = ("_given", "_round", "_start", "brokers")
 
-    def __init__(self) -> None:
-        self.brokers: list[int] = []
+    def __init__(self, brokers: list[int]) -> None:
+        self.brokers = sorted(brokers)
         self._start = self._given = self._round = 0
 
     def begin(self, entropy: Entropy) -> None:
-        self.brokers.sort()
         self._start = _below(len(self.brokers), entropy)
 
     def next(self, number: int) -> int:
@@ -76,8 +75,8 @@ class _Rack:
 
     __slots__ = ("active", "fenced")
 
-    def __init__(self) -> None:
-        self.active, self.fenced = _BrokerList(), _BrokerList()
+    def __init__(self, active: list[int], fenced: list[int]) -> None:
+        self.active, self.fenced = _BrokerList(active), _BrokerList(fenced)
 
     def next(self, number: int) -> int:
         node_id = self.active.next(number)
@@ -92,21 +91,11 @@ class _RackList:
 
     def __init__(self, image: Image, entropy: Entropy) -> None:
         self._entropy = entropy
-        racks: dict[str, _Rack] = {}
-        self.size = self.active = 0
-        for broker in image.brokers.values():
-            is_leaving = broker.in_controlled_shutdown and not broker.fenced
-            if is_leaving or image.is_cordoned(broker.node_id):
-                continue
-            # The leading space keeps a rack with an empty name apart from the brokers without a rack.
-            rack = racks.setdefault("" if broker.rack is None else f" {broker.rack}", _Rack())
-            if broker.fenced:
-                rack.fenced.brokers.append(broker.node_id)
-            else:
-                rack.active.brokers.append(broker.node_id)
-                self.active += 1
-            self.size += 1
-        self._racks = [racks[name] for name in sorted(racks)]
+        self._racks = [
+            _Rack(active, fenced) for active, fenced in image.node_fact("racks for placement", _racks)
+        ]
+        self.active = sum(len(rack.active.brokers) for rack in self._racks)
+        self.size = self.active + sum(len(rack.fenced.brokers) for rack in self._racks)
         for rack in self._racks:
             rack.fenced.begin(entropy)
             rack.active.begin(entropy)
@@ -140,6 +129,19 @@ class _RackList:
         for rack in self._racks:
             _shuffle(rack.active.brokers, self._entropy)
             _shuffle(rack.fenced.brokers, self._entropy)
+
+
+def _racks(image: Image) -> list[tuple[list[int], list[int]]]:
+    """Return the active and the fenced brokers that may get replicas, for each rack in the order of their names."""
+    racks: dict[str, tuple[list[int], list[int]]] = {}
+    for broker in image.brokers.values():
+        is_leaving = broker.in_controlled_shutdown and not broker.fenced
+        if is_leaving or image.is_cordoned(broker.node_id):
+            continue
+        # The leading space keeps a rack with an empty name apart from the brokers without a rack.
+        active, fenced = racks.setdefault("" if broker.rack is None else f" {broker.rack}", ([], []))
+        (fenced if broker.fenced else active).append(broker.node_id)
+    return [racks[name] for name in sorted(racks)]
 
 
 def _below(bound: int, entropy: Entropy) -> int:
