@@ -1,10 +1,13 @@
 """Measures the real controller against many light brokers: python -m bench.scale_model --help."""
 
 import argparse
+import gc
 import resource
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from types import FunctionType, ModuleType
 
 from bench.scale_model.cluster import RACKS, ModelCluster
 from rafka.io.limits import tuned_gc
@@ -81,9 +84,8 @@ def measure(brokers: int, partitions: int, per_topic: int, *, loses_rack: bool) 
         cluster.idle(IDLE_S)
     if loses_rack:
         fail_and_return(cluster, table, "a rack", list(range(4, brokers + 1, RACKS)))
-    print(
-        f"\nPeak memory of the whole model: {resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10:,} MiB"
-    )
+    measure_real_broker(cluster, partitions)
+    print(f"Peak memory of the whole model: {resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10:,} MiB")
 
 
 def fail_and_return(cluster: ModelCluster, table: StepTable, name: str, node_ids: list[int]) -> None:
@@ -97,6 +99,38 @@ def fail_and_return(cluster: ModelCluster, table: StepTable, name: str, node_ids
         cluster.start_brokers(node_ids)
         cluster.expand_isrs(keys)
     cluster.settle()
+
+
+def measure_real_broker(cluster: ModelCluster, partitions: int) -> None:
+    """Print what the partitions of other brokers cost a real broker."""
+    broker = cluster.start_real_broker()
+    print(f"\nA real broker joins in {broker.used_ns / 1e9:.1f} CPU s.")
+    cluster.idle(1)
+    size_bytes = reachable_bytes(broker.node) - reachable_bytes(broker.node.image.brokers)
+    print(
+        f"Without the brokers' registrations, its state takes {size_bytes / partitions:.0f} bytes per partition."
+    )
+    cluster.network.sent_bytes.clear()
+    broker.used_ns = broker.longest_turn_ns = 0
+    assert cluster.list_all_topics() is not None
+    print(
+        f"It lists all topics in {broker.used_ns / 1e9:.1f} CPU s and "
+        f"{cluster.network.sent_bytes[broker.node_id] / 1e6:.1f} MB; "
+        f"its longest turn takes {broker.longest_turn_ns / 1e6:,.0f} ms."
+    )
+
+
+def reachable_bytes(root: object) -> int:
+    """Return the memory of all data that an object refers to, rounded up as Python's allocator does."""
+    seen, waiting, total = {id(root)}, [root], 0
+    while waiting:
+        item = waiting.pop()
+        total += -(-sys.getsizeof(item) // 16) * 16
+        for referent in gc.get_referents(item):
+            if id(referent) not in seen and not isinstance(referent, type | ModuleType | FunctionType):
+                seen.add(id(referent))
+                waiting.append(referent)
+    return total
 
 
 def main() -> None:

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from functools import partial
 
-from bench.scale_model.controller import CLUSTER_ID, directory_of
 from bench.scale_model.network import Call, Network
+from bench.scale_model.real_node import CLUSTER_ID, directory_of
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
 from rafka.core.api.broker_heartbeat_response import BrokerHeartbeatResponse

@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from bench.scale_model.broker import RETRY_NS, LightBroker
-from bench.scale_model.controller import RealController, voters_of
 from bench.scale_model.network import Network
+from bench.scale_model.real_node import RealNode, voters_of
 from rafka.core.api.alter_partition_request import (
     AlterPartitionRequest,
     BrokerState,
@@ -15,16 +15,20 @@ from rafka.core.api.alter_partition_request import (
 )
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
+from rafka.core.api.metadata_request import MetadataRequest
+from rafka.core.api_rules import API_KEYS
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.image import NO_LEADER, Image, PartitionImage
 from rafka.core.metadata.topics.creation import PARTITIONS_MAX
+from rafka.core.node.routing.bulk import BULK_ARRAYS
+from rafka.core.node.startup import Stage
 from rafka.core.time_units import MS
 from rafka.core.types import TopicIdPartition
 
 RACKS = 10
 REPLICAS = 3
-FIRST_CONTROLLER = 100_001
+CLIENT, REAL_BROKER, FIRST_CONTROLLER = -1, 100_000, 100_001
 REQUEST_TIMEOUT_MS = 30_000
 
 
@@ -37,11 +41,14 @@ class ModelCluster:
     def __init__(self, cpu_ns: Callable[[], int], settings: dict[str, str] | None = None) -> None:
         self.network = Network()
         self._controller_ids = [FIRST_CONTROLLER + number for number in range(3)]
-        voters = voters_of(self._controller_ids)
-        self.controllers = [
-            RealController(self.network, node_id, voters, settings or {}, cpu_ns)
-            for node_id in self._controller_ids
-        ]
+        self._real_node = partial(
+            RealNode,
+            self.network,
+            voters=voters_of(self._controller_ids),
+            overrides=settings or {},
+            cpu_ns=cpu_ns,
+        )
+        self.controllers = [self._real_node(node_id) for node_id in self._controller_ids]
         self.network.hosts.update({controller.node_id: controller for controller in self.controllers})
         self.brokers: dict[int, LightBroker] = {}
         self.wrongly_fenced: set[int] = set()
@@ -51,7 +58,7 @@ class ModelCluster:
         self.network.run_until(lambda: self.active is not None and bool(self.image.features))
 
     @property
-    def active(self) -> RealController | None:
+    def active(self) -> RealNode | None:
         """The active controller, if there is one."""
         running = (controller for controller in self.controllers if controller.is_up)
         return next((controller for controller in running if controller.node.quorum.is_active), None)
@@ -81,10 +88,24 @@ class ModelCluster:
         started = [self.launch_broker(node_id) for node_id in node_ids]
         self.network.run_until(lambda: not any(broker.is_fenced for broker in started))
 
+    def start_real_broker(self) -> RealNode:
+        """Start a real broker, and wait until it serves. It hosts none of the existing partitions."""
+        broker = self.network.hosts[REAL_BROKER] = self._real_node(REAL_BROKER)
+        self.network.run_until(lambda: broker.node.startup.stage is Stage.SERVING)
+        return broker
+
+    def list_all_topics(self) -> Message | None:
+        """Ask the real broker for the metadata of all topics, as a client."""
+        responses: list[Message | None] = []
+        request = MetadataRequest(topics=None)
+        self.network.call(CLIENT, REAL_BROKER, "client", request, 2 * REQUEST_TIMEOUT_MS, responses.append)
+        self.network.run_until(lambda: bool(responses))
+        return responses[0]
+
     def create_topics(self, partitions: int, per_topic: int) -> None:
-        """Create topics of three replicas in requests of the largest size, one after another."""
+        """Create topics of three replicas in requests as large as a broker forwards, one after another."""
         names = [f"topic-{number}" for number in range(partitions // per_topic)]
-        per_request = PARTITIONS_MAX // per_topic
+        per_request = min(PARTITIONS_MAX // per_topic, BULK_ARRAYS[API_KEYS["CreateTopics"]][0].size)
         for first in range(0, len(names), per_request):
             topics = [
                 CreatableTopic(name=name, num_partitions=per_topic, replication_factor=REPLICAS)

@@ -72,13 +72,18 @@ def metadata(request: MetadataRequest, context: ControllerContext) -> Controller
     return ControllerResult(response, records)
 
 
+def asks_for_all(request: MetadataRequest, version: int) -> bool:
+    """Whether a request asks for all topics."""
+    return request.topics is None or (not request.topics and version == 0)
+
+
 def _chosen(
     request: MetadataRequest, context: ControllerContext, records: list[Message]
 ) -> list[MetadataResponseTopic]:
     """Return the requested topics, and add the records of automatically created topics to `records`."""
-    topics = request.topics
+    topics = request.topics or []
     firsts: _Firsts = {}
-    if topics is None or (not topics and context.version == 0):
+    if asks_for_all(request, context.version):
         prefix = context.client.tenant
         existing = context.image.topics.values()
         return [_known(topic, context, firsts) for topic in existing if topic.name.startswith(prefix)]

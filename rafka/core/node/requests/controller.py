@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from rafka.core.api.create_topics_request import CreateTopicsRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.api_rules import API_KEYS
 from rafka.core.client_identity import ClientIdentity
@@ -27,6 +28,7 @@ from rafka.core.node.hooks import Hooks
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.quorum.restored_copy import RestoredCopy
 from rafka.core.node.requests.metadata_notes import MetadataNotes
+from rafka.core.node.requests.topic_listings import TopicListings
 from rafka.core.note_limit import LimitedNote
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
@@ -101,8 +103,10 @@ class ControllerRuntime:
     """The request that is being decided, with its sender. None while the controller decides on its own."""
     _notes: list[LimitedNote] = field(factory=list)
     """The lines to log once the decision in flight is committed."""
+    _listings: TopicListings = field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self._listings = TopicListings(self.out, self.controller)
         self.restored = RestoredCopy(self.out, self.quorum)
         if not self._is_sole:
             self.controller.resign(self.quorum.leader_id)
@@ -171,6 +175,8 @@ class ControllerRuntime:
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Decide a request."""
+        if isinstance(event.body, MetadataRequest) and self._listings.take(event, client):
+            return
         if self._is_deciding and self._line and self.controller.is_costly_write(event, now):
             self._line.append((event, client))
             return
@@ -198,11 +204,12 @@ class ControllerRuntime:
         self._request = None
 
     def disconnected(self, conn: ConnId) -> None:
-        """Drop the queued registrations and heartbeats of a closed connection.
+        """Drop the listings, queued registrations and heartbeats of a closed connection.
 
         A broker whose request has timed out closes its connection and asks again. If many brokers start at once, the
         line would otherwise grow faster than it is served.
         """
+        self._listings.disconnected(conn)
         if any(event.conn == conn for event, _ in self._line):
             self._line = deque(
                 (event, client)

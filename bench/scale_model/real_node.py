@@ -1,4 +1,4 @@
-"""A real controller node inside the model."""
+"""A real node inside the model."""
 
 from collections.abc import Callable
 from functools import partial
@@ -23,7 +23,7 @@ from rafka.core.metadata.image import Image
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.quorum.bootstrap import formatted, quorum_config_of
 from rafka.core.node.quorum.config import DIRECTORY
-from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
+from rafka.core.raft.voters import NO_VOTERS, ReplicaKey, Voter, VoterEndpoint, VoterSet
 from rafka.core.types import NO_ANSWER, ConnId, Token, Uuid
 from rafka.net.compression import Compression
 from rafka.sim.world.disk import SimDisk
@@ -60,8 +60,8 @@ class _SeededEntropy:
         return self._random.randbytes(count)
 
 
-class RealController:
-    """A `Node` with the controller role, on a core of its own and a disk in memory.
+class RealNode:
+    """A `Node` on a core of its own and a disk in memory: a controller if it is among the voters, or else a broker.
 
     The CPU time of each turn is added to the simulated clock before the turn's effects happen. A slow turn therefore
     delays heartbeats and fetches as it would in production. Decoding requests and encoding responses count as part of
@@ -77,11 +77,12 @@ class RealController:
         cpu_ns: Callable[[], int],
     ) -> None:
         self.network, self.node_id, self._cpu_ns = network, node_id, cpu_ns
+        is_controller = node_id in voters.voters
         settings = Settings.from_pairs(
             {
                 "node.id": str(node_id),
-                "process.roles": "controller",
-                "listeners": f"CONTROLLER://{node_id}:{PORT}",
+                "process.roles": "controller" if is_controller else "broker",
+                "listeners": f"{'CONTROLLER' if is_controller else 'PLAINTEXT'}://{node_id}:{PORT}",
                 "controller.listener.names": "CONTROLLER",
                 "controller.quorum.bootstrap.servers": ",".join(f"{voter}:{PORT}" for voter in voters.voters),
                 **overrides,
@@ -91,7 +92,9 @@ class RealController:
         identity = NodeIdentity(node_id, CLUSTER_ID, directory, "/data")
         quorum = quorum_config_of(settings, CLUSTER_ID, node_id, directory)
         self.node = Node(settings, identity, _SeededEntropy(node_id), Compression(), quorum)
-        self.disk = SimDisk.of({DIRECTORY: None, **formatted(voters, network.now.wall)})
+        self.disk = SimDisk.of(
+            {DIRECTORY: None, **formatted(voters if is_controller else NO_VOTERS, network.now.wall)}
+        )
         self.is_up = True
         self.used_ns = 0
         """The CPU time of all turns so far."""
@@ -189,7 +192,7 @@ class RealController:
             case Note():
                 self.notes.append(effect)
             case Stop():
-                raise RuntimeError(f"controller {self.node_id} has stopped: {self.notes[-3:]}")
+                raise RuntimeError(f"node {self.node_id} has stopped: {self.notes[-3:]}")
             case Limit():
                 pass
             case _:
