@@ -190,6 +190,9 @@ def _new_node(server: StandIn, converter: Converter, quorum_config: str) -> Node
         converter.convert(old["produces"].fields["codecs"]),
         converter.convert(old["quorum"].fields[quorum_config]),
     )
+    node.image.replica_index = (
+        None  # no release has one, and an empty index would hide the snapshot's partitions
+    )
     for part in server.everything:
         if part.name.endswith(".HighWatermarks"):  # its successor belongs to the start-up, and gets its alarm
             converter.adopt(part, node.startup.ends)
