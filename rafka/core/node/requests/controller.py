@@ -42,6 +42,8 @@ PAUSE_NS = 100_000_000
 """The short delay before periodic work is tried again, for example while the disk is full."""
 RECORDS_AT_ONCE = 500
 """A decision with more records is encoded in a later turn than the one that made it, to keep both turns short."""
+LONG_LINE = 3
+"""Behind so many queued requests, a costly write joins the line without being decided, and so is never refused at once."""
 REPLACED = "it has been away for broker.replacement.delay.ms; its replicas are copied to others"
 """The reason in the log line about a replaced broker."""
 _REPEATED_APIS = (API_KEYS["BrokerRegistration"], API_KEYS["BrokerHeartbeat"])
@@ -177,7 +179,8 @@ class ControllerRuntime:
         """Decide a request."""
         if isinstance(event.body, MetadataRequest) and self._listings.take(event, client):
             return
-        if self._is_deciding and self._line and self.controller.is_costly_write(event, now):
+        is_busy = self._is_deciding and len(self._line) >= LONG_LINE
+        if is_busy and self.controller.is_costly_write(event, now):
             self._line.append((event, client))
             return
         self.controller.voters = self.quorum.voter_ids if self.quorum.has_peers else ()
