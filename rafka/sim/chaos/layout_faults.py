@@ -5,6 +5,7 @@ until the remaining hosts have shown that they make progress alone.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from typing import ClassVar
 
 from rafka.core.time_units import MS
 from rafka.sim.chaos.nemesis import NEMESIS_MS, Nemesis
@@ -16,7 +17,7 @@ from rafka.sim.world.host import Host
 class RackFaults(SiteFaults):
     """Injects the faults of racks. A rack is a site that has no distance from the others."""
 
-    KINDS = ("rack.cut", "rack.power")
+    KINDS: ClassVar[Sequence[str]] = ("rack.cut", "rack.power")
 
     def __init__(
         self,

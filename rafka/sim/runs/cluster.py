@@ -520,7 +520,7 @@ class ReplicatedRun(MultiHostRun):
 
     def _verify_restart(self) -> None:
         self._phase = "stop"
-        self._stop_all()
+        self._shut_down_nodes()
         self._phase = "reopen"
         for host in self._cluster_hosts():
             if host.process is None:  # the delayed end of a fault may have started it
@@ -529,7 +529,7 @@ class ReplicatedRun(MultiHostRun):
         self._check_strays()
         check_coordinators(filter(None, map(self._node, self.world.hosts)), self.ledger)
 
-    def _stop_all(self) -> None:
+    def _shut_down_nodes(self) -> None:
         """Shut the nodes down, one after the other."""
         for host in self._cluster_hosts():
             code = host.stop()

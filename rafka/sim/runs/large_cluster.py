@@ -271,12 +271,12 @@ class LargeClusterRun(ReplicatedRun):
         self._controller_nemesis.heal(controllers)
         self.world.links.heal_among(host.name for host in (*core, *controllers))
 
-    def _stop_all(self) -> None:
+    def _shut_down_nodes(self) -> None:
         """Let the brokers shut down together. One by one, they would take longer than all the rest of a large run."""
         for host in self.world.hosts if self.controllers else ():
             assert host.process is not None
             host.process.terminate()
-        super()._stop_all()
+        super()._shut_down_nodes()
 
 
 def _controller_address(position: int) -> str:
