@@ -7,6 +7,7 @@ Source: Trio's instruments.
 """
 
 from collections.abc import Callable
+from functools import cache
 from typing import Any, Final
 
 from rafka.core.client_identity import ClientIdentity
@@ -70,9 +71,15 @@ class Hooks:
         """
         methods: dict[str, list[object]] = {}
         for service_name, service in services.items():
-            for name in dir(type(service)):
-                if name.startswith(PREFIX):
-                    assert hasattr(self, name), f"{type(service).__name__}.{name} is no hook"
-                    methods.setdefault(name, []).append(wrap(service_name, getattr(service, name)))
+            service_class: type = type(service)
+            for name in _subscriptions_of(service_class):
+                assert hasattr(self, name), f"{service_class.__name__}.{name} is no hook"
+                methods.setdefault(name, []).append(wrap(service_name, getattr(service, name)))
         for name, hook_methods in methods.items():
             setattr(self, name, tuple(hook_methods))
+
+
+@cache
+def _subscriptions_of(service_class: type) -> tuple[str, ...]:
+    """Return the names of a class's hook methods. They are cached, because each new service collects all hooks."""
+    return tuple(name for name in dir(service_class) if name.startswith(PREFIX))
