@@ -28,7 +28,8 @@ def b():
 
 
 def test_a_commit_after_the_poll_interval_fails_until_the_member_has_rejoined(b):
-    b.close("JoinGroup")  # a member would commit its first position
+    # A member would commit its first position. The test often ends the fault before the consumer has asked to join.
+    b.close("JoinGroup", optional=True)
     with Consumer(b.bootstrap, "t", **MANUAL) as consumer:
         consumer.commit()  # nothing was polled, so nothing is lost
         b.heal()
