@@ -64,12 +64,11 @@ def caches_users(image, name, mechanism, cached={}):  # noqa: B006 – the bug
     return cached.setdefault(name, LOOK_UP(image, name, mechanism))
 
 
-@pytest.mark.sampled("invariant", "nodes", "bug")
 @pytest.mark.parametrize(
     ("invariant", "nodes", "bug"),
     [
         ("AU1", 1, (jwt, "_is_signed_by", lambda *_: True)),
-        ("AU2", 3, (sasl, "LoginDeferred", LoginFailure)),
+        pytest.param("AU2", 3, (sasl, "LoginDeferred", LoginFailure), marks=pytest.mark.long),
         ("AU3", 1, (SaslAuthenticator, "_accept", ignores_expiry)),
         ("AU4", 1, (sasl, "scram_credential", caches_users)),
         ("AU5", 1, (SaslAuthenticator, "_accept", closes_at_expiry)),
