@@ -13,7 +13,8 @@ LOCKED := $(addsuffix CONSTRAINT=$(LOCK),PIP_ PIP_BUILD_ UV_ UV_BUILD_)
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup lock run fast fast-sim docs lint check test test-quick test-slow test-sim test-stalls test-fast
+.PHONY: help setup lock run fast fast-sim docs lint check test test-slow test-sim test-stalls test-fast
+.PHONY: test-quick test-quick-node test-quick-rest
 .PHONY: test-peers test-engines test-long test-sdks test-python bench sim sim-nodes
 help:
 	@echo "make run           make .venv with what running needs, and start a broker with its data in ./data"
@@ -115,34 +116,43 @@ lint: setup
 NEEDS_PEERS := jvm or matrix or install or browser or prometheus or services or sdk or engines
 # Each of these has a target of its own.
 SEPARATE := long or $(NEEDS_PEERS)
-test test-quick test-slow test-sim test-stalls check: export RAFKA_PURE := 1
+test test-quick-node test-quick-rest test-slow test-sim test-stalls check: export RAFKA_PURE := 1
 test-peers test-engines test-long test-sdks test-python: export RAFKA_PURE := 1
 
-# mypy uses one core, so it runs beside the tests. --keep-going reports the failures of both.
+# These three parts take about equally long, and each uses one core. --keep-going reports the failures of all.
 test: setup
-	@$(MAKE) --no-print-directory --keep-going -j2 lint test-quick
+	@$(MAKE) --no-print-directory --keep-going -j3 lint test-quick
 
-# tests/quick.py chooses the tests. The seeds are fixed, so that a clone gives everybody the same answer.
-# The tests run even if a seed fails, so that one run shows all failures.
-test-quick: setup
+# tests/quick.py chooses the tests. Each half imports only its own files, whereas xdist's workers would import all.
+QUICK = $(BIN)/python -m pytest -q --quick -m 'not ($(SEPARATE))'
+test-quick: test-quick-node test-quick-rest
+
+test-quick-node: setup
+	$(QUICK) tests/core/node
+
+# The seeds are fixed, so that a clone gives everybody the same answer. The tests run even if a seed fails, so that
+# one run shows all failures.
+test-quick-rest: setup
 	@failed=0; set -x; \
-	$(BIN)/rafka sim --seeds 1..16 --time 1000 --jobs 2 || failed=1; \
-	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --time 1000 --jobs 2 || failed=1; \
-	$(BIN)/python -m pytest -q --quick -n 2 --dist loadfile -m 'not ($(SEPARATE))' && exit $$failed
+	$(BIN)/rafka sim --seeds 1..16 --time 1000 --jobs 1 || failed=1; \
+	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --time 1000 --jobs 1 || failed=1; \
+	$(QUICK) --ignore tests/core/node && exit $$failed
 
 # With BRIEF=1, tests get fewer examples, seeds and cases (tests/brief.py).
 PYTEST = $(BIN)/python -m pytest $(if $(BRIEF),-p tests.brief)
 
-# Collecting the tests once writes their bytecode. Otherwise each worker would compile all of them at the same time.
-# The real run reports the errors of the collection.
-$(VENV)/.collected: $(VENV)/.ready
-	@$(BIN)/python -m pytest --collect-only -qq >/dev/null || true
-	@touch $@
+# Collecting the tests once writes their bytecode, which each worker would otherwise compile at the same time, and an
+# index of their marks, with which the workers skip most files (tests/marks_index.py). The real run reports the errors
+# of the collection.
+MARKS := $(VENV)/marks.json
+$(MARKS): $(VENV)/.ready $(wildcard tests/slow_tests.txt $(addsuffix .py,tests/* tests/*/* tests/*/*/* tests/*/*/*/* tests/*/*/*/*/*))
+	@rm -f $@
+	@$(BIN)/python -m pytest --collect-only -qq --write-marks=$@ >/dev/null || true
 
 # Four workers keep two cores busy, because many of these tests wait for processes. The test that compares two
 # Pythons is left to `make test-python`.
-test-slow: $(VENV)/.collected
-	$(PYTEST) -n 4 --dist worksteal -m 'not (quick or simulator or $(SEPARATE))' \
+test-slow: $(MARKS)
+	$(PYTEST) --read-marks=$(MARKS) -n 4 --dist worksteal -m 'not (quick or simulator or $(SEPARATE))' \
 		--deselect tests/package/test_interpreter.py::test_a_seed_gives_the_same_history_as_on_the_reference_python
 
 # All workloads share these seeds in turn, so a new one does not lengthen the run. `--profile all` leaves out four
@@ -184,8 +194,8 @@ check: lint
 	$(BIN)/python -m pytest -q -n 2 --dist loadfile -m 'not ($(SEPARATE))' $$tests
 
 # A file's tests share their servers, so they stay on one worker.
-test-peers: setup $(VENV)/.docs
-	$(PYTEST) -n 3 --dist loadfile -m '($(NEEDS_PEERS)) and not (sdk or engines or long)'
+test-peers: setup $(VENV)/.docs $(MARKS)
+	$(PYTEST) --read-marks=$(MARKS) -n 3 --dist loadfile -m '($(NEEDS_PEERS)) and not (sdk or engines or long)'
 
 test-engines: setup
 	$(BIN)/python -m pytest -m 'engines and not long'

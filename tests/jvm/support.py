@@ -48,7 +48,8 @@ def made(name: str, *made_from: Path, cache: Path = CACHE) -> Iterator[tuple[Pat
 def maven(directory: Path, *words: str) -> None:
     """Run Maven in a directory, while other workers wait: two downloads of one file get in each other's way."""
     with made("maven"):
-        command = ["mvn", "-q", "-B", *words]
+        java_options = " ".join([*FLAGS, os.environ.get("MAVEN_OPTS", "")])
+        command = ["env", f"MAVEN_OPTS={java_options}", "mvn", "-q", "-B", *words]
         done = subprocess.run(
             command, cwd=directory, capture_output=True, text=True, timeout=500, check=False
         )
