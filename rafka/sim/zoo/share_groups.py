@@ -150,7 +150,7 @@ def _drops_letters(plant: Plant) -> None:
     "SH3",
     "LV",
     nodes=3,
-    faults=_KILLS,
+    faults=("proc.shutdown", "node.partition-leader"),
 )
 def _ignores_errors(plant: Plant) -> None:
     def answered(original: Any, persister: Any, *args: Any) -> None:
