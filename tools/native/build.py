@@ -12,6 +12,7 @@ import os
 import re
 import shutil
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import chdir
 from hashlib import sha256
@@ -112,6 +113,16 @@ def stage(sources: dict[str, bytes], paths: list[str], folder: Path) -> None:
         if not path.exists() or path.read_bytes() != content:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(content)
+
+
+def keep_out_of_cache(module: Path) -> None:
+    """Make mypyc analyse a staged module again, although its source is unchanged.
+
+    mypyc's cache forgets that a class is generic. A subclass in another module, such as the simulator's brokers, would
+    then be compiled without room for its weak references, and crash the garbage collector.
+    """
+    with module.open("a", encoding="utf-8") as file:
+        file.write(f"# {time.time_ns()}\n")
 
 
 def tuned(source: str, finals: set[str]) -> str:
@@ -219,6 +230,8 @@ def build(wheel_folder: Path | None, *, with_simulator: bool = False) -> None:
     times = {one.relative_to(ROOT).as_posix(): one.stat().st_mtime_ns for one in ROOT.glob("rafka/**/*.py")}
     sources = {path: (ROOT / path).read_bytes() for path in sorted(times)}
     stage(sources, paths, stage_folder)
+    if with_simulator:
+        keep_out_of_cache(stage_folder / "rafka/net/server.py")
     with chdir(stage_folder):
         extensions = translate(paths)
         command = IncrementalBuild(Distribution({"ext_modules": extensions}))

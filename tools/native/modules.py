@@ -41,14 +41,16 @@ if sys.platform == "linux":  # these use calls that other systems lack
     }
 
 SIMULATOR_MODULES = {
+    "client/batches": "fetch",
     "client/network": "link network_client topology",
-    "core/node": "services",
-    "core/node/cluster": "forwarder membership",
+    "core/node": "disk_watchdog services",
+    "core/node/cluster": "clock_skew forwarder membership",
     "core/node/quorum": "raft_manager",
     "net/kafka": "client_session",
     "sim": "faults random_streams",
+    "sim/chaos": "host_faults",
     "sim/clients": "library_driver",
-    "sim/oracles": "memory_audit monitor node_probe replication views",
+    "sim/oracles": "memory_audit monitor monitored_broker node_probe replication views",
     "sim/world": "broker disk disk_scheduler host_link network process trace world",
 }
 """The further modules of the build for sweeps: those in which a simulated cluster spends most of its remaining time."""
@@ -61,5 +63,13 @@ def _paths_of(modules: dict[str, str]) -> list[str]:
 PATHS = _paths_of(MODULES)
 SIMULATOR_PATHS = _paths_of(SIMULATOR_MODULES)
 
-INTERPRETED_BASES = {"CheckedBroker", "EffectHook", "RandomStream", "Server", "SimDisk", "World"}
+INTERPRETED_BASES = {
+    "CheckedBroker",
+    "ClusterClock",
+    "EffectHook",
+    "RandomStream",
+    "Server",
+    "SimDisk",
+    "World",
+}
 """The compiled classes that interpreted code may derive from. Their methods are slower to call."""

@@ -161,7 +161,9 @@ class HostFaults(EffectHook):
     def start(self, _: None = None) -> None:
         """Start the broker if it is down and not permanently dead."""
         host, world = self.host, self._world
-        if host.process is not None or host in self._budget.dead:
+        # A test of `host.process` itself would make the compiler assume that it stays None after the start.
+        is_running = host.process is not None
+        if is_running or host in self._budget.dead:
             return
         host.start()
         crash_loop = self._strikes("crash-loop")

@@ -10,8 +10,9 @@ from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_fo
 from rafka.core.log.formats.checkpoint import LOG_START, log_start_in
 from rafka.core.log.segment import base_offset_of
 from rafka.core.record.batch import HEADER_BYTES, Header
+from rafka.core.replication.partition import Partition
 from rafka.sim.oracles.journals import JournalReader
-from rafka.sim.oracles.node_probe import NodeProbe
+from rafka.sim.oracles.node_probe import NodeProbe, key_of
 from rafka.sim.oracles.replication import ReplicationOracle
 from rafka.sim.world.disk import SimDisk
 
@@ -33,7 +34,7 @@ class ClusterMonitor:
         """The probes of the running nodes, by node id."""
         self._coordinator_epochs: list[int] = []
         """The leader epochs of the offsets topic's partitions, in the newest metadata."""
-        self._led: dict[int, frozenset[str]] = {}
+        self._led: dict[int, list[Partition]] = {}
         """The partitions that each node led after its last turn."""
         self._asked: dict[str, tuple[int, int]] = {}
         """The leader and partition epoch of the last ISR expansion request, by partition."""
@@ -43,7 +44,7 @@ class ClusterMonitor:
     def began(self, probe: NodeProbe) -> None:
         """Record the start of a node."""
         self.probes[probe.node_id] = probe
-        self._led[probe.node_id] = frozenset()
+        self._led[probe.node_id] = []
 
     def applied(self, probe: NodeProbe) -> None:
         """Check a node's metadata, if no other node has applied as much."""
@@ -72,12 +73,14 @@ class ClusterMonitor:
         # The node's disk has failed to record this start, which counts as a failed write for all its partitions.
         if probe.is_unnoted:
             replication.failed(node_id)
-        led = probe.led()
-        if len(led) != len(self._led[node_id]) or not self._led[node_id].issuperset(led):
-            for key in led:
-                if key not in self._led[node_id]:
+        led, led_before = probe.led(), self._led[node_id]
+        if led != led_before:
+            self._led[node_id] = led
+            keys_before = {key_of(partition.topic, partition.index) for partition in led_before}
+            for partition in led:
+                key = key_of(partition.topic, partition.index)
+                if key not in keys_before:
                     self.on_lead(node_id, key)
-            self._led[node_id] = frozenset(led)
 
     def has_former_coordinator(self, group_id: str) -> bool:
         """Return whether a node serves a group in an older leader epoch than the newest metadata has."""

@@ -163,12 +163,13 @@ class NodeProbe:
         member = self.node.member
         if member is None or member.lifecycle is None:
             return False
-        return bytes(member.incarnation) not in (self._disk.durable(INCARNATIONS) or b"")
+        noted = self._disk.durable(INCARNATIONS)
+        return noted is None or noted.find(member.incarnation) < 0  # `in` takes several times as long
 
-    def led(self) -> list[str]:
+    def led(self) -> list[Partition]:
         """Return the watched partitions that the node leads, with a log that works."""
         return [
-            key_of(replica.topic, replica.index)
+            replica
             for replica in self._replicas()
             if replica.leading is not None
             and self._watches(replica.topic)

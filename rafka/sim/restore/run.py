@@ -24,10 +24,11 @@ from rafka.sim.clients.scripted_client import Wait, WorkloadScript
 from rafka.sim.knobs import Knobs
 from rafka.sim.oracles.journals import replayed_copy
 from rafka.sim.oracles.ledger import Violation
+from rafka.sim.oracles.monitored_broker import MonitoredBroker
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.restore.oracle import Era, RestoreOracle, StoredLog, stored_log
 from rafka.sim.restore.writer import EVENTS, write_events
-from rafka.sim.runs.cluster import MonitoredBroker, ReplicatedRun
+from rafka.sim.runs.cluster import ReplicatedRun
 from rafka.sim.runs.multi_host import STEP_MS
 from rafka.sim.runs.single_node import SETTLE_EVENTS, SETTLE_MS
 from rafka.sim.transactions.oracle import JOURNAL

@@ -50,12 +50,13 @@ from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.liveness import unmet, wrong_clocks
 from rafka.sim.oracles.metadata import MetadataOracle
 from rafka.sim.oracles.monitor import ClusterMonitor
+from rafka.sim.oracles.monitored_broker import MonitoredBroker
 from rafka.sim.oracles.node_probe import NodeProbe, key_of, rules_of, state_of
 from rafka.sim.oracles.replication import ReplicationOracle
 from rafka.sim.oracles.views import PartitionView
 from rafka.sim.runs.multi_host import STEP_MS, MultiHostRun
 from rafka.sim.runs.single_node import SETTLE_EVENTS, SETTLE_MS
-from rafka.sim.world.broker import METADATA, CheckedBroker, beyond_bounds, with_journal
+from rafka.sim.world.broker import METADATA, beyond_bounds, with_journal
 from rafka.sim.world.cluster import CLUSTER, PORT, node_settings
 from rafka.sim.world.disk import SimDisk
 from rafka.sim.world.host import Host
@@ -77,20 +78,6 @@ Producers take the long rest if followers' fetches are tiny, or if segments are 
 """
 LOSING_FILES = (*DAMAGING, *LYING, "node.blank", "outage.amnesia")
 """The faults that can take synced data from a host."""
-
-
-class MonitoredBroker(CheckedBroker):
-    """A broker that the oracles check after every turn."""
-
-    run: "ReplicatedRun"
-    probe: NodeProbe
-    offset = -1
-    """The metadata offset up to which this broker's image has been checked."""
-
-    def check(self) -> None:
-        """Assert every invariant of the node, and of the cluster with it."""
-        super().check()
-        self.run.turned(self)
 
 
 class ReplicatedRun(MultiHostRun):
@@ -153,10 +140,8 @@ class ReplicatedRun(MultiHostRun):
             identity = NodeIdentity(number, CLUSTER, Uuid(quorum_config.key.directory_id), "/sim")
             node = Node(settings, with_journal(identity, settings), entropy, Compression(), quorum_config)
             limits = Limits(unanswered_max=self.knobs.requests_max)
-            broker = MonitoredBroker(
-                node, protocol_of(node.served), limits, peers_of(settings, number, entropy)
-            )
-            broker.run = self
+            peers = peers_of(settings, number, entropy)
+            broker = MonitoredBroker(node, protocol_of(node.served), limits, peers, self.turned)
             self.metadata.began(number)
             return broker
 
@@ -206,10 +191,11 @@ class ReplicatedRun(MultiHostRun):
         """Check a node after one of its turns."""
         node = broker.core
         number = node.identity.node_id
-        if not hasattr(broker, "probe"):
+        if broker.probe is None:
             host = self.world.hosts[number - 1]
+            is_watched = self.shared.topics.__contains__  # like the method, but cheaper in every turn
             broker.probe = NodeProbe(
-                node, host.disk, host.damaged, self.is_watched, tracks_offsets=self._tracks_offsets()
+                node, host.disk, host.damaged, is_watched, tracks_offsets=self._tracks_offsets()
             )
             self.monitor.began(broker.probe)
         self._check_metadata(broker)

@@ -24,8 +24,9 @@ from rafka.sim.fault_profiles import Profile
 from rafka.sim.faults import LAYOUT_KINDS
 from rafka.sim.layout import CONTROLLER_GROUP, VOTERS_MAX
 from rafka.sim.oracles.ledger import Violation
+from rafka.sim.oracles.monitored_broker import MonitoredBroker
 from rafka.sim.oracles.node_probe import NodeProbe
-from rafka.sim.runs.cluster import MonitoredBroker, ReplicatedRun, first_replica
+from rafka.sim.runs.cluster import ReplicatedRun, first_replica
 from rafka.sim.workloads.interface import Wrap
 from rafka.sim.world.cluster import CONTROLLERS
 from rafka.sim.world.disk import SimDisk
@@ -211,6 +212,7 @@ class LargeClusterRun(ReplicatedRun):
             super().turned(broker)
         else:
             self._check_metadata(broker)
+            assert broker.probe is not None
             self.monitor.applied(broker.probe)
 
     def _check_placement(self, node: Node) -> None:
