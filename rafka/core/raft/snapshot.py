@@ -128,3 +128,4 @@ def on_response(raft: Replica, message: FetchSnapshotResponse, now: int) -> None
             # While a local snapshot is being written, this one is dropped and fetched again.
             whole = Snapshot(message.snapshot, bytes(role.snapshot_data), message.voters)
             _write(raft, whole, is_installing=True)
+        role.snapshot_data.clear()

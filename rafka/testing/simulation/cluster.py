@@ -12,7 +12,8 @@ from rafka.client.batches.reader import ConsumerRecord
 from rafka.client.errors import ClientError
 from rafka.client.offsets import TopicPartition
 from rafka.core.errors import ConfigError, RafkaError
-from rafka.core.metadata.image import NO_LEADER, PartitionImage
+from rafka.core.metadata.image import NO_LEADER
+from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.node.node import Node
 from rafka.sim.world.cluster import PORT
 from rafka.testing.arguments import Data, HeaderValues, encoded, header_pairs, need_count, need_topic_name

@@ -55,9 +55,11 @@ def test_paced_observers_pass_the_raft_simulation(seed):
 
 def test_a_broker_keeps_no_bytes_of_the_metadata_that_it_has_applied():
     world = World(1, 2, 3, observers=BROKERS[:1], snapshot_bytes=1500)
+    world.crash(FIRST_BROKER)
     for _ in range(30):
         world.commit()
     world.settle()
+    assert not world.members[FIRST_BROKER].quorum.raft.role.snapshot_data, "it has fetched a snapshot"
     broker_log, controller_log = (world.members[node_id].quorum.raft.log for node_id in (FIRST_BROKER, 1))
     broker_batches = [batch for batch in broker_log.batches if batch.kind == DATA]
     assert broker_batches
