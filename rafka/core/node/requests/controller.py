@@ -43,7 +43,7 @@ PAUSE_NS = 100_000_000
 RECORDS_AT_ONCE = 500
 """A decision with more records is encoded in a later turn than the one that made it, to keep both turns short."""
 LONG_LINE = 3
-"""Behind so many queued requests, a costly write joins the line without being decided, and so is never refused at once."""
+"""Behind so many queued requests, a costly write joins the line without being decided first."""
 REPLACED = "it has been away for broker.replacement.delay.ms; its replicas are copied to others"
 """The reason in the log line about a replaced broker."""
 _REPEATED_APIS = (API_KEYS["BrokerRegistration"], API_KEYS["BrokerHeartbeat"])

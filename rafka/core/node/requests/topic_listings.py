@@ -1,6 +1,6 @@
 """Answers a Metadata request for all topics over many turns, if the cluster has many partitions.
 
-A million partitions take about ten seconds to describe. In a single turn, that would cost the broker its session.
+A million partitions take many seconds to describe. In a single turn, that would cost the broker its session.
 """
 
 from collections import deque
