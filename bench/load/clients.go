@@ -17,13 +17,13 @@ var codecs = map[string]kgo.CompressionCodec{
 	"zstd":   kgo.ZstdCompression(),
 }
 
-// runApplication measures producers of keyed records, and a consumer group that reads them and commits its offsets.
+// runApplication measures producers of keyed records, and consumer groups that read them and commit their offsets.
 func runApplication() report {
 	ensureTopic()
-	load := newPacedLoad(keyedRecords())
-	for range *members {
+	load := newPacedLoad(keyedRecords(), *groups)
+	for consumer := range *groups * *members {
 		load.consumeWith(newConsumer(
-			kgo.ConsumerGroup("readers-of-"+*topic),
+			kgo.ConsumerGroup(fmt.Sprintf("readers-%d-of-%s", consumer / *members, *topic)),
 			kgo.Balancers(kgo.RangeBalancer()),
 			kgo.HeartbeatInterval(500*time.Millisecond),
 			kgo.FetchMaxWait(500*time.Millisecond),
@@ -41,7 +41,7 @@ func runApplication() report {
 // runLatency measures one producer of records without keys, and one consumer without a group.
 func runLatency() report {
 	ensureTopic()
-	load := newPacedLoad(func() *kgo.Record { return kgo.SliceRecord(emptyValue()) })
+	load := newPacedLoad(func() *kgo.Record { return kgo.SliceRecord(emptyValue()) }, 1)
 	load.consumeWith(newConsumer())
 	load.producers = append(load.producers, newProducer(kgo.RoundRobinPartitioner()))
 	defer load.close()
@@ -69,7 +69,7 @@ func emptyValue() []byte {
 	return make([]byte, max(*valueBytes, dueTimeBytes))
 }
 
-// newProducer returns an idempotent producer with acks=all, and with the batch size of Kafka's Java producer.
+// newProducer returns an idempotent producer with acks=all.
 func newProducer(partitioner kgo.Partitioner) *kgo.Client {
 	codec, isKnown := codecs[*compression]
 	if !isKnown {
@@ -79,7 +79,7 @@ func newProducer(partitioner kgo.Partitioner) *kgo.Client {
 		kgo.SeedBrokers(bootstrapAddresses()...),
 		kgo.DefaultProduceTopic(*topic),
 		kgo.RecordPartitioner(partitioner),
-		kgo.ProducerBatchMaxBytes(16384),
+		kgo.ProducerBatchMaxBytes(int32(*batchBytes)),
 		kgo.ProducerLinger(*linger),
 		kgo.ProducerBatchCompression(codec),
 		kgo.MaxBufferedRecords(100_000),

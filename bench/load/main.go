@@ -35,7 +35,9 @@ var (
 	rate        = flag.Int("rate", 1000, "application, latency: records a second, of all producers together")
 	linger      = flag.Duration("linger", 5*time.Millisecond, "application, latency: the producers' linger time")
 	compression = flag.String("compression", "none", "application, latency: none, gzip, snappy, lz4 or zstd")
-	members     = flag.Int("members", 2, "application: members of the consumer group")
+	batchBytes  = flag.Int("batch-bytes", 16384, "application, latency: the largest batch; the default is that of Kafka's Java producer")
+	groups      = flag.Int("groups", 1, "application: consumer groups, each of which reads every record")
+	members     = flag.Int("members", 2, "application: members of each consumer group")
 
 	recordLimit  = flag.Int64("records", 0, "produce: stop after this many records instead of after -secs")
 	batchRecords = flag.Int("batch-records", 1, "produce: records in a request")
@@ -66,6 +68,9 @@ func main() {
 	}
 	if min(*connections, *rate, *members, *batchRecords, *inFlight) < 1 || *seconds <= 0 {
 		log.Fatal("-conns, -rate, -members, -batch-records, -inflight and -secs must be positive")
+	}
+	if *groups < 0 {
+		log.Fatal("-groups must not be negative")
 	}
 	check(json.NewEncoder(os.Stdout).Encode(commands[os.Args[1]]()))
 }

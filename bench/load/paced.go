@@ -25,14 +25,15 @@ type pacedLoad struct {
 	producers []*kgo.Client
 	consumers []*kgo.Client
 	origin    time.Time // of the due times
+	copies    int64     // how many consumers receive each record
 	sent      int64
 	received  atomic.Int64
 	mutex     sync.Mutex // guards latencies
 	latencies []time.Duration
 }
 
-func newPacedLoad(newRecord func() *kgo.Record) *pacedLoad {
-	return &pacedLoad{newRecord: newRecord, origin: time.Now()}
+func newPacedLoad(newRecord func() *kgo.Record, copies int) *pacedLoad {
+	return &pacedLoad{newRecord: newRecord, origin: time.Now(), copies: int64(copies)}
 }
 
 // consumeWith reads records in the background until the load is closed.
@@ -69,7 +70,7 @@ func (load *pacedLoad) measure() report {
 	load.awaitArrival()
 	records := load.sent - sentBefore
 	result := reportSince(start, records, records*int64(*valueBytes))
-	result.Missing = max(0, load.sent-load.received.Load())
+	result.Missing = max(0, load.copies*load.sent-load.received.Load())
 
 	load.mutex.Lock()
 	defer load.mutex.Unlock()
@@ -101,7 +102,7 @@ func (load *pacedLoad) awaitArrival() {
 		check(producer.Flush(context.Background()))
 	}
 	deadline := time.Now().Add(arrivalTimeout)
-	for load.received.Load() < load.sent && time.Now().Before(deadline) {
+	for load.received.Load() < load.copies*load.sent && time.Now().Before(deadline) {
 		time.Sleep(2 * time.Millisecond)
 	}
 }
