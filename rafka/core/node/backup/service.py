@@ -13,6 +13,7 @@ from rafka.core.api.end_txn_request import EndTxnRequest
 from rafka.core.backup.names import CHAIN, ChainId, backup_folder, source_of
 from rafka.core.backup.rows import WANTED_BYTES, wanted_in
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.quorum import BROKER
 from rafka.core.config.remote.store import BACKUP_BUNDLE, BACKUP_INTERVAL, STORE_URL, backup_url_setting
 from rafka.core.config.resolve import broker_number
 from rafka.core.effects import Reply
@@ -79,6 +80,8 @@ class BackupService:
 
     def on_begin(self, now: Now) -> None:
         """Take part from now on."""
+        if BROKER not in self._node.settings.membership.roles:
+            return  # a node that is only a controller has no client for the store
         self._is_serving = True
         self.on_metadata([], now)
         if STORE_URL not in self._node.settings.given and has_backup(self._node.image):

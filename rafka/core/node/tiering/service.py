@@ -9,6 +9,7 @@ from typing import Final
 
 from rafka.core.api.update_extents_request import UpdateExtentsRequest
 from rafka.core.api.update_extents_response import UpdateExtentsResponse
+from rafka.core.config.quorum import BROKER
 from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.remote.tiering import CACHE_BYTES, CHUNK_BYTES, ORPHAN_INTERVAL, TASK_INTERVAL, UPLOADS
 from rafka.core.config.setting import INT64_MAX
@@ -83,6 +84,8 @@ class TieringService:
 
     def on_begin(self, now: Now) -> None:
         """Start the periodic checks."""
+        if BROKER not in self._node.settings.membership.roles:
+            return  # a node that is only a controller has no client for the store
         self._is_serving = self._has_store
         self._check_store(now)
         if self._has_store:
