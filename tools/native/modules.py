@@ -43,9 +43,12 @@ if sys.platform == "linux":  # these use calls that other systems lack
 SIMULATOR_MODULES = {
     "client/batches": "fetch",
     "client/network": "link network_client topology",
+    "core/metadata/nodes": "clock_majority",
     "core/node": "disk_watchdog services",
-    "core/node/cluster": "clock_skew forwarder membership",
+    "core/node/cluster": "broker_liveness clock_skew forwarder membership request_checks",
     "core/node/quorum": "raft_manager",
+    "core/raft": "follower leader",
+    "core/raft/wire": "requests responses",
     "net/kafka": "client_session",
     "sim": "faults random_streams",
     "sim/chaos": "host_faults",
