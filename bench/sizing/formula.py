@@ -25,6 +25,8 @@ its event loop, and syncs their writes together."""
 CPU_TARGET = 0.6
 DISK_TARGET = 0.8
 """The share of its core and of its disk that a broker may use, even while one machine is down."""
+REPLICAS_PER_BROKER_MAX = 10_000
+"""The controller changes all partitions of a failed broker in one turn, which must stay well below two seconds."""
 MACHINES_MAX = 1000
 COMBINED_MAX = 7
 """The number of brokers up to which some of them are also the controllers."""
@@ -205,6 +207,8 @@ def cluster_for(load: Load, workers: int, costs_us: dict[str, float]) -> Cluster
     spare = int(load.replicas > 1)
     for machines in range(load.replicas, MACHINES_MAX + 1):
         brokers = (machines - spare) * workers
+        if load.partitions * load.replicas > brokers * REPLICAS_PER_BROKER_MAX:
+            continue
         sizes = (brokers, machines * workers)
         # Wake-ups become rarer as a broker gets busier, so they take nothing from its reserve.
         work_share = max(_busy_share(load, size, costs_us | {WAKE_UP: 0}) for size in sizes)
@@ -216,7 +220,7 @@ def cluster_for(load: Load, workers: int, costs_us: dict[str, float]) -> Cluster
                 f"{load.partitions} partitions cannot spread this load: use more, or larger batches"
             )
     raise SizingError(
-        f"this load needs more than {MACHINES_MAX} machines: use larger batches, or more workers"
+        f"this load needs more than {MACHINES_MAX} machines: use larger batches, fewer partitions, or more workers"
     )
 
 

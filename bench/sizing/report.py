@@ -5,6 +5,8 @@ from bench.sizing.formula import INDEX_SHARE, MB, MIB, Cluster, broker_memory, c
 
 GB = 1e9
 GIB = 1 << 30
+FEW_MACHINES = 3
+SMALL_BATCH_BYTES = 4000
 
 
 def of_cluster(cluster: Cluster) -> str:
@@ -21,12 +23,14 @@ def of_cluster(cluster: Cluster) -> str:
         "batches": f"{traffic.batches:,.0f} a second, of {traffic.stored_bytes / traffic.batches:,.0f} bytes",
         "machines": machines,
         "cores of each": f"{cluster.cores}; {broker_cpu}",
-        "memory of each": f"{process_gib:.1f} GiB for brokers, and {cache_gib:.1f} GiB of page cache",
+        "memory of each": f"{process_gib:.1f} GiB for brokers, and {max(cache_gib, 0.1):.1f} GiB of page cache",
         "disk of each": f"{cluster.disk_bytes / GB:,.0f} GB, with {received_mb:,.1f} MB/s of records",
         "network of each": f"{8 * received_mb:,.0f} Mbit/s in, {8 * sent_mb:,.0f} Mbit/s out",
     }
     if cluster.store_bytes:
         rows["object store"] = f"{cluster.store_bytes / GB:,.0f} GB"
+    if cluster.machines > FEW_MACHINES and traffic.stored_bytes / traffic.batches < SMALL_BATCH_BYTES:
+        rows["advice"] = "these small batches cost much CPU time: try a longer --linger-ms, or --keyless"
     return "\n".join(f"{name:<18}{text}" for name, text in rows.items())
 
 

@@ -90,3 +90,13 @@ def test_a_load_that_cannot_be_sized_is_refused(options, message, capsys):
     with pytest.raises(SystemExit, match="2"):
         main(f"estimate --records 100 --record-bytes 100 --partitions 6 {options}".split())
     assert message in capsys.readouterr().err
+
+
+def test_very_many_partitions_need_brokers_even_without_load():
+    cluster = cluster_for(Load(records=100, record_bytes=100, partitions=1_000_000), 1, COSTS_US)
+    assert cluster.machines == 300 + 1
+
+
+def test_a_large_cluster_for_small_batches_comes_with_advice(capsys):
+    main(["estimate", "--records", "20000", "--record-bytes", "1000", "--partitions", "48"])
+    assert "try a longer --linger-ms" in capsys.readouterr().out

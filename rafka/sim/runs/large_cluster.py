@@ -127,6 +127,7 @@ class LargeClusterRun(ReplicatedRun):
         hosts = self.world.add_cluster(CONTROLLER_GROUP, boots if wrap is None else list(map(wrap, boots)))
         for host in hosts:  # Raft relies on a disk that neither corrupts data nor lies about syncs
             host.disk_faults.may_damage = host.disk_faults.may_lie = lambda _: False
+            host.has_store_client = False
         return hosts
 
     def _controller_boot(self, settings: Settings) -> Boot:

@@ -77,6 +77,8 @@ class Host:
         """The crashes so far, each "kill" or "power"."""
         self.is_unreachable = False
         """Whether the host drops all packets, without even refusing connections."""
+        self.has_store_client = True
+        """False for a separate controller, whose real process has no client for the object store."""
         self.damaged: dict[str, int] = {}
         """Files whose bytes faults have changed, and when (ns)."""
         self.disks = 1

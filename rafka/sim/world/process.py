@@ -85,6 +85,7 @@ class ProcessHost(Protocol):
     """The part of its host that a process uses."""
 
     name: str
+    has_store_client: bool
     number: int
     """The host's number in its world, from 1."""
     address: str
@@ -368,6 +369,10 @@ class SimProcess:
         if self._trace.keeps:
             self._trace.tell("disk", f"{type(effect).__name__} {effect.name}")
         host = self.host
+        if not host.has_store_client:
+            raise AssertionError(
+                f"{host.name} is not a broker, and cannot use the object store: {effect.name}"
+            )
         self._world.store.submit(effect, host.name, host.disk, lambda: self.is_alive, self._answered)
 
     def _send(self, effect: Send) -> None:

@@ -12,6 +12,7 @@ The idea and the names of the settings come from KIP-1150.
 from typing import Final
 
 from rafka.core.backoff import Backoff
+from rafka.core.config.quorum import BROKER
 from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.remote.tiering import (
     BUNDLE_BYTES,
@@ -106,6 +107,8 @@ class DisklessService:
 
     def on_begin(self, now: Now) -> None:
         """Take over the partitions that the metadata gives to this broker."""
+        if BROKER not in self._node.settings.membership.roles:
+            return  # a node that is only a controller has no client for the store
         self._is_serving = STORE_URL in self._node.settings.given
         for partition in self._node.partitions:
             self.on_leadership(partition)
