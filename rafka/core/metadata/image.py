@@ -469,7 +469,8 @@ class Image:
         topic = self.topics_by_id.get(record.topic_id)
         if topic is None or not 0 <= record.partition_id <= len(topic.partitions):
             return
-        partition = _partition_image(record)
+        is_packed = isinstance(topic.partitions, PackedPartitions) and self.node_id not in record.replicas
+        partition = _partition_image(record, shares_tuples=not is_packed)
         if record.partition_id < len(topic.partitions):
             self._reindex(
                 topic, partition.index, topic.partitions[partition.index].replicas, partition.replicas
@@ -642,20 +643,24 @@ def _distinct(replicas: ReplicaIds) -> Iterable[int]:
     return dict.fromkeys(replicas)
 
 
-def _partition_image(record: PartitionRecord) -> PartitionImage:
+def _partition_image(record: PartitionRecord, *, shares_tuples: bool) -> PartitionImage:
+    """Return the partition that a record describes. Sharing its tuples is wasted if it is about to be packed."""
+    replicas, isr, directories = tuple(record.replicas), tuple(record.isr), tuple(record.directories)
+    if shares_tuples:
+        replicas, isr, directories = _shared(replicas), _shared(isr), _shared(directories)
     return PartitionImage(
-        index=record.partition_id,
-        replicas=_shared(tuple(record.replicas)),
-        isr=_shared(tuple(record.isr)),
-        removing_replicas=tuple(record.removing_replicas),
-        adding_replicas=tuple(record.adding_replicas),
-        leader=record.leader,
-        leader_epoch=record.leader_epoch,
-        partition_epoch=record.partition_epoch,
-        directories=_shared(tuple(record.directories)),
-        leader_recovery_state=record.leader_recovery_state,
-        elr=tuple(record.eligible_leader_replicas or ()),
-        last_known_elr=tuple(record.last_known_elr or ()),
+        record.partition_id,
+        replicas,
+        isr,
+        tuple(record.removing_replicas),
+        tuple(record.adding_replicas),
+        record.leader,
+        record.leader_epoch,
+        record.partition_epoch,
+        directories,
+        record.leader_recovery_state,
+        tuple(record.eligible_leader_replicas or ()),
+        tuple(record.last_known_elr or ()),
     )
 
 
