@@ -47,7 +47,6 @@ from rafka.core.effects import (
 from rafka.core.errors import DISK_FULL
 from rafka.core.events import DiskEvent, Done, Event, Failed, Listed, Loaded, Measured, Synced, Written
 from rafka.core.log.directory import DELETED, is_deletion, removal_order
-from rafka.core.log.formats.journal import JOURNAL
 from rafka.core.types import NO_ANSWER, File, Token
 from rafka.io.storage.files import OpenFile, OpenFiles
 from rafka.io.storage.headroom import Headroom
@@ -56,8 +55,6 @@ from rafka.io.storage.positional_io import read_cached
 from rafka.io.storage.reclaimer import Reclaimer, hold
 from rafka.io.storage.write_behind import WriteBehind
 from rafka.observe.tally import DIRECTORY, FILE, Tally
-
-JOURNAL_PREFIX = f"{JOURNAL}/"
 
 
 class DiskOperation(Protocol):
@@ -247,8 +244,7 @@ class Disk:
         if isinstance(effect, Sync):
             opened.syncing, opened.is_dirty = True, False
             self._begin(opened)
-            written = self._withdraw_frame_written(effect.file)
-            self.background.sync(PendingSync(self, opened, effect, written), is_dir=False)
+            self.background.sync(PendingSync(self, opened, effect), is_dir=False)
         elif isinstance(effect, Read):
             data = read_cached(opened.fd, effect.length, effect.position)
             if data is not None:
@@ -262,17 +258,6 @@ class Disk:
         else:
             assert isinstance(effect, Write)
             self._write_late(opened, effect)
-
-    def _withdraw_frame_written(self, file: File) -> Written | None:
-        """Take back the answer to the write of a journal frame, so that it is given with that of the frame's Sync.
-
-        The journal can do nothing before it has both, and the first answer alone would cost a turn.
-        """
-        last = self.answers[-1] if self.answers else None
-        if not (isinstance(last, Written) and last.file == file and file.startswith(JOURNAL_PREFIX)):
-            return None
-        self.answers.pop()
-        return last
 
     def _sync_before_close(self, opened: OpenFile) -> None:
         """Sync a segment that is to leave the cache of descriptors; `files.py` says why."""
@@ -426,11 +411,9 @@ class Disk:
 class PendingSync:
     """One fdatasync in flight."""
 
-    __slots__ = ("began", "disk", "effect", "fd", "opened", "written")
+    __slots__ = ("began", "disk", "effect", "fd", "opened")
 
-    def __init__(self, disk: Disk, opened: OpenFile, effect: Sync, written: Written | None = None) -> None:
-        self.written = written
-        """The answer to an earlier Write, which waits for that of the Sync."""
+    def __init__(self, disk: Disk, opened: OpenFile, effect: Sync) -> None:
         self.began = monotonic_ns()
         self.disk = disk
         self.opened = opened
@@ -444,8 +427,6 @@ class PendingSync:
         # An error of an earlier `EvictionSync` takes precedence, because the kernel reports each error only once.
         result, self.opened.sync_error = self.opened.sync_error or result, 0
         self.disk.synced(FILE, self.began, result)
-        if self.written is not None:
-            self.disk.answer(self.written)
         if result < 0:
             self.disk.fail(effect.file, effect.token, "sync", OSError(-result, os.strerror(-result)))
         else:

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rafka.core.effects import List, Read, ReadDirect, Rename, Sync, Truncate, Unlink, Write
-from rafka.core.events import Done, Failed, Loaded, Synced, Written
+from rafka.core.events import Done, Failed, Loaded, Synced
 from rafka.core.types import FileSlice
 from rafka.io.drivers.sockets import SENT, SocketConnection
 from rafka.io.storage import files, write_behind
@@ -227,18 +227,3 @@ def test_readers_get_what_was_appended_wherever_it_is(tmp_path_factory, steps, r
         directory.disk.behind.close()
         assert directory.on_disk() == content
         directory.files.close()
-
-
-@pytest.mark.parametrize(("file", "early_answers"), [("journal/0", 0), (SEGMENT, 1)])
-def test_the_write_of_a_journal_frame_is_answered_together_with_its_sync(
-    tmp_path, monkeypatch, file, early_answers
-):
-    directory, syncs = Directory(tmp_path, monkeypatch), []
-    directory.sync = lambda operation, is_dir: syncs.append(operation)
-    (tmp_path / file).parent.mkdir()
-    directory.disk.perform[Write](Write(file, 0, [b"frame"], 1))
-    directory.disk.perform[Sync](Sync(file, 2))
-    assert len(directory.events) == early_answers
-    syncs[0].finish(-errno.EIO)
-    assert [(type(event), event.token) for event in directory.events] == [(Written, 1), (Failed, 2)]
-    directory.files.close()
