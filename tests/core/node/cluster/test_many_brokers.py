@@ -4,6 +4,7 @@ import pytest
 
 from bench.scale_model.cluster import ModelCluster
 from rafka.core.metadata.draft import Draft
+from rafka.core.metadata.image import TopicImage
 from rafka.core.metadata.partitions import elections
 from rafka.core.metadata.partitions.partition_change import PartitionChange
 
@@ -38,6 +39,7 @@ def test_a_failure_and_a_return_touch_only_the_partitions_of_those_brokers(clust
     killed = [4, 14, 24, 34]
     keys = cluster.replicas_on(killed)
     scans = count_calls(monkeypatch, Draft, "partitions")
+    topic_scans = count_calls(monkeypatch, TopicImage, "partitions_on")
     changes = count_calls(monkeypatch, PartitionChange, "decide")
     cluster.kill_brokers(killed)
     assert all(cluster.partition(key).leader not in (-1, *killed) for key in keys)
@@ -51,6 +53,7 @@ def test_a_failure_and_a_return_touch_only_the_partitions_of_those_brokers(clust
     messages = cluster.network.messages[cluster.active.node_id] - messages_before
     assert messages < len(leaders) * BROKERS, "the brokers do not fetch each decision separately"
     assert not scans
+    assert not topic_scans, "the controller finds a broker's partitions in its index"
 
     monkeypatch.setattr(elections, "AT_ONCE", 5)
     monkeypatch.setattr(elections, "VISITS_AT_ONCE", 70)
@@ -84,6 +87,7 @@ def test_a_standby_takes_over_with_the_partitions_that_it_has(cluster):
     cluster.kill_active_controller()
     cluster.idle(3)
     index, partition = before[cluster.active]
+    assert index is not None
     assert cluster.active.node.image.replica_index is index
     assert cluster.active.node.image.topics["topic-0"].partitions[0] is partition
     keys = cluster.replicas_on([2])
