@@ -228,17 +228,20 @@ class Controller:
 
         return () if scram_credentials(self.image) else initial_users(self.settings, self.entropy)
 
-    def is_costly_write(self, event: Requested, now: Now) -> bool:
-        """Whether a request nearly always needs records, and deciding it only to find that out would be wasteful."""
+    def postpone_if_costly(self, event: Requested, now: Now) -> bool:
+        """Return True if a request may change many partitions, so that the caller should queue it undecided.
+
+        A heartbeat that is postponed renews its broker's session now.
+        """
         if not self.is_active:
             return False
         name = APIS[event.api_key].name
         if name != "BrokerHeartbeat":
             return name in _COSTLY_WRITES
-        from rafka.core.metadata.nodes.brokers import changes_state
+        from rafka.core.metadata.nodes.brokers import renew_if_state_changes
 
         request: Any = event.body
-        return changes_state(request, self.image, self.settings, self.heartbeats, now)
+        return renew_if_state_changes(request, self.image, self.settings, self.heartbeats, now)
 
     def handle(
         self, event: Requested, client: ClientIdentity, now: Now, allowance: "MutationAllowance | None" = None
@@ -276,10 +279,8 @@ class Controller:
         if answer.records and not self.is_active:
             answer = self._defer_to_active(answer, context)
         if answer.records and APIS[event.api_key].name in _CONFIGURE and _allows_unclean(answer.records):
-            self._unclean_at, self._electing_uncleanly = (
-                now.mono,
-                None,
-            )  # its operator is waiting for a leader
+            self._unclean_at = now.mono  # its operator is waiting for a leader
+            self._electing_uncleanly = None  # a pass that is under way may have left the topic behind
         return Decision(answer.records, [Reply(event.conn, event.correlation, answer.body)])
 
     def tick(self, now: Now) -> Decision[Message] | None:

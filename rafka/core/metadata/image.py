@@ -299,7 +299,7 @@ class Image:
         return Counter(node_id for partition in partitions for node_id in _distinct(partition.replicas))
 
     def node_fact(self, name: str, compute: "Callable[[Image], T]") -> T:
-        """Return a fact that takes a look at every node. A large cluster computes it once after each change.
+        """Return `compute(self)`. With many brokers, the result is cached under `name` until a node changes.
 
         `compute` may read only the nodes' registrations and the brokers' settings. The caller must not change the
         result.

@@ -216,7 +216,7 @@ def broker_heartbeat(
     return ControllerResult(body, draft.records)
 
 
-def changes_state(
+def renew_if_state_changes(
     request: BrokerHeartbeatRequest, image: Image, settings: Settings, heartbeats: Heartbeats, now: Now
 ) -> bool:
     """Whether a heartbeat asks for another state of its broker, which costs a change of each of its partitions.

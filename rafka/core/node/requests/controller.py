@@ -47,6 +47,7 @@ LONG_LINE = 3
 REPLACED = "it has been away for broker.replacement.delay.ms; its replicas are copied to others"
 """The reason in the log line about a replaced broker."""
 _REPEATED_APIS = (API_KEYS["BrokerRegistration"], API_KEYS["BrokerHeartbeat"])
+"""The requests that a broker sends again on a new connection if it gets no response."""
 
 
 class _ProposedDecision:
@@ -180,7 +181,7 @@ class ControllerRuntime:
         if isinstance(event.body, MetadataRequest) and self._listings.take(event, client):
             return
         is_busy = self._is_deciding and len(self._line) >= LONG_LINE
-        if is_busy and self.controller.is_costly_write(event, now):
+        if is_busy and self.controller.postpone_if_costly(event, now):
             self._line.append((event, client))
             return
         self.controller.voters = self.quorum.voter_ids if self.quorum.has_peers else ()
