@@ -138,8 +138,9 @@ test-quick-rest: setup
 	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --time 1000 --jobs 1 || failed=1; \
 	$(QUICK) --ignore tests/core/node && exit $$failed
 
-# With BRIEF=1, tests get fewer examples, seeds and cases (tests/brief.py).
-PYTEST = $(BIN)/python -m pytest $(if $(BRIEF),-p tests.brief)
+# With BRIEF=1, tests get fewer examples, seeds and cases, and the costliest are left out (tests/brief.py).
+NO_COSTLY = $(if $(BRIEF),--no-costly)
+PYTEST = $(BIN)/python -m pytest $(if $(BRIEF),-p tests.brief) $(NO_COSTLY)
 
 # Collecting the tests once writes their bytecode, which each worker would otherwise compile at the same time, and an
 # index of their marks, with which the workers skip most files (tests/marks_index.py). The real run reports the errors
@@ -182,7 +183,7 @@ BRIEF_IO_TESTS = $(addprefix tests/io/,drivers test_connections.py test_disk_law
 # Without --fresh, the verdicts that the pure build has left for the same seeds would be taken over.
 test-fast: export RAFKA_PURE := 0
 test-fast: fast
-	$(BIN)/python -m pytest -q -p tests.brief -n 2 --dist worksteal -m 'not (pure or slow or $(SEPARATE))' \
+	$(BIN)/python -m pytest -q -p tests.brief $(NO_COSTLY) -n 2 --dist worksteal -m 'not (pure or slow or $(SEPARATE))' \
 		tests/package/test_builds.py tests/tools/test_build.py tests/net \
 		$(addprefix tests/core/,test_*.py log node record replication coordinator/transaction) $(COMPILED_IO_TESTS)
 	@$(MAKE) --no-print-directory sim SEEDS=30 SIM='--time 1000 --fresh'

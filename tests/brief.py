@@ -1,16 +1,28 @@
 """A plugin that shortens tests, for CI and for other Pythons and builds: `python -m pytest -p tests.brief`.
 
-Every test function runs, but a property gets a quarter of its examples, and a test with a parameter `seed` gets one
-seed. The mark `sampled("nodes", ...)` names further parameters of which only the first value is used.
+A property gets a quarter of its examples, and a test with a parameter `seed` gets one seed. The mark
+`sampled("nodes", ...)` names further parameters of which only the first value is used. The option `--no-costly`,
+which the Makefile passes with BRIEF=1, also leaves out the tests that costly_tests.txt lists.
 `make test` runs its tests in full, and `make test-long` runs the others in full.
 """
 
 from math import ceil
+from pathlib import Path
 
 import pytest
 from hypothesis import settings
 
 SHARE = 0.25
+COSTLY_TESTS = Path(__file__).with_name("costly_tests.txt")
+
+
+def costly_tests():
+    lines = COSTLY_TESTS.read_text("utf-8").splitlines()
+    return {line for line in lines if line and not line.startswith("#")}
+
+
+def pytest_addoption(parser):
+    parser.addoption("--no-costly", action="store_true", help="Leave out tests/costly_tests.txt.")
 
 
 def shorten(owner, attribute):
@@ -31,9 +43,14 @@ def without_sampled(item):
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config, items) -> None:
     firsts = {}
-    repeats = [item for item in items if firsts.setdefault(without_sampled(item), item) is not item]
-    config.hook.pytest_deselected(items=repeats)
-    items[:] = firsts.values()
+    for item in items:
+        firsts.setdefault(without_sampled(item), item)
+    costly = costly_tests() if config.getoption("no_costly") else set()
+    kept = {
+        item for item in firsts.values() if costly.isdisjoint((item.nodeid, item.nodeid.partition("[")[0]))
+    }
+    config.hook.pytest_deselected(items=[item for item in items if item not in kept])
+    items[:] = [item for item in items if item in kept]
     for machine in {item.cls for item in items if isinstance(getattr(item.cls, "settings", None), settings)}:
         shorten(machine, "settings")
     for test in {item.function for item in items if hasattr(item.function, "hypothesis")}:

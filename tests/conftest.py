@@ -49,11 +49,22 @@ def pytest_collection():
         gc.enable()
 
 
-def pytest_runtest_logreport(report) -> None:
-    """Append the time of each phase of a test to the file that TEST_TIMES names, for `tools/ci_times.py`."""
-    if (path := os.environ.get("TEST_TIMES")) and "PYTEST_XDIST_WORKER" not in os.environ:
-        with Path(path).open("a", encoding="utf-8") as file:
-            file.write(f"{report.duration:.3f} {report.nodeid}\n")
+def cpu_seconds() -> float:
+    """Return the CPU time of this process, and of the child processes that have ended."""
+    times = os.times()
+    return times.user + times.system + times.children_user + times.children_system
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item):
+    """Append the CPU time of each test to the file that TEST_TIMES names, for `tools/ci_times.py`."""
+    path, start_s = os.environ.get("TEST_TIMES"), cpu_seconds()
+    try:
+        return (yield)
+    finally:
+        if path:
+            with Path(path).open("a", encoding="utf-8") as file:
+                file.write(f"{cpu_seconds() - start_s:.2f} {item.nodeid}\n")
 
 
 @pytest.fixture(scope="session")

@@ -1,9 +1,9 @@
-"""Print the times of a run of `.ci/run` beside their budgets, its slowest test files, and what has failed.
+"""Print the times of a run of `.ci/run` beside their budgets, its costliest test files, and what has failed.
 
     python -m tools.ci_times FOLDER SECONDS
 
 For each stage the folder has NAME.time, with the seconds elapsed, in user mode and in the kernel, NAME.status with
-the exit code, and NAME.log. NAME.tests has a line with the seconds and the test's id for each phase of a test.
+the exit code, and NAME.log. NAME.tests has a line with the CPU time and the id of each test.
 SECONDS is the whole run's time.
 """
 
@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 BUDGET = Path(__file__).parents[1] / ".ci" / "budget.toml"
-SLOWEST = 20
+FILES_SHOWN = 20
 FAILURE_LINES = 150
 """The failed stages share these lines, so that the last 200 lines of a run hold all of this report."""
 WIDTH = 240
@@ -53,14 +53,14 @@ def stage_table(folder: Path, total_s: float, budget: dict) -> Iterator[str]:
     yield row("total", total_s, budget["total"], total_cpu)
 
 
-def slowest_files(folder: Path) -> Iterator[str]:
+def costliest_files(folder: Path) -> Iterator[str]:
     totals = Counter()
     for path in folder.glob("*.tests"):
         for line in path.read_text("utf-8").splitlines():
             seconds, test = line.split(" ", 1)
             totals[path.stem, test.partition("::")[0]] += float(seconds)
-    yield f"{'stage':<14}{'seconds':>8}  slowest files"
-    for (stage, file), seconds in totals.most_common(SLOWEST):
+    yield f"{'stage':<14}{'CPU':>8}  costliest files"
+    for (stage, file), seconds in totals.most_common(FILES_SHOWN):
         yield f"{stage:<14}{seconds:>8.0f}  {file}"
 
 
@@ -84,4 +84,4 @@ def failures(folder: Path) -> Iterator[str]:
 if __name__ == "__main__":
     times, budgets = Path(sys.argv[1]), tomllib.loads(BUDGET.read_text("utf-8"))
     table = stage_table(times, float(sys.argv[2]), budgets)
-    print(*slowest_files(times), "", *table, *failures(times), sep="\n")
+    print(*costliest_files(times), "", *table, *failures(times), sep="\n")

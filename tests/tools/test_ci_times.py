@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tools.ci_times import FAILURE_LINES, failures, slowest_files, stage_table
+from tools.ci_times import FAILURE_LINES, costliest_files, failures, stage_table
 
 
 def test_each_stage_stands_beside_its_budget(tmp_path):
@@ -46,7 +46,7 @@ def test_the_projects_budget_covers_every_stage_of_the_script(tmp_path):
 def test_the_tests_of_a_file_are_summed_for_each_stage(tmp_path):
     (tmp_path / "one.tests").write_text("2.0 a.py\n3.0 b.py\n2.0 a.py\n")
     (tmp_path / "two.tests").write_text("1.0 a.py\n")
-    _, *rows = map(str.split, slowest_files(tmp_path))
+    _, *rows = map(str.split, costliest_files(tmp_path))
     assert rows == [["one", "4", "a.py"], ["one", "3", "b.py"], ["two", "1", "a.py"]]
 
 

@@ -1,12 +1,13 @@
-"""The lists that choose the tests of `make test` name tests that exist."""
+"""The lists that choose the tests of `make test` and of CI name tests that exist."""
 
 import re
 
+from tests.brief import costly_tests
 from tests.quick import QUICK_PATHS, ROOT, slow_functions
 
 
 def exists(test_id):
-    path, *names = test_id.split("::")
+    path, *names = test_id.partition("[")[0].split("::")
     if not (ROOT / path).exists():
         return False
     return not names or re.search(rf"\b{names[0]}\b", (ROOT / path).read_text("utf-8")) is not None
@@ -19,3 +20,7 @@ def test_every_quick_path_exists():
 
 def test_every_slow_test_exists():
     assert sorted(test for test in slow_functions() if not exists(test)) == [], "edit tests/slow_tests.txt"
+
+
+def test_every_costly_test_exists():
+    assert sorted(test for test in costly_tests() if not exists(test)) == [], "edit tests/costly_tests.txt"

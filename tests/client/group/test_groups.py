@@ -55,7 +55,7 @@ def test_every_record_is_processed_whatever_happens_to_the_group(seed):
             api = random.choice(
                 ["JoinGroup", "SyncGroup", "Heartbeat", "OffsetCommit", "OffsetFetch", "Fetch", "Produce"]
             )
-            random.choice([b.close, b.drop_acks])(api, times=1)
+            random.choice([b.close, b.drop_acks])(api, times=1, optional=True)
             await asyncio.sleep(random.random() * 0.05)
         b.heal()
 

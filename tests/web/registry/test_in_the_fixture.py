@@ -11,7 +11,7 @@ import rafka.testing
 
 def test_it_is_spared_by_faults_emptied_by_a_reset_and_ended_with_the_broker():
     with rafka.testing.broker() as b:
-        url, fault = b.schema_registry(), b.close()
+        url, fault = b.schema_registry(), b.close(optional=True)
         with SchemaRegistryClient({"url": url}) as registry:
             assert registry.register_schema("first-value", Schema('"string"', "AVRO")) == 1
             assert (b.schema_registry(), fault.fired) == (url, 0)
