@@ -18,6 +18,7 @@ sent, its next small writes stay in memory as the file's *tail*, and their slice
 import errno
 import os
 import stat
+from bisect import bisect_left, bisect_right
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from operator import attrgetter
@@ -99,15 +100,28 @@ class OpenFile:
 class UnwrittenBytes:
     """The end of a file, from `position` on, which is only in memory so far; see `write_behind.py`."""
 
-    __slots__ = ("data", "due_at", "has_failed", "position")
+    __slots__ = ("due_at", "end", "has_failed", "pieces", "position", "starts")
 
     def __init__(self, position: int, due_at: int) -> None:
         self.position = position
-        self.data = bytearray()
+        self.end = position
+        self.pieces: list[bytes] = []
+        """The bytes of each append. A single growing buffer would be copied about eight times as it grows."""
+        self.starts: list[int] = []
+        """The file position of each piece."""
         self.has_failed = False
         """Whether a failure to write them has been reported."""
         self.due_at = due_at
         """The monotonic time at which they are to be written."""
+
+    def read(self, start: int, end: int) -> bytes:
+        """Return the bytes between two file positions, of which the first is not below `position`."""
+        starts = self.starts
+        if start == starts[-1] and end == self.end:  # what a consumer at the end of the log asks for
+            return self.pieces[-1]
+        first = bisect_right(starts, start) - 1
+        data = b"".join(self.pieces[first : bisect_left(starts, end)])
+        return data[start - starts[first] : end - starts[first]]
 
 
 class OpenFiles:
@@ -214,11 +228,12 @@ class OpenFiles:
         unwritten = self.unwritten.get(file)
         if unwritten is None or position + length <= unwritten.position:
             return self.existing(file).read_slice(length, position)
-        start = position - unwritten.position
-        if start >= 0:
-            return unwritten.data[start : start + length]
-        written = read_some(self.existing(file).fd, -start, position)
-        return written + unwritten.data[: start + length] if len(written) == -start else written
+        if position >= unwritten.position:
+            return unwritten.read(position, position + length)
+        written = read_some(self.existing(file).fd, unwritten.position - position, position)
+        if position + len(written) < unwritten.position:
+            return written
+        return written + unwritten.read(unwritten.position, position + length)
 
     def _drop_tails(self) -> None:
         for opened in self._with_tails:
@@ -356,13 +371,9 @@ def _open_descriptor(path: str, flags: int) -> int:
 
 def write_all(fd: int, position: int, buffers: Sequence[Buffer]) -> int:
     """Write the buffers one after the other, however many calls that takes; return their size. Raises OSError."""
-    if len(buffers) == 1:
-        first = buffers[0]
-        written = pwrite(fd, first, position)
-        if written == len(first):
-            return written
-    else:
-        written = _write_some(fd, position, buffers)
+    written = pwrite(fd, buffers[0], position) if len(buffers) == 1 else _write_some(fd, position, buffers)
+    if written == sum(map(len, buffers)):
+        return written
     rest = after(buffers, written)
     while rest:
         written_now = _write_some(fd, position + written, rest)

@@ -45,16 +45,16 @@ class WriteBehind:
         file = write.file
         unwritten = self._unwritten.get(file)
         # The newest bytes stay in memory, because consumers are about to ask for them.
-        if unwritten is not None and len(unwritten.data) >= PIECE_BYTES and self._try_write_out(file):
-            unwritten = None
-        if unwritten is None:
+        if unwritten is None or (
+            unwritten.end - unwritten.position >= PIECE_BYTES and self._try_write_out(file)
+        ):
             unwritten = self._begin(write)
-        data = unwritten.data
-        size_before = len(data)
-        assert write.position == unwritten.position + size_before
-        for buffer in write.buffers:
-            data += buffer
-        self.size_bytes += len(data) - size_before
+        assert write.position == unwritten.end
+        piece = b"".join(write.buffers)
+        unwritten.pieces.append(piece)
+        unwritten.starts.append(unwritten.end)
+        unwritten.end += len(piece)
+        self.size_bytes += len(piece)
         if self.size_bytes > BUDGET_BYTES:
             self._write_oldest()
 
@@ -70,7 +70,7 @@ class WriteBehind:
         if unwritten is not None:
             opened = self._files.existing(file)
             opened.is_dirty = True
-            self._files.write(opened, unwritten.position, [unwritten.data])
+            self._files.write(opened, unwritten.position, unwritten.pieces)
             self._forget(file)
 
     def write_out_within(self, name: str, *, is_leaving: bool) -> None:
@@ -94,7 +94,7 @@ class WriteBehind:
         unwritten = self._unwritten.get(f"{directory}/{entry.name}")
         if unwritten is None:
             return entry
-        return Entry(entry.name, unwritten.position + len(unwritten.data), entry.is_dir, entry.modified_ms)
+        return Entry(entry.name, unwritten.end, entry.is_dir, entry.modified_ms)
 
     def tick(self, now: int) -> None:
         """Write out some of the files whose bytes have waited for AGE_NS."""
@@ -134,6 +134,7 @@ class WriteBehind:
         unwritten.due_at = monotonic_ns() + AGE_NS
 
     def _forget(self, file: str) -> None:
-        self.size_bytes -= len(self._unwritten.pop(file).data)
+        unwritten = self._unwritten.pop(file)
+        self.size_bytes -= unwritten.end - unwritten.position
         if not self._unwritten:
             self.due_at = None
