@@ -42,7 +42,7 @@ PAUSE_NS: Final = 3_000_000_000
 RETRY_NS: Final = 500_000_000
 """The wait after a failure to create, reuse or remove a file."""
 SYNCS_AT_ONCE: Final = 4
-"""How many segments a checkpoint syncs at the same time.
+"""How many segments a checkpoint usually syncs at the same time.
 
 More would make the journal's own sync wait for the device, or for one of the driver's threads.
 """
@@ -51,8 +51,8 @@ SYNC_BYTES_AT_ONCE: Final = 1 << 20
 
 The journal's own sync, and so every producer, waits while the device writes those bytes.
 """
-SYNCS_AT_THE_END: Final = 64
-"""How many segments are synced at the same time during shutdown, when the journal takes no more writes."""
+SYNCS_MAX: Final = 64
+"""The most segments that are synced at the same time: during shutdown, and while a checkpoint is behind schedule."""
 
 
 class JournalFile:
@@ -283,15 +283,30 @@ class Journal:
 
     def _sync_logs(self, closed: JournalFile, now: Now) -> bool:
         """Have a few logs of the closed file sync their segments; return whether all have done so, or have failed."""
-        limit = SYNCS_AT_THE_END if self._is_closing else _syncs_at_once(closed)
         for log, end_offset in list(self._syncing.items()):
             if self._is_done(log, end_offset, now):
                 del self._syncing[log]
+        limit = SYNCS_MAX if self._is_closing else self._syncs_at_once(closed)
         while self._unsynced and len(self._syncing) < limit:
             log = self._unsynced.pop()
             if not self._is_done(log, log.written_offset, now):
                 self._syncing[log] = log.written_offset
         return not self._syncing
+
+    def _syncs_at_once(self, closed: JournalFile) -> int:
+        """Return how many segments the checkpoint may sync at the same time.
+
+        A busy node has few turns, and a few syncs in each may not get through many logs before the open file is full.
+        Every log would then have to sync every write. So the checkpoint follows a schedule by which it ends when the
+        open file has one and a half times its normal size, and catches up if it is behind that.
+        """
+        log_count = len(closed.logs)
+        segment_bytes = closed.size_bytes // max(log_count, 1)
+        usual = max(1, min(SYNCS_AT_ONCE, SYNC_BYTES_AT_ONCE // max(segment_bytes, 1)))
+        open_bytes = 0 if self._open is None else self._open.size_bytes
+        due = 2 * log_count * open_bytes // (3 * self.file_bytes)
+        done = log_count - len(self._unsynced) - len(self._syncing)
+        return min(max(usual, due - done), SYNCS_MAX)
 
     def _is_done(self, log: LogState, end: int, now: Now) -> bool:
         """Return whether a log is synced up to `end`, or has failed. If neither is so, ask it to sync."""
@@ -363,12 +378,6 @@ class Journal:
         blocked, queue.blocked = queue.blocked, {}
         for log in blocked:
             writer.flush(log, now)
-
-
-def _syncs_at_once(file: JournalFile) -> int:
-    """Return how many segments the checkpoint of a file syncs at the same time, by their average share of the file."""
-    segment_bytes = file.size_bytes // max(len(file.logs), 1)
-    return max(1, min(SYNCS_AT_ONCE, SYNC_BYTES_AT_ONCE // max(segment_bytes, 1)))
 
 
 def _has_rolled_after(log: LogState, write: PendingWrite) -> bool:

@@ -86,6 +86,29 @@ def test_one_sync_serves_all_partitions_and_a_clean_stop_leaves_no_journal():
     assert world.ends() == [2] * 20
 
 
+def test_the_checkpoints_of_many_logs_keep_pace_with_a_node_that_has_few_turns():
+    """A journal file is full after 15 turns, in which four syncs a turn would not get through 150 logs."""
+    world = World(log_journal_bytes="300000", log_write_behind_min_rate="0")
+    world.create("t", 150)
+    client, journal = world.connect(), world.node.partitions.journal
+
+    def produce(indexes):
+        batch = build_batch([bytes(600)], timestamp=world.now.wall)
+        data = [PartitionProduceData(index=index % 150, records=batch) for index in indexes]
+        topic = TopicProduceData(name="t", partition_data=data)
+        client.send(ProduceRequest(acks=-1, timeout_ms=1000, topic_data=[topic]), 9)
+
+    produce(range(150))
+    world.run()
+    file_ids = set()
+    for start in range(0, 2400, 30):
+        produce(range(start, start + 30))
+        world.turn()
+        assert journal.queue.is_open, "else every log syncs every write"
+        file_ids |= {file.id for file in journal.files}
+    assert len(file_ids) > 3
+
+
 def test_the_power_may_fail_at_any_step_of_a_replay():
     for step in count(1):
         world = journalled(2)
