@@ -13,6 +13,7 @@ from bisect import bisect_left
 from rafka.core.errors import ErrorCode
 from rafka.core.log.formats.txn_index import AbortedRange
 from rafka.core.log.read import search
+from rafka.core.log.read.trust import review_trust
 from rafka.core.log.segment import BatchLocation
 from rafka.core.log.state import LogState
 from rafka.core.script import Script
@@ -106,11 +107,12 @@ def newest_slice(log: LogState, offset: int, end_offset: int, now: Now) -> FileS
         not log.log_start_offset <= offset < end_offset <= log.written_offset
         or log.transactions is not None
         or log.is_damaged
-        or now.mono >= log.trust_review_at
         or not log.config.is_served_as_stored
         or (log.config.cleanup_compact and _may_end_with_empty_batch(log, offset))
     ):
         return None
+    if now.mono >= log.trust_review_at:  # saves a call for each read
+        review_trust(log, now)
     segment, tail = log.segments[-1], log.tail
     start = tail.position_of(offset)
     end = log.written_position if end_offset == log.written_offset else tail.position_of(end_offset)

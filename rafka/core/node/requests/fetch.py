@@ -99,7 +99,7 @@ SOON_NS = 20_000_000
 PARTITIONS_A_TURN = 100
 """The most partitions that one fetch reads in one turn. The idle partitions of its session do not count."""
 FAST_PARTITIONS_A_TURN = 300
-"""The same for the fast path, which takes less than a third as long for each."""
+"""The same for the fast path, which takes less than a third as long for each. It leaves the rest to the next fetch."""
 RETRIES_MAX = 100
 """The most fetches that one `tick` retries. A turn calls `tick` at most twice: from the node, and from an alarm."""
 STORAGE_ERROR_FROM = 6
@@ -293,17 +293,21 @@ class FetchHandler:
         if fetch.is_native or fetch.missing or self.nearest is not None or not context.is_current_increment:
             return False
         entries = context.awake()
-        if len(entries) > FAST_PARTITIONS_A_TURN:
-            return False
         if fetch.replica_id >= 0:
-            return self._try_follower(fetch, entries, now)
+            return len(entries) <= FAST_PARTITIONS_A_TURN and self._try_follower(fetch, entries, now)
         return self._try_consumer(fetch, entries, now)
 
     def _try_consumer(self, fetch: DelayedFetch, entries: list[SessionEntry], now: Now) -> bool:
+        """Serve a consumer from as many of its changed partitions as a turn allows.
+
+        The next fetch begins with the others, as it does after a response that was full. On the general path a wide
+        fetch takes several turns, in which ever more partitions change, so that a consumer would never catch up.
+        """
         request = fetch.request
         bytes_max = min(request.max_bytes, self.bytes_max)
-        found = find_new_batches(entries, self.partitions, request.min_bytes, bytes_max, now)
-        if found is None:
+        first_entries = entries[:FAST_PARTITIONS_A_TURN]
+        found = find_new_batches(first_entries, self.partitions, request.min_bytes, bytes_max, now)
+        if found is None or (not found and len(entries) > FAST_PARTITIONS_A_TURN):
             return False
         fetch.missing = {}
         if not found and request.min_bytes > 0 and now.mono < fetch.until_ns:

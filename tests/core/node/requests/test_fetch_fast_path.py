@@ -10,6 +10,8 @@ from rafka.core.api.delete_records_request import (
     DeleteRecordsTopic,
 )
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.log.read.trust import TRUST_NS
+from rafka.core.node.requests import fetch
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.record.batch import HEADER_BYTES, Header
 from tests.core.node.requests.test_produce import producing
@@ -19,16 +21,17 @@ from tests.core.node.world import WALL_MS, World
 pytestmark = pytest.mark.pure
 PARTITIONS = 3
 TOPICS = [{}, {}, {"cleanup_policy": "compact"}, {"segment_ms": "2000"}, {"flush": "os"}]
+USUAL = {"max_wait_ms": 500, "min_bytes": 1, "max_bytes": 1 << 20}, {"partition_max_bytes": 1 << 20}
 
 
 class Consumer:
     """A broker with one consumer, which keeps a session and names only the partitions whose position has changed."""
 
-    def __init__(self, configs, version):
+    def __init__(self, configs, version, partitions=PARTITIONS):
         self.world, self.version = World(log_journal_bytes="1000000", log_write_behind_min_rate="0"), version
-        self.topic_id = self.world.create("t", PARTITIONS, **configs)
+        self.topic_id = self.world.create("t", partitions, **configs)
         self.client, self.other = self.world.connect(), self.world.connect()
-        self.positions = dict.fromkeys(range(PARTITIONS), 0)
+        self.positions = dict.fromkeys(range(partitions), 0)
         self.changed = set(self.positions)
         self.session_id = self.epoch = 0
         self.is_waiting = False
@@ -60,6 +63,15 @@ class Consumer:
             name="t", partitions=[DeleteRecordsPartition(partition_index=index, offset=offset)]
         )
         self.other.send(DeleteRecordsRequest(topics=[topic], timeout_ms=1000))
+
+    def produce_to_all(self):
+        for index in self.positions:
+            self.produce(index, 1)
+        self.wait(0)
+
+    def poll(self):
+        self.fetch(*USUAL)
+        self.wait(0)
 
     def wait(self, time_ms):
         self.world.run()
@@ -120,12 +132,58 @@ def test_whatever_a_consumer_asks_it_sees_no_difference(configs, version, progra
 
 def test_a_consumer_at_the_ends_of_its_logs_never_needs_the_general_path(monkeypatch):
     consumer = Consumer({}, 17)
-    fields = {"max_wait_ms": 500, "min_bytes": 1, "max_bytes": 1 << 20}, {"partition_max_bytes": 1 << 20}
     for number in range(6):
         if number == 2:
             monkeypatch.setattr(FetchHandler, "_take", None)
-        consumer.fetch(*fields)
+        consumer.fetch(*USUAL)
         for index in range(PARTITIONS):
             consumer.produce(index, 1)
         consumer.wait(0)
     assert consumer.positions == dict.fromkeys(range(PARTITIONS), 6)
+
+
+def caught_up_consumer(partitions):
+    consumer = Consumer({}, 17, partitions)
+    consumer.produce_to_all()
+    consumer.poll()
+    return consumer
+
+
+def test_a_consumer_of_more_partitions_than_a_turn_allows_gets_them_in_rotation(monkeypatch):
+    consumer = caught_up_consumer(10)
+    monkeypatch.setattr(fetch, "FAST_PARTITIONS_A_TURN", 4)
+    monkeypatch.setattr(FetchHandler, "_take", None)
+    served = []
+    for _ in range(5):
+        consumer.produce_to_all()
+        consumer.poll()
+        served += [data.partition_index for data in consumer.responses[-1][1].responses[0].partitions]
+    assert served == [*range(10)] * 2
+
+
+def test_a_wide_fetch_does_not_wait_while_only_its_last_partition_has_records(monkeypatch):
+    consumer = caught_up_consumer(10)
+    monkeypatch.setattr(fetch, "FAST_PARTITIONS_A_TURN", 4)
+    consumer.produce(9, 1)
+    consumer.wait(0)
+    consumer.poll()
+    assert consumer.positions[9] == 2
+
+
+def test_the_periodic_review_of_checksums_does_not_need_the_general_path(monkeypatch):
+    consumer = caught_up_consumer(PARTITIONS)
+    consumer.wait(TRUST_NS // 1_000_000 - 100)
+    consumer.produce_to_all()
+    consumer.wait(200)
+    monkeypatch.setattr(FetchHandler, "_take", None)
+    consumer.poll()
+    assert consumer.positions == dict.fromkeys(range(PARTITIONS), 2)
+
+
+def test_batches_that_may_have_left_the_page_cache_are_not_served_unchecked():
+    consumer = caught_up_consumer(1)
+    consumer.produce_to_all()
+    log = consumer.world.node.partitions.find("t", 0).log
+    assert log.newest_slice(1, 2, consumer.world.now) is not None
+    consumer.wait(3 * TRUST_NS // 1_000_000)
+    assert log.newest_slice(1, 2, consumer.world.now) is None
