@@ -8,8 +8,9 @@
 #include <Python.h>
 #include <stdint.h>
 
-#define VERSION 1
+#define VERSION 2
 #define UNUSUAL (-1)
+#define UNREAD 0
 #define NULL_FIELD 1 /* the zigzag varint of -1 */
 #define VARINT_BITS_MAX 35
 
@@ -31,11 +32,18 @@ static inline int read_varint(Cursor *cursor, int64_t *number) {
     return 0;
 }
 
+/* The caller has checked that the buffer has these bytes. */
+static inline uint64_t big_endian(const unsigned char *bytes, int size) {
+    uint64_t number = 0;
+    for (int index = 0; index < size; index++)
+        number = number << 8 | bytes[index];
+    return number;
+}
+
 static inline int read_int32(Cursor *cursor, int64_t *number) {
     if (cursor->at + 4 > cursor->size)
         return 0;
-    const unsigned char *bytes = cursor->data + cursor->at;
-    *number = (int32_t)((uint32_t)bytes[0] << 24 | (uint32_t)bytes[1] << 16 | (uint32_t)bytes[2] << 8 | bytes[3]);
+    *number = (int32_t)big_endian(cursor->data + cursor->at, 4);
     cursor->at += 4;
     return 1;
 }
@@ -112,6 +120,43 @@ static PyObject *count_items(PyObject *module, PyObject *const *arguments, Py_ss
     return PyLong_FromLongLong(items);
 }
 
+/* The positions of the header's fields, and its constants; see core/record/batch.py. */
+enum { LENGTH_AT = 8, MAGIC_AT = 16, ATTRIBUTES_AT = 21, LAST_DELTA_AT = 23, BASE_TIME_AT = 27, MAX_TIME_AT = 35 };
+enum { PRODUCER_AT = 43, SEQUENCE_AT = 53, COUNT_AT = 57 };
+enum { HEADER_BYTES = 61, LENGTH_OVERHEAD = 12, MAGIC = 2, ZSTD = 4 };
+
+static int64_t scan_header_and_records(Cursor *cursor, int64_t timestamp_max, int64_t items_max, int needs_keys) {
+    const unsigned char *header = cursor->data;
+    uint64_t attributes = big_endian(header + ATTRIBUTES_AT, 2);
+    int64_t length = (int32_t)big_endian(header + LENGTH_AT, 4), count = (int32_t)big_endian(header + COUNT_AT, 4);
+    int64_t last_delta = (int32_t)big_endian(header + LAST_DELTA_AT, 4);
+    int64_t base_time = (int64_t)big_endian(header + BASE_TIME_AT, 8);
+    int64_t max_time = (int64_t)big_endian(header + MAX_TIME_AT, 8);
+    int lacks_sequence = header[PRODUCER_AT] < 0x80 && header[SEQUENCE_AT] >= 0x80; /* these bytes have the signs */
+    if (header[MAGIC_AT] != MAGIC || length + LENGTH_OVERHEAD != cursor->size || big_endian(header, 8) != 0 ||
+        attributes > ZSTD || count <= 0 || count != last_delta + 1 || lacks_sequence || max_time > timestamp_max ||
+        !(base_time == max_time || (base_time < max_time && count > 1)))
+        return UNUSUAL;
+    if (attributes || base_time < 0)
+        return UNREAD;
+    int64_t items = scan_records(cursor, count, max_time - base_time, items_max, needs_keys);
+    return items == UNUSUAL ? UNREAD : items;
+}
+
+static PyObject *scan_batch(PyObject *module, PyObject *const *arguments, Py_ssize_t argument_count) {
+    enum { BYTES_MAX, TIMESTAMP_MAX, ITEMS_MAX, NEEDS_KEYS, NUMBERS };
+    int64_t numbers[NUMBERS], items = UNUSUAL;
+    Py_buffer buffer;
+    if (!has_arguments(argument_count, 1 + NUMBERS) || !read_arguments(arguments + 1, NUMBERS, numbers) ||
+        PyObject_GetBuffer(arguments[0], &buffer, PyBUF_SIMPLE) < 0)
+        return NULL;
+    Cursor cursor = {buffer.buf, HEADER_BYTES, buffer.len};
+    if (HEADER_BYTES <= cursor.size && cursor.size <= numbers[BYTES_MAX])
+        items = scan_header_and_records(&cursor, numbers[TIMESTAMP_MAX], numbers[ITEMS_MAX], numbers[NEEDS_KEYS] != 0);
+    PyBuffer_Release(&buffer);
+    return PyLong_FromLongLong(items);
+}
+
 /* ---- net/kafka/produce_partitions.py ---------------------------------------------------------------------- */
 
 static inline int read_length(Cursor *cursor, int is_flexible, int64_t *length) {
@@ -182,6 +227,7 @@ static int add_version(PyObject *module) {
 
 static PyMethodDef functions[] = {
     {"count_items", (PyCFunction)(void (*)(void))count_items, METH_FASTCALL, NULL},
+    {"scan_batch", (PyCFunction)(void (*)(void))scan_batch, METH_FASTCALL, NULL},
     {"split_partitions", (PyCFunction)(void (*)(void))split_partitions, METH_FASTCALL, NULL},
     {NULL},
 };

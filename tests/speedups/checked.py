@@ -15,7 +15,7 @@ from types import SimpleNamespace
 
 from tools.build_speedups import load_library
 
-REFUSALS = {"count_items": -1, "split_partitions": None}
+REFUSALS = {"count_items": -1, "scan_batch": -1, "split_partitions": None}
 
 
 def exact_copy(data):

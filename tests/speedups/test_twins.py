@@ -93,6 +93,32 @@ def test_records_are_counted_alike(module, records, splices, error, is_in_count,
 
 
 @settings(max_examples=200)
+@given(
+    records, splices, st.sampled_from([HUGE, HUGE, 100]), st.sampled_from([2**63, NOW]), limits, st.booleans()
+)
+def test_batches_are_scanned_alike(module, records, splices, size_max, timestamp_max, items_max, needs_keys):
+    data = edited(batch_of(records), splices)
+    same_result(module, "scan_batch", data, size_max, timestamp_max, items_max, needs_keys)
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_every_cut_and_every_changed_byte_of_a_batch(module, count):
+    damaged = cuts_and_changes(bytes(batch_of(RECORDS[:count])))
+    results = {same_result(module, "scan_batch", data, 1000, HUGE, 9, False) for data in damaged}
+    assert results == {2 * count, scan.UNREAD, scan.UNUSUAL}
+
+
+def test_each_limit_of_a_batch_is_exact(module):
+    data = bytes(batch_of(RECORDS))
+    size, latest = len(data), Header(data).max_timestamp
+    assert same_result(module, "scan_batch", data, size, latest, 4, False) == 4
+    assert same_result(module, "scan_batch", data, size - 1, latest, 4, False) == scan.UNUSUAL
+    assert same_result(module, "scan_batch", data, size, latest - 1, 4, False) == scan.UNUSUAL
+    assert same_result(module, "scan_batch", data, size, latest, 3, False) == scan.UNREAD
+    assert same_result(module, "scan_batch", data, size, latest, 4, True) == scan.UNREAD
+
+
+@settings(max_examples=200)
 @given(partitions, splices, st.booleans(), limits)
 def test_partitions_are_split_alike(module, partitions, splices, is_flexible, count_max):
     data = b"head" + edited(array_of(partitions, is_flexible), splices)
@@ -140,7 +166,8 @@ def test_the_batches_are_writable_views_of_the_frame(module):
 
 
 @pytest.mark.parametrize(
-    ("name", "numbers"), [("count_items", (0, 1, 0, 9, 0)), ("split_partitions", (0, 0, 9))]
+    ("name", "numbers"),
+    [("count_items", (0, 1, 0, 9, 0)), ("scan_batch", (9, 0, 9, 0)), ("split_partitions", (0, 0, 9))],
 )
 def test_wrong_arguments_raise_an_error(module, name, numbers):
     function, data = getattr(module, name), memoryview(bytes(8))
@@ -169,8 +196,11 @@ class UnsliceableFrame(bytearray):
 def test_no_call_keeps_an_object_or_a_buffer(module):
     body, latest = body_of(RECORDS)
     records, frame = bytearray(body), UnsliceableFrame(array_of(PARTITIONS, False))
+    batch = bytearray(batch_of(RECORDS))
 
     def call_in_every_way():
+        assert module.scan_batch(batch, HUGE, HUGE, 9, False) == 4
+        assert module.scan_batch(batch, 0, HUGE, 9, False) == scan.UNUSUAL
         assert module.count_items(records, 0, 2, latest, 9, False) == 4
         assert module.count_items(records, 0, 3, latest, 9, False) == scan.UNUSUAL
         assert module.split_partitions(memoryview(frame), 0, False, 9) == PARTITIONS
@@ -187,5 +217,5 @@ def test_no_call_keeps_an_object_or_a_buffer(module):
     for _ in range(1000):
         call_in_every_way()
     assert counts() == pytest.approx(before, abs=500)
-    for buffer in (records, frame):
+    for buffer in (records, frame, batch):
         buffer.clear()  # raises BufferError while anything has a view of it

@@ -52,6 +52,8 @@ def test_the_fuzzers_hold_under_the_sanitizers(fuzz_sanitized, frame_seeds, batc
     assert set(report["calls"]) == {
         "count_items accepted",
         "count_items refused",
+        "scan_batch accepted",
+        "scan_batch refused",
         "split_partitions accepted",
         "split_partitions refused",
     }
@@ -63,7 +65,8 @@ def test_the_fuzzers_hold_under_the_sanitizers(fuzz_sanitized, frame_seeds, batc
     [
         ("MAX && cursor->at < cursor->size", "MAX && cursor->at <= cursor->size", "heap-buffer-overflow"),
         ("cursor->at + 4 > cursor->size", "cursor->at + 3 > cursor->size", "heap-buffer-overflow"),
-        ("(uint32_t)bytes[0] << 24", "bytes[0] << 24", "runtime error: left shift"),
+        ("uint64_t number = 0;", "int64_t number = 0;", "runtime error: left shift"),
+        ("HEADER_BYTES <= cursor.size &&", "", "heap-buffer-overflow"),
     ],
 )
 def test_the_sanitizers_find_a_planted_bug(fuzz_sanitized, correct, faulty, finding):
@@ -78,5 +81,5 @@ def test_a_seed_has_the_same_trace_hash_with_and_without_the_module(library, nod
         report_of(start(library, "simulate", nodes, seeds, RAFKA_PURE=pure)) for pure in "01"
     )
     assert with_c["result"] == without_c["result"]
-    assert {"count_items accepted", "split_partitions accepted"} <= set(with_c["calls"])
+    assert {"scan_batch accepted", "split_partitions accepted"} <= set(with_c["calls"])
     assert without_c["calls"] == {}
