@@ -117,8 +117,7 @@ class Producers:
             return
         state = self._states.get(producer)
         self._undo.append((base_offset, producer, state))
-        same_epoch = state is not None and state[0] == header.producer_epoch
-        batches = state[1] if state is not None and same_epoch else ()
+        batches = state[1] if state is not None and state[0] == header.producer_epoch else ()
         if not header.attributes & 0x20:  # not a control batch
             first_sequence = header.base_sequence
             newest = (first_sequence, (first_sequence + header.last_offset_delta) % SEQUENCES, base_offset)

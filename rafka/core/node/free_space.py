@@ -94,7 +94,7 @@ class FreeSpaceGuard:
 
     def has_room(self, log: Log, size_bytes: int) -> bool:
         """Return whether a producer's batch may be appended."""
-        return _space_for(log, size_bytes) <= self._room_bytes
+        return space_for(log, size_bytes) <= self._room_bytes
 
     def has_plenty(self, batch_count: int, size_bytes: int) -> bool:
         """Return whether some batches of this total size find room, whatever their logs are."""
@@ -102,7 +102,10 @@ class FreeSpaceGuard:
 
     def spend(self, log: Log, size_bytes: int, now: Now) -> None:
         """Account for batches that a leader or a follower has just appended."""
-        space_bytes = _space_for(log, size_bytes)
+        self.spend_space(space_for(log, size_bytes), now)
+
+    def spend_space(self, space_bytes: int, now: Now) -> None:
+        """Like `spend`, for the sum of `space_for` over the batches of several logs."""
         self._room_bytes -= space_bytes
         self._unmeasured_bytes += space_bytes
         # Without room, the alarm of `_on_measured` measures often enough.
@@ -111,7 +114,7 @@ class FreeSpaceGuard:
 
     def refused(self, partition: Partition, size_bytes: int, now: Now) -> None:
         """Note a batch that has found no room, and let another replica lead its partition if that may help."""
-        self._refused_bytes = _space_for(partition.log, size_bytes)
+        self._refused_bytes = space_for(partition.log, size_bytes)
         self._refused_until = now.mono + REMEMBERED_NS
         if not self.is_low:
             self._measure(now)
@@ -174,7 +177,7 @@ class FreeSpaceGuard:
             self.out.note("info", "producers accepted again")
 
 
-def _space_for(log: Log, size_bytes: int) -> int:
+def space_for(log: Log, size_bytes: int) -> int:
     """Estimate the disk space that an append takes: the journal keeps a second copy of small writes."""
     if log.journal is not None and log.journal.is_open and size_bytes <= WRITE_BYTES_MAX:
         size_bytes *= 2
@@ -182,4 +185,4 @@ def _space_for(log: Log, size_bytes: int) -> int:
 
 
 def _unwritten_bytes(log: Log) -> int:
-    return _space_for(log, sum(write.size_bytes for write in (*log.queue, *log.in_flight)))
+    return space_for(log, sum(write.size_bytes for write in (*log.queue, *log.in_flight)))

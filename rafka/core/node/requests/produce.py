@@ -13,9 +13,9 @@ once that batch is committed and `validation/repeats.py` has compared the two. A
 first passes `node/transactions/writes.py`.
 
 This module is the general path. The usual request, for partitions of one topic, is a `PlainProduce`, and comes
-here only if the fast path (`produce_fast_path.py`) declines it. A request for several topics is offered to the fast
-path from here. A sender inside the node may attach options to a batch, such as the offset that it must get
-(`core/append.py`).
+here only if the fast path (`produce_fast_path.py`) declines it. A request for several topics, and one that has
+waited in the backlog, is offered to the fast path from here. A sender inside the node may attach options to a batch,
+such as the offset that it must get (`core/append.py`).
 
 Sources: KIP-98; Kafka's `ReplicaManager.appendRecords` and `LogValidator`.
 """
@@ -44,7 +44,7 @@ from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import RECHECK_MS, Purgatory
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.requests.produce_fast_path import ProduceFastPath
-from rafka.core.node.requests.produce_waiters import Failures, MultiTopicProduce, ProduceWaiters
+from rafka.core.node.requests.produce_waiters import DecodedProduce, Failures, ProduceWaiters
 from rafka.core.node.routing.produce_messages import accepted, produce_response, topic_results
 from rafka.core.node.validation.acceptance import accept
 from rafka.core.node.validation.backlog import Backlog
@@ -180,8 +180,16 @@ class ProduceHandler:
 
     def resume(self, now: Now) -> None:
         """Continue with the requests whose validation began in an earlier turn."""
-        for event, validated in self.backlog.resume(now):
+        for event, validated in self.backlog.resume(self._try_fast_path, now):
             self._admit(event, self.still_allowed(event, validated, now), now)
+
+    def _try_fast_path(self, event: Requested, now: Now) -> bool:
+        """Append a request that has waited in the backlog; return False if it needs the general path."""
+        request, stage = event.body, self.authorization
+        assert isinstance(request, ProduceRequest)
+        if stage is not None and not stage.records.is_known_writable(event, now):
+            return False
+        return self.fast_path.try_queued(event, request, now)
 
     def end(self, now: Now) -> None:
         """Drop the requests that wait for validation, because the node is stopping.
@@ -276,22 +284,23 @@ class ProduceHandler:
             self.lost(pending, pending.verdict)
 
     def reply_in_full(self, produce: PlainProduce, failures: Failures) -> None:
-        """Answer a produce that the fast path has appended, and that has errors or several topics."""
+        """Answer a produce that the fast path has appended, and that has errors or was decoded in full."""
         head, appended = produce.head, iter(produce.results)
-        topics = [(head.topic, head.topic_id, len(produce.results))]
-        if isinstance(produce, MultiTopicProduce):
-            topics = produce.topics
-        response = produce_response([])
-        for name, topic_id, batch_count in topics:
+        if isinstance(produce, DecodedProduce):
+            response, topics = produce.response, produce.topics
+        else:
+            response = produce_response([topic_results(head.topic, head.topic_id, [])])
+            topics = [(response.responses[0], len(produce.results))]
+        for topic, batch_count in topics:
             results: dict[int, PartitionProduceResponse] = {}
             for index, base_offset, log_append_time_ms, log_start_offset in islice(appended, batch_count):
                 result = results[index] = accepted(index)
                 result.base_offset, result.log_append_time_ms = base_offset, log_append_time_ms
                 result.log_start_offset = log_start_offset
             for partition, code in failures.items():
-                if partition.topic == name or partition.topic_id == topic_id:
+                if partition.topic == topic.name or partition.topic_id == topic.topic_id:
                     self._fail(results[partition.index], code, partition)
-            response.responses.append(topic_results(name, topic_id, list(results.values())))
+            topic.partition_responses = list(results.values())
         request = DelayedProduce(produce.conn, produce.correlation, response, head.acks)
         request.is_hinted = head.api_version >= HINTS_FROM
         self._reply(request)

@@ -1,6 +1,7 @@
 """The fast path of Produce, which gives the same result as the general path (`produce.py`) with less work.
 
-It serves a `PlainProduce`, which is a request for partitions of one topic, and decoded requests for several topics.
+It serves a `PlainProduce`, which is a request for partitions of one topic. It also serves decoded requests: those for
+several topics, and those that have waited in the backlog, such as the parts of a request for very many partitions.
 It checks all batches in one pass and appends them in a second. It never rejects a batch: if any batch or partition
 is unusual, nothing is appended, and the whole request is left to the general path. A small batch in a transaction,
 or for a topic that sets its timestamps or recompresses it, gets the general path's checks here, but no messages are
@@ -15,8 +16,10 @@ from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest,
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, SEGMENT_BYTES_MIN, LogConfig
 from rafka.core.events import Requested
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
+from rafka.core.node.free_space import space_for
 from rafka.core.node.partitions import Partitions
-from rafka.core.node.requests.produce_waiters import MultiTopicProduce, ProduceWaiters
+from rafka.core.node.requests.produce_waiters import DecodedProduce, ProduceWaiters
+from rafka.core.node.routing.produce_messages import topic_results
 from rafka.core.node.validation.acceptance import timed
 from rafka.core.node.validation.backlog import Backlog
 from rafka.core.node.validation.division import PART_PARTITIONS
@@ -29,18 +32,18 @@ from rafka.core.plain_produce import (
     PlainProduce,
     PlainResult,
 )
-from rafka.core.record.batch import (
-    CRC_STARTS,
-    HEADER_BYTES,
-    LENGTH_OVERHEAD,
-    LOG_APPEND_TIME,
-    MAGIC,
-    Header,
-)
-from rafka.core.record.compression import ZSTD
+from rafka.core.record.batch import CRC_STARTS, LOG_APPEND_TIME, Header
 from rafka.core.record.crc32c import summed
-from rafka.core.record.stream import TURN_NS
-from rafka.core.record.validate import BatchRejection, check_header, one_batch, scan_usual
+from rafka.core.record.scan import UNUSUAL, scan_batch
+from rafka.core.record.stream import HEADERS_MAX, TURN_NS
+from rafka.core.record.validate import (
+    TWIN_BATCH_NS,
+    TWIN_ITEM_NS,
+    BatchRejection,
+    check_header,
+    one_batch,
+    scan_usual,
+)
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import mutable
 from rafka.core.types import ZERO_UUID, Now
@@ -63,6 +66,8 @@ class ProduceFastPath:
 
     def try_plain(self, produce: PlainProduce, now: Now) -> bool:
         """Append a plain produce. Return False if nothing was done, so that it needs the general path."""
+        if produce.conn in self.backlog.queues:
+            return False
         head = produce.head
         targets = self._targets(
             head.topic_id if head.api_version >= IDS_FROM else head.topic, produce.batches
@@ -75,19 +80,29 @@ class ProduceFastPath:
 
     def try_topics(self, event: Requested, request: ProduceRequest, now: Now) -> bool:
         """Like `try_plain`, for a request to several topics, which the session has decoded in full."""
-        if event.api_version < PLAIN_FROM or request.acks not in (1, -1):
+        if event.conn in self.backlog.queues:
             return False
-        targets: list[Target] = []
-        for topic in request.topic_data:
-            name_or_id = topic.topic_id if event.api_version >= IDS_FROM else topic.name
-            topic_targets = self._targets(name_or_id, _plain_batches(topic))
-            if topic_targets is None or len(targets) + len(topic_targets) > PLAIN_PARTITIONS_MAX:
-                return False
-            targets += topic_targets
+        targets = self._decoded_targets(event, request)
+        return targets is not None and self._try_decoded(event, request, targets, now)
+
+    def try_queued(self, event: Requested, request: ProduceRequest, now: Now) -> bool:
+        """Like `try_topics`, for the first request or part in its connection's queue in the backlog."""
+        targets = self._decoded_targets(event, request)
+        # The backlog serves several parts in a turn, which leaves no time to create files.
+        return (
+            targets is not None and _have_files(targets) and self._try_decoded(event, request, targets, now)
+        )
+
+    def _try_decoded(
+        self, event: Requested, request: ProduceRequest, targets: list[Target], now: Now
+    ) -> bool:
         produce = _produce_of(event, request)
         batches = self._check(produce, targets, now)
         if batches is None:
             return False
+        # The parts of a divided request may be committed in any order, so each takes its place in the response now.
+        produce.response = self.backlog.divided.response_for(event)
+        produce.response.responses += [topic for topic, _ in produce.topics]
         self._append(produce, batches, now)
         return True
 
@@ -121,6 +136,19 @@ class ProduceFastPath:
             return None
         return None if targets[0][0].topic in INTERNAL_TOPICS else targets
 
+    def _decoded_targets(self, event: Requested, request: ProduceRequest) -> list[Target] | None:
+        """Like `_targets`, for all topics of a decoded request."""
+        if event.api_version < PLAIN_FROM or request.acks not in (1, -1):
+            return None
+        targets: list[Target] = []
+        for topic in request.topic_data:
+            name_or_id = topic.topic_id if event.api_version >= IDS_FROM else topic.name
+            topic_targets = self._targets(name_or_id, _plain_batches(topic))
+            if topic_targets is None or len(targets) + len(topic_targets) > PLAIN_PARTITIONS_MAX:
+                return None
+            targets += topic_targets
+        return targets or None
+
     def _check(self, produce: PlainProduce, targets: list[Target], now: Now) -> list[CheckedBatch] | None:
         """Return the batches to append, or None if the request needs the general path.
 
@@ -128,14 +156,10 @@ class ProduceFastPath:
         """
         head, conn, backlog, batch_count = produce.head, produce.conn, self.backlog, len(targets)
         if (
-            conn in backlog.queues
-            or (head.options is not None and not head.options.allows_plain())
+            (head.options is not None and not head.options.allows_plain())
             or (batch_count > 1 and len(dict(targets)) < batch_count)
             # Creating the first files of so many logs takes several turns.
-            or (
-                batch_count > PART_PARTITIONS
-                and any(partition.log.active is None for partition, _ in targets)
-            )
+            or (batch_count > PART_PARTITIONS and not _have_files(targets))
         ):
             return None
         validator, acks, transactional_id = backlog.validator, head.acks, head.transactional_id
@@ -151,20 +175,17 @@ class ProduceFastPath:
             config = log.config
             is_unchanged = config.stores_unchanged and transactional_id is None
             if is_unchanged:
-                header = _usual_header(view, config, head.is_built_here, now)
+                header, cost_ns = _usual_header(view, config, head.is_built_here, now)
             else:
-                header = _small_batch_header(view, config)
+                header, cost_ns = _small_batch_header(view, config), 0
             if header is None or (config.encryption_key_ids and log.lacks_key):
                 return None
-            if header.producer_id >= 0 and (
-                header.base_sequence < 0 or log.producers.check(header) is not None
-            ):
+            if header.producer_id >= 0 and log.producers.check(header) is not None:
                 return None
             may_be_in_transaction = log.transactions is not None or not is_unchanged
             if may_be_in_transaction and not self._fits_transaction(partition, header, transactional_id):
                 return None
-            cost_ns = 0
-            if is_unchanged and config.reads_all and not config.checks_schemas:
+            if not cost_ns and is_unchanged and config.reads_all and not config.checks_schemas:
                 cost_ns = scan_usual(view, header, config, validator.codecs, partition.topic)
             if not cost_ns and (not is_unchanged or validator.may_read(conn, config, now)):
                 batch, cost_ns = validator.validate_at_once(
@@ -197,6 +218,7 @@ class ProduceFastPath:
         results: list[PlainResult] = []
         produce.results = results
         arrivals = waiters.admit(produce, len(batches), now)
+        space_bytes = 0
         for batch in batches:
             partition, view, header = batch
             log = partition.log
@@ -204,10 +226,15 @@ class ProduceFastPath:
                 view, header = timed((view, header), log.config, now)
             segment = log.active
             base_offset = partitions.append_one(partition, view, header, now)
-            partitions.space.spend(log, len(view), now)
+            space_bytes += space_for(log, len(view))
             log_append_time_ms = header.max_timestamp if header.attributes & LOG_APPEND_TIME else -1
             results.append((partition.index, base_offset, log_append_time_ms, log.log_start_offset))
             waiters.wait(arrivals, produce, partition, base_offset, log.active is segment, now)
+        partitions.space.spend_space(space_bytes, now)
+
+
+def _have_files(targets: list[Target]) -> bool:
+    return all(partition.log.active is not None for partition, _ in targets)
 
 
 def _plain_batches(topic: TopicProduceData) -> list[PlainBatch]:
@@ -221,8 +248,8 @@ def _plain_batches(topic: TopicProduceData) -> list[PlainBatch]:
     return batches
 
 
-def _produce_of(event: Requested, request: ProduceRequest) -> MultiTopicProduce:
-    produce = MultiTopicProduce()
+def _produce_of(event: Requested, request: ProduceRequest) -> DecodedProduce:
+    produce = DecodedProduce()
     produce.conn, produce.correlation, produce.batches = event.conn, event.correlation, []
     produce.head = PlainHead(
         event.api_version,
@@ -233,33 +260,34 @@ def _produce_of(event: Requested, request: ProduceRequest) -> MultiTopicProduce:
         ZERO_UUID,
         transactional_id=request.transactional_id,
     )
-    produce.topics = [(topic.name, topic.topic_id, len(topic.partition_data)) for topic in request.topic_data]
+    produce.topics = [
+        (topic_results(topic.name, topic.topic_id, []), len(topic.partition_data))
+        for topic in request.topic_data
+    ]
     return produce
 
 
-def _usual_header(view: memoryview, config: LogConfig, is_built_here: bool, now: Now) -> Header | None:
-    """Return the header of a batch if that gives no reason to refuse or change the batch.
+def _usual_header(
+    view: memoryview, config: LogConfig, is_built_here: bool, now: Now
+) -> tuple[Header | None, int]:
+    """Return the header of a batch if that gives no reason to refuse or change the batch, and a cost in ns.
 
-    The comparisons repeat those of `one_batch`, `check_header`, `needs_records` and `accept`, to save their calls.
+    The cost is positive if the records were read in the same pass, and are valid. The checks repeat those of
+    `one_batch`, `check_header`, `needs_records` and `accept`, to save their calls.
     """
-    size_bytes = len(view)
-    if size_bytes < HEADER_BYTES:
-        return None
-    header = Header(view)
-    attributes, count, max_timestamp = header.attributes, header.count, header.max_timestamp
-    is_usual = (
-        header.magic == MAGIC
-        and header.length + LENGTH_OVERHEAD == size_bytes <= config.max_message_bytes
-        and (size_bytes <= SEGMENT_BYTES_MIN or size_bytes <= config.segment_bytes)
-        and header.base_offset == 0
-        and 0 <= attributes <= ZSTD  # neither LogAppendTime nor transactional, nor control
-        and 0 < count == header.last_offset_delta + 1
-        and max_timestamp - now.wall <= config.message_timestamp_after_max_ms
-        and (header.base_timestamp == max_timestamp or (header.base_timestamp < max_timestamp and count > 1))
-        and (not attributes or config.max_decompressed_message_bytes == DECOMPRESSED_BYTES_MAX)
-        and (is_built_here or summed(view[CRC_STARTS:], 0) == header.crc)
+    items_max = (
+        HEADERS_MAX if config.is_reading_cheap and config.reads_all and not config.checks_schemas else 0
     )
-    return header if is_usual else None
+    timestamp_max = now.wall + config.message_timestamp_after_max_ms
+    items = scan_batch(view, config.max_message_bytes, timestamp_max, items_max, config.cleanup_compact)
+    if items == UNUSUAL or (len(view) > config.segment_bytes and len(view) > SEGMENT_BYTES_MIN):
+        return None, 0
+    header = Header(view)
+    if header.attributes and config.max_decompressed_message_bytes != DECOMPRESSED_BYTES_MAX:
+        return None, 0
+    if not is_built_here and summed(view[CRC_STARTS:], 0) != header.crc:
+        return None, 0
+    return header, TWIN_BATCH_NS + items * TWIN_ITEM_NS if items else 0
 
 
 def _small_batch_header(view: memoryview, config: LogConfig) -> Header | None:

@@ -10,6 +10,7 @@ A produce counts its batches that are not committed yet, and is answered when no
 
 from collections.abc import Callable
 
+from rafka.core.api.produce_response import ProduceResponse, TopicProduceResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.history.store import HistoryStore
 from rafka.core.machine import Outbox
@@ -17,22 +18,24 @@ from rafka.core.node.purgatory import RECHECK_MS, Purgatory
 from rafka.core.plain_produce import Acknowledge, PlainProduce
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
-from rafka.core.types import Now, Ticket, Uuid
+from rafka.core.types import Now, Ticket
 
 Failures = dict[Partition, ErrorCode]
 """The errors of a produce."""
 
 
-class MultiTopicProduce(PlainProduce):
-    """A decoded request for several topics that the fast path has appended. Its head names no topic.
+class DecodedProduce(PlainProduce):
+    """A decoded request, or a part of one, that the fast path has appended. Its head names no topic.
 
     Its session has no template for it, so it is answered with a full response, and not with `Acknowledge`.
     """
 
-    __slots__ = ("topics",)
+    __slots__ = ("response", "topics")
 
-    topics: list[tuple[str, Uuid, int]]
-    """The name and the id of each topic as the request has them, and the topic's number of `results`."""
+    response: ProduceResponse
+    """The response, which the parts of a divided request share."""
+    topics: list[tuple[TopicProduceResponse, int]]
+    """Each topic's entry in the response, which is filled at the end, and the topic's number of `results`."""
 
 
 class Arrivals:
@@ -91,7 +94,7 @@ class ProduceWaiters:
     purgatory: Purgatory
     history: HistoryStore
     reply_in_full: Callable[[PlainProduce, Failures], None]
-    """Answers a produce that has errors or several topics."""
+    """Answers a produce that has errors or was decoded in full."""
     _arrivals: dict[int, Arrivals] = field(factory=dict)
     """Those of this turn, by their timeout in milliseconds."""
     _cohorts: dict[Partition, Cohort] = field(factory=dict)
@@ -107,7 +110,7 @@ class ProduceWaiters:
         arrivals.produces.append(produce)
         arrivals.unanswered += 1
         produce.missing = batch_count
-        if isinstance(produce, MultiTopicProduce):
+        if isinstance(produce, DecodedProduce):
             arrivals.failures[produce] = {}
         return arrivals
 

@@ -6,19 +6,22 @@ A request that needs more continues in later turns, and the connection's further
 which keeps their order. Other connections are served meanwhile. A request for many partitions is queued in parts
 (`division.py`), one for each turn.
 
+Whatever reaches the front of a queue is first offered to the fast path. Otherwise a client that always has several
+requests in flight would stay on the slower general path after a single wide or costly request.
+
 Memory is bounded: only ACTIVE_MAX requests hold decompressed data, and the server stops reading from a connection
 with many unanswered requests. The queue of a closed connection is dropped, unless its client expected no answer.
 """
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import islice
 
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import Alarm, Alarms
-from rafka.core.node.validation.division import PART_PARTITIONS, DividedProduces, is_wide
+from rafka.core.node.validation.division import PART_PARTITIONS, DividedProduces, partition_count
 from rafka.core.node.validation.validator import Validated, Validator
 from rafka.core.record.stream import TURN_NS, WAIT, CpuSteps
 from rafka.core.record.validate import BatchRejection
@@ -26,9 +29,14 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now
 
 ACTIVE_MAX = 4
+FAST_PARTS_A_TURN = 3
+"""The fast path serves this many full parts of a queue in one turn, where the general path serves one."""
 CLOSED_MAX = 64
 CLOSED_BYTES_MAX = 128 << 20
 """The queues of closed connections are kept up to this number and total size."""
+
+FastPath = Callable[[Requested, Now], bool]
+"""Appends a request without `Validator.validate`, or returns False."""
 
 
 @mutable
@@ -66,7 +74,7 @@ class Backlog:
         assert isinstance(event.body, ProduceRequest)
         # A request with acks=0 is never retried, and would be lost if its connection closed while more than CLOSED_MAX
         # queues exist. So in that case it is not divided.
-        if is_wide(event.body) and (event.body.acks or len(self.queues) < CLOSED_MAX):
+        if partition_count(event) > PART_PARTITIONS and (event.body.acks or len(self.queues) < CLOSED_MAX):
             queue = self.queues.setdefault(event.conn, _Queue(deque(), None, []))
             queue.requests += self.divided.divide(event)
             self._schedule()
@@ -84,29 +92,40 @@ class Backlog:
         self._schedule()
         return None
 
-    def resume(self, now: Now) -> Iterator[tuple[Requested, list[Validated]]]:
+    def resume(self, try_fast_path: FastPath, now: Now) -> Iterator[tuple[Requested, list[Validated]]]:
         """Do one turn's work, and yield the requests whose validation is complete."""
         front = islice(self.queues.items(), ACTIVE_MAX + len(self.waiting))
         for conn, queue in [entry for entry in front if entry[0] not in self.waiting][:ACTIVE_MAX]:
-            while queue.requests and self.spent.get(conn, 0) <= TURN_NS:
-                if queue.steps is None:
-                    queue.results = []
-                    queue.steps = self.validator.validate(queue.requests[0], now, queue.results)
-                if not self._advance(conn, queue.steps):
-                    break
-                queue.steps = None
-                yield queue.requests.popleft(), queue.results
-                if self._runnable() > ACTIVE_MAX:
-                    self.queues[conn] = self.queues.pop(conn)  # a waiting connection takes its place
-                    break
-                # A full part of a divided request is enough work for this turn.
-                if len(queue.results) == PART_PARTITIONS:
-                    break
+            yield from self._serve(conn, queue, try_fast_path, now)
             if not queue.requests:
                 del self.queues[conn]
                 if queue.is_closed:
                     self.validator.sampler.forget(conn)
         self._schedule()
+
+    def _serve(
+        self, conn: ConnId, queue: _Queue, try_fast_path: FastPath, now: Now
+    ) -> Iterator[tuple[Requested, list[Validated]]]:
+        """Do one turn's work for one connection."""
+        fast_partitions_left = FAST_PARTS_A_TURN * PART_PARTITIONS
+        while queue.requests and self.spent.get(conn, 0) <= TURN_NS:
+            if queue.steps is None and try_fast_path(queue.requests[0], now):
+                fast_partitions_left -= partition_count(queue.requests.popleft())
+                is_enough = fast_partitions_left < PART_PARTITIONS
+            else:
+                if queue.steps is None:
+                    queue.results = []
+                    queue.steps = self.validator.validate(queue.requests[0], now, queue.results)
+                if not self._advance(conn, queue.steps):
+                    return
+                queue.steps = None
+                yield queue.requests.popleft(), queue.results
+                is_enough = len(queue.results) == PART_PARTITIONS
+            if self._runnable() > ACTIVE_MAX:
+                self.queues[conn] = self.queues.pop(conn)  # a waiting connection takes its place
+                return
+            if is_enough:
+                return
 
     def wake(self) -> None:
         """Continue the waiting validations, after those in progress."""

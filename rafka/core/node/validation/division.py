@@ -77,12 +77,14 @@ class DividedProduces:
         return self._open[conn].get(correlation) if self._open and conn in self._open else None
 
 
-def is_wide(request: ProduceRequest) -> bool:
-    """Return whether a request has more partitions than one part."""
+def partition_count(event: Requested) -> int:
+    """Return the number of partitions of a Produce, in all its topics."""
+    request = event.body
+    assert isinstance(request, ProduceRequest)
     count = 0
     for topic in request.topic_data:
         count += len(topic.partition_data)
-    return count > PART_PARTITIONS
+    return count
 
 
 def _cut(topics: list[TopicProduceData]) -> list[list[TopicProduceData]]:

@@ -127,6 +127,19 @@ def test_a_produce_that_waits_for_validation_is_checked_again(is_withdrawn, acks
     assert end_of(world, NAME) == (0 if is_withdrawn else 50_000)
 
 
+@pytest.mark.parametrize("is_withdrawn", [False, True])
+def test_a_small_produce_that_waits_behind_another_is_checked_again(is_withdrawn):
+    world = AclWorld(record_validation="full")
+    topic_id, alice, admin = world.create(NAME), world.login("alice"), world.connect()
+    world.grant(WRITE)
+    for count in (1, 50_000, 1):
+        alice.send(producing(topic_id, bytes(build_batch([b""] * count, timestamp=WALL_MS))))
+    if is_withdrawn:
+        admin.send(deletion(WRITE))
+    world.wait(1000)
+    assert end_of(world, NAME) == (1 if is_withdrawn else 50_002)
+
+
 @pytest.mark.parametrize(
     ("api", "version", "right"),
     [("Produce", 13, WRITE), ("Produce", 13, TRANSACT), ("TxnOffsetCommit", 5, READ)],

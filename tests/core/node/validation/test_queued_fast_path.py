@@ -1,0 +1,123 @@
+"""Requests and parts that have waited in the backlog take the fast path, and get the general path's response."""
+
+import errno
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from rafka.core.errors import ErrorCode
+from rafka.core.node.requests.produce_fast_path import ProduceFastPath
+from rafka.core.node.validation import backlog, division
+from rafka.core.node.validation.backlog import FAST_PARTS_A_TURN
+from rafka.core.node.validation.validator import Validator
+from rafka.core.types import ConnId
+from tests.core.node.requests.test_multi_topic_produce import TOPICS, parts, producing_to_topics, results
+from tests.core.node.test_plain import made, twins
+from tests.core.node.world import World
+
+pytestmark = pytest.mark.pure
+WIDTH = 8
+
+
+def set_part_size(monkeypatch, partitions):
+    monkeypatch.setattr(division, "PART_PARTITIONS", partitions)
+    monkeypatch.setattr(backlog, "PART_PARTITIONS", partitions)
+
+
+def wide_request(world, records):
+    """Two entries for the same topic keep the request from being a plain produce."""
+    halves = [("t", range(WIDTH // 2), records), ("t", range(WIDTH // 2, WIDTH), records)]
+    return producing_to_topics(world, 9, halves)
+
+
+def ends(world):
+    return [partition.log.log_end_offset for partition in world.node.partitions.by_name("t").values()]
+
+
+@pytest.fixture
+def world(monkeypatch):
+    """A broker that divides a request for all partitions of the topic "t" into parts of two."""
+    set_part_size(monkeypatch, 2)
+    monkeypatch.setattr(ProduceFastPath, "try_topics", lambda *_: False)
+    world = World()
+    world.create("t", WIDTH)
+    return world
+
+
+requests = st.tuples(
+    st.sampled_from([6, 9, 13]), st.lists(parts, min_size=1, max_size=4), st.sampled_from([-1, -1, 1, 0])
+)
+
+
+@settings(max_examples=40)
+@given(st.lists(st.lists(requests, min_size=1, max_size=3), min_size=1, max_size=3), st.integers(1, 3))
+def test_whatever_is_queued_its_client_sees_no_difference(program, part_size):
+    def sent_bytes(world, may_be_fast):
+        client = world.clients[ConnId(2)]
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            set_part_size(monkeypatch, part_size)
+            monkeypatch.setattr(ProduceFastPath, "try_topics", lambda *_: False)
+            if not may_be_fast:
+                monkeypatch.setattr(ProduceFastPath, "try_queued", lambda *_: False)
+            client.send(
+                producing_to_topics(world, 9, [(name, (0, 1), made([b"v"], key=b"k")) for name in TOPICS]), 9
+            )
+            world.run()
+            for pipelined in program:
+                for version, request_parts, acks in pipelined if client.closed is None else ():
+                    client.send(producing_to_topics(world, version, request_parts, acks=acks), version)
+                world.run()
+        # How many responses precede the close after a refusal with acks=0 depends on the number of turns.
+        return client.closed or world.sent()
+
+    fast, general = twins(*TOPICS)
+    assert sent_bytes(fast, may_be_fast=True) == sent_bytes(general, may_be_fast=False)
+
+
+def test_parts_and_the_requests_behind_them_need_no_general_validation(world, monkeypatch):
+    client, records = world.connect(), made([b"v"])
+    client.ask(wide_request(world, records), 9)
+    monkeypatch.setattr(Validator, "validate", None)
+    wide = client.send(wide_request(world, records), 9)
+    narrow = client.send(producing_to_topics(world, 9, [("t", (WIDTH - 1,), records)]), 9)
+    world.turn()
+    assert sum(ends(world)) == WIDTH + 2 * FAST_PARTS_A_TURN
+    world.run()
+    offsets = {
+        correlation: [(data.index, data.base_offset) for data in response.responses[0].partition_responses]
+        for correlation, response in client.answers().items()
+    }
+    assert offsets == {wide: [(index, 1) for index in range(WIDTH)], narrow: [(WIDTH - 1, 2)]}
+
+
+def test_parts_that_create_files_take_a_turn_each(world):
+    world.connect().send(wide_request(world, made([b"v"])), 9)
+    world.turn()
+    assert sum(ends(world)) == 2
+
+
+def test_a_failed_write_fails_only_the_partitions_of_its_parts(monkeypatch):
+    set_part_size(monkeypatch, 1)
+    monkeypatch.setattr(ProduceFastPath, "try_topics", lambda *_: False)
+    world = twins("plain", "os")[0]
+    client, records = world.connect(), made([b"v"])
+    request = producing_to_topics(world, 9, [("plain", (0, 1), records), ("os", (0, 1), records)])
+    client.ask(request, 9)
+    client.send(request, 9)
+    world.failing = errno.ENOSPC
+    world.turn()
+    world.failing = 0
+    world.run()
+    refused = ErrorCode.KAFKA_STORAGE_ERROR
+    assert results(client) == [[(0, refused, -1), (1, refused, -1)], [(0, refused, -1), (1, 0, 1)]]
+
+
+def test_a_request_for_several_topics_does_not_overtake_the_queue():
+    world = twins("plain", "os")[0]
+    client, records = world.connect(), made([b"v"])
+    client.send(producing_to_topics(world, 9, [("plain", [0] * (division.PART_PARTITIONS + 1), records)]), 9)
+    behind = client.send(producing_to_topics(world, 9, [("plain", (0,), records), ("os", (0,), records)]), 9)
+    world.run()
+    (result,) = client.answers()[behind].responses[0].partition_responses
+    assert result.base_offset == division.PART_PARTITIONS + 1
