@@ -185,5 +185,5 @@ def test_batches_that_may_have_left_the_page_cache_are_not_served_unchecked():
     consumer.produce_to_all()
     log = consumer.world.node.partitions.find("t", 0).log
     assert log.newest_slice(1, 2, consumer.world.now) is not None
-    consumer.wait(3 * TRUST_NS // 1_000_000)
+    consumer.wait(2 * TRUST_NS // 1_000_000 + 1)
     assert log.newest_slice(1, 2, consumer.world.now) is None
