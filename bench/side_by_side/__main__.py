@@ -1,7 +1,7 @@
 """Rafka beside Apache Kafka and other servers under the same loads: Markdown tables of ratios and goals.
 
     make bench                                                              # every row and every build
-    make bench BENCH="--rows 'app-*' --no-pure --no-compiled --rounds 2"    # the default build: 10 minutes
+    make bench BENCH="--rows 'app-*' --no-pure --no-compiled --rounds 2"    # the default build: 12 minutes
     make bench BENCH="--rows 'small-*,fsync' --redis 127.0.0.1:6379@PID --nats 127.0.0.1:4222@PID"
 
 Rafka is measured in three builds. The default build is what `make run` and pip install: Python with the small C module.
@@ -67,7 +67,8 @@ class Timing:
         return f"{self.rounds} alternating round(s) of {self.seconds:g} s"
 
 
-APPLICATION_TIMING = Timing(3, 4, 120)
+APPLICATION_TIMING = Timing(3, 10, 120)
+"""A round fills the journal three times. A shorter one would not show whether the checkpoints keep up."""
 RAW_TIMING = Timing(2, 2, 30)
 
 
