@@ -189,7 +189,7 @@ class ProduceHandler:
         assert isinstance(request, ProduceRequest)
         if stage is not None and not stage.records.is_known_writable(event, now):
             return False
-        return self.fast_path.try_queued(event, request, now)
+        return self.fast_path.try_decoded(event, request, now)
 
     def end(self, now: Now) -> None:
         """Drop the requests that wait for validation, because the node is stopping.

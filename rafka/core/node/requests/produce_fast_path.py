@@ -80,22 +80,13 @@ class ProduceFastPath:
 
     def try_topics(self, event: Requested, request: ProduceRequest, now: Now) -> bool:
         """Like `try_plain`, for a request to several topics, which the session has decoded in full."""
-        if event.conn in self.backlog.queues:
+        return event.conn not in self.backlog.queues and self.try_decoded(event, request, now)
+
+    def try_decoded(self, event: Requested, request: ProduceRequest, now: Now) -> bool:
+        """Like `try_topics`, for a request or a part before which nothing of its connection waits in the backlog."""
+        targets = self._decoded_targets(event, request)
+        if targets is None:
             return False
-        targets = self._decoded_targets(event, request)
-        return targets is not None and self._try_decoded(event, request, targets, now)
-
-    def try_queued(self, event: Requested, request: ProduceRequest, now: Now) -> bool:
-        """Like `try_topics`, for the first request or part in its connection's queue in the backlog."""
-        targets = self._decoded_targets(event, request)
-        # The backlog serves several parts in a turn, which leaves no time to create files.
-        return (
-            targets is not None and _have_files(targets) and self._try_decoded(event, request, targets, now)
-        )
-
-    def _try_decoded(
-        self, event: Requested, request: ProduceRequest, targets: list[Target], now: Now
-    ) -> bool:
         produce = _produce_of(event, request)
         batches = self._check(produce, targets, now)
         if batches is None:
@@ -159,7 +150,10 @@ class ProduceFastPath:
             (head.options is not None and not head.options.allows_plain())
             or (batch_count > 1 and len(dict(targets)) < batch_count)
             # Creating the first files of so many logs takes several turns.
-            or (batch_count > PART_PARTITIONS and not _have_files(targets))
+            or (
+                batch_count > PART_PARTITIONS
+                and any(partition.log.active is None for partition, _ in targets)
+            )
         ):
             return None
         validator, acks, transactional_id = backlog.validator, head.acks, head.transactional_id
@@ -231,10 +225,6 @@ class ProduceFastPath:
             results.append((partition.index, base_offset, log_append_time_ms, log.log_start_offset))
             waiters.wait(arrivals, produce, partition, base_offset, log.active is segment, now)
         partitions.space.spend_space(space_bytes, now)
-
-
-def _have_files(targets: list[Target]) -> bool:
-    return all(partition.log.active is not None for partition, _ in targets)
 
 
 def _plain_batches(topic: TopicProduceData) -> list[PlainBatch]:

@@ -29,8 +29,6 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now
 
 ACTIVE_MAX = 4
-FAST_PARTS_A_TURN = 3
-"""The fast path serves this many full parts of a queue in one turn, where the general path serves one."""
 CLOSED_MAX = 64
 CLOSED_BYTES_MAX = 128 << 20
 """The queues of closed connections are kept up to this number and total size."""
@@ -107,24 +105,23 @@ class Backlog:
         self, conn: ConnId, queue: _Queue, try_fast_path: FastPath, now: Now
     ) -> Iterator[tuple[Requested, list[Validated]]]:
         """Do one turn's work for one connection."""
-        fast_partitions_left = FAST_PARTS_A_TURN * PART_PARTITIONS
         while queue.requests and self.spent.get(conn, 0) <= TURN_NS:
-            if queue.steps is None and try_fast_path(queue.requests[0], now):
-                fast_partitions_left -= partition_count(queue.requests.popleft())
-                is_enough = fast_partitions_left < PART_PARTITIONS
+            request = queue.requests[0]
+            if queue.steps is None and try_fast_path(request, now):
+                queue.requests.popleft()
             else:
                 if queue.steps is None:
                     queue.results = []
-                    queue.steps = self.validator.validate(queue.requests[0], now, queue.results)
+                    queue.steps = self.validator.validate(request, now, queue.results)
                 if not self._advance(conn, queue.steps):
                     return
                 queue.steps = None
                 yield queue.requests.popleft(), queue.results
-                is_enough = len(queue.results) == PART_PARTITIONS
             if self._runnable() > ACTIVE_MAX:
                 self.queues[conn] = self.queues.pop(conn)  # a waiting connection takes its place
                 return
-            if is_enough:
+            # A full part of a divided request is enough work for this turn.
+            if partition_count(request) == PART_PARTITIONS:
                 return
 
     def wake(self) -> None:

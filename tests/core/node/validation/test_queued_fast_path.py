@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 from rafka.core.errors import ErrorCode
 from rafka.core.node.requests.produce_fast_path import ProduceFastPath
 from rafka.core.node.validation import backlog, division
-from rafka.core.node.validation.backlog import FAST_PARTS_A_TURN
 from rafka.core.node.validation.validator import Validator
 from rafka.core.types import ConnId
 from tests.core.node.requests.test_multi_topic_produce import TOPICS, parts, producing_to_topics, results
@@ -59,7 +58,7 @@ def test_whatever_is_queued_its_client_sees_no_difference(program, part_size):
             set_part_size(monkeypatch, part_size)
             monkeypatch.setattr(ProduceFastPath, "try_topics", lambda *_: False)
             if not may_be_fast:
-                monkeypatch.setattr(ProduceFastPath, "try_queued", lambda *_: False)
+                monkeypatch.setattr(ProduceFastPath, "try_decoded", lambda *_: False)
             client.send(
                 producing_to_topics(world, 9, [(name, (0, 1), made([b"v"], key=b"k")) for name in TOPICS]), 9
             )
@@ -82,7 +81,7 @@ def test_parts_and_the_requests_behind_them_need_no_general_validation(world, mo
     wide = client.send(wide_request(world, records), 9)
     narrow = client.send(producing_to_topics(world, 9, [("t", (WIDTH - 1,), records)]), 9)
     world.turn()
-    assert sum(ends(world)) == WIDTH + 2 * FAST_PARTS_A_TURN
+    assert sum(ends(world)) == WIDTH + 2, "one part in a turn"
     world.run()
     offsets = {
         correlation: [(data.index, data.base_offset) for data in response.responses[0].partition_responses]
@@ -91,13 +90,7 @@ def test_parts_and_the_requests_behind_them_need_no_general_validation(world, mo
     assert offsets == {wide: [(index, 1) for index in range(WIDTH)], narrow: [(WIDTH - 1, 2)]}
 
 
-def test_parts_that_create_files_take_a_turn_each(world):
-    world.connect().send(wide_request(world, made([b"v"])), 9)
-    world.turn()
-    assert sum(ends(world)) == 2
-
-
-def test_a_failed_write_fails_only_the_partitions_of_its_parts(monkeypatch):
+def test_a_failed_write_fails_only_the_partition_of_its_part(monkeypatch):
     set_part_size(monkeypatch, 1)
     monkeypatch.setattr(ProduceFastPath, "try_topics", lambda *_: False)
     world = twins("plain", "os")[0]
@@ -110,7 +103,7 @@ def test_a_failed_write_fails_only_the_partitions_of_its_parts(monkeypatch):
     world.failing = 0
     world.run()
     refused = ErrorCode.KAFKA_STORAGE_ERROR
-    assert results(client) == [[(0, refused, -1), (1, refused, -1)], [(0, refused, -1), (1, 0, 1)]]
+    assert results(client) == [[(0, refused, -1), (1, 0, 1)], [(0, 0, 1), (1, 0, 1)]]
 
 
 def test_a_request_for_several_topics_does_not_overtake_the_queue():
