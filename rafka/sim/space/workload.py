@@ -123,6 +123,9 @@ class SpaceClients(WorkloadClients):
             sum(_bulk_bytes(host) >= 8 * _RECORD_BYTES for host in world.hosts) < self._shared.knobs.replicas
         ):
             yield Wait(_RETRY_MS)  # a replica is out of sync
+        # The indexes that other logs still have to save could take more space than the remedy frees.
+        while any(partition.log.points.is_saving for node in self._nodes() for partition in node.partitions):
+            yield Wait(_RETRY_MS)
         surroundings = chance.fork("volumes")
         copies_on_write, is_shared = surroundings.happens(0.3), surroundings.happens(0.5)
         limited_hosts = list(filter(_bulk_bytes, world.hosts))
@@ -201,12 +204,14 @@ class SpaceClients(WorkloadClients):
             "their uncommitted records" if is_applied and acks == 1 and self._keeps_only_uncommitted() else ""
         )
 
+    def _nodes(self) -> list[Any]:
+        """Return the nodes that are running."""
+        machines = [host.process and host.process.machine for host in self._world.hosts]
+        return [node for machine in machines if (node := getattr(machine, "core", None))]
+
     def _replicas(self) -> list[Partition]:
         """Return the replicas of the bulk topic on the running brokers."""
-        nodes: list[Any] = [
-            getattr(host.process and host.process.machine, "core", None) for host in self._world.hosts
-        ]
-        return [partition for node in nodes if node and (partition := node.partitions.find(BULK, 0))]
+        return [partition for node in self._nodes() if (partition := node.partitions.find(BULK, 0))]
 
     def _keeps_only_uncommitted(self) -> bool:
         """Return whether all committed segments are gone, and too few disks have room for the other records."""
