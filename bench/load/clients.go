@@ -87,6 +87,9 @@ func newProducer(partitioner kgo.Partitioner) *kgo.Client {
 }
 
 func newConsumer(options ...kgo.Opt) *kgo.Client {
+	if !*sessions {
+		options = append(options, kgo.DisableFetchSessions())
+	}
 	return must(kgo.NewClient(append(options,
 		kgo.SeedBrokers(bootstrapAddresses()...),
 		kgo.ConsumeTopics(*topic),

@@ -38,6 +38,7 @@ var (
 	batchBytes  = flag.Int("batch-bytes", 16384, "application, latency: the largest batch; the default is that of Kafka's Java producer")
 	groups      = flag.Int("groups", 1, "application: consumer groups, each of which reads every record")
 	members     = flag.Int("members", 2, "application: members of each consumer group")
+	sessions    = flag.Bool("fetch-sessions", true, "application, latency: consumers use fetch sessions (KIP-227), which librdkafka does not")
 
 	recordLimit  = flag.Int64("records", 0, "produce: stop after this many records instead of after -secs")
 	batchRecords = flag.Int("batch-records", 1, "produce: records in a request")

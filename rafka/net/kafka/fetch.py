@@ -52,6 +52,7 @@ _FIXED_PARTITION = Struct(">iiqqi")
 _INT16 = Struct(">h")
 
 NO_TAGS = b"\0"
+_NO_RECORDS_OR_TAGS = b"\1\0"
 _BYTE = Struct(">B")
 _TWO_BYTES = Struct(">BB")
 _INT32 = Struct(">i")
@@ -250,10 +251,7 @@ def _pieces(version: int, response: FetchResponse) -> list[Piece]:
     for topic in response.responses:
         _put_topic(out, version, topic)
         for partition in topic.partitions:
-            if flexible and (piece := _only_slice(partition)) is not None:
-                out.append(_usual_partition(partition, piece.length))
-                pieces += b"".join(out), piece
-                out = [NO_TAGS]
+            if flexible and _put_usual_partition(pieces, out, partition):
                 continue
             _put_partition(out, version, partition)
             records = partition.records
@@ -279,33 +277,34 @@ def _pieces(version: int, response: FetchResponse) -> list[Piece]:
     return pieces
 
 
-def _only_slice(partition: PartitionData) -> FileSlice | None:
-    """Return a partition's records if they are one slice, and the partition has no list or tagged field to report."""
-    records = partition.records
+def _put_usual_partition(pieces: list[Piece], out: list[bytes], partition: PartitionData) -> bool:
+    """Write a partition of a flexible version, if it has at most one slice and no list or tagged field to report."""
+    records, aborted = partition.records, partition.aborted_transactions
     if (
-        isinstance(records, list)
-        and len(records) == 1
-        and not partition.aborted_transactions
-        and partition.diverging_epoch is NO_DIVERGING_EPOCH
-        and partition.current_leader is NO_CURRENT_LEADER
-        and partition.snapshot_id is NO_SNAPSHOT_ID
+        aborted
+        or partition.diverging_epoch is not NO_DIVERGING_EPOCH
+        or partition.current_leader is not NO_CURRENT_LEADER
+        or partition.snapshot_id is not NO_SNAPSHOT_ID
     ):
-        piece = records[0]
-        return piece if isinstance(piece, FileSlice) else None
-    return None
-
-
-def _usual_partition(partition: PartitionData, size_bytes: int) -> bytes:
-    """Encode a partition for which `_only_slice` has a result, in a flexible version, up to its records."""
-    return PLAIN_PARTITION.pack(
+        return False
+    fields = PLAIN_PARTITION.pack(
         partition.partition_index,
         partition.error_code,
         partition.high_watermark,
         partition.last_stable_offset,
         partition.log_start_offset,
-        0 if partition.aborted_transactions is None else 1,
+        0 if aborted is None else 1,
         partition.preferred_read_replica,
-    ) + _uvarint(size_bytes + 1)
+    )
+    if isinstance(records, list) and len(records) == 1 and isinstance(piece := records[0], FileSlice):
+        out.append(fields + _uvarint(piece.length + 1))
+        pieces += b"".join(out), piece
+        out[:] = (NO_TAGS,)
+        return True
+    if records == b"":
+        out.append(fields + _NO_RECORDS_OR_TAGS)
+        return True
+    return False
 
 
 def _head(version: int, response: FetchResponse) -> bytes:

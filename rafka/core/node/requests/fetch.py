@@ -56,7 +56,7 @@ from rafka.core.machine import Outbox, bind
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.delayed_fetch import IDS_FROM, DelayedFetch, FetchAttempt
-from rafka.core.node.requests.fetch_fast_path import find_new_batches, response_with
+from rafka.core.node.requests.fetch_fast_path import read_for_consumer, response_for_consumer
 from rafka.core.node.requests.fetch_results import (
     READ_COMMITTED,
     PartitionRead,
@@ -99,7 +99,7 @@ SOON_NS = 20_000_000
 PARTITIONS_A_TURN = 100
 """The most partitions that one fetch reads in one turn. The idle partitions of its session do not count."""
 FAST_PARTITIONS_A_TURN = 300
-"""The same for the fast path, which takes less than a third as long for each. It leaves the rest to the next fetch."""
+"""The most partitions from which the fast path takes records. It needs less than a third as long for each."""
 RETRIES_MAX = 100
 """The most fetches that one `tick` retries. A turn calls `tick` at most twice: from the node, and from an alarm."""
 STORAGE_ERROR_FROM = 6
@@ -288,32 +288,40 @@ class FetchHandler:
         self.out.alarms.set(self._continue, MonoNs(0))
 
     def _try_fast_path(self, fetch: DelayedFetch, now: Now) -> bool:
-        """Answer or park a usual incremental fetch; return False if it needs the general path."""
+        """Answer or park a usual fetch; return False if it needs the general path."""
         context = fetch.context
-        if fetch.is_native or fetch.missing or self.nearest is not None or not context.is_current_increment:
+        if fetch.is_native or fetch.missing or self.nearest is not None:
+            return False
+        if not context.session_id:
+            return fetch.replica_id < 0 and bool(context.own) and self._try_consumer(fetch, context.own, now)
+        if not context.is_current_increment:
             return False
         entries = context.awake()
         if fetch.replica_id >= 0:
             return len(entries) <= FAST_PARTITIONS_A_TURN and self._try_follower(fetch, entries, now)
-        return self._try_consumer(fetch, entries, now)
+        # The next fetch begins with the other partitions, as it does after a full response. The general path would
+        # take several turns, in which ever more partitions change, so that the consumer would never catch up.
+        is_cut = len(entries) > FAST_PARTITIONS_A_TURN
+        return self._try_consumer(fetch, entries[:FAST_PARTITIONS_A_TURN], now, needs_records=is_cut)
 
-    def _try_consumer(self, fetch: DelayedFetch, entries: list[SessionEntry], now: Now) -> bool:
-        """Serve a consumer from as many of its changed partitions as a turn allows.
-
-        The next fetch begins with the others, as it does after a response that was full. On the general path a wide
-        fetch takes several turns, in which ever more partitions change, so that a consumer would never catch up.
-        """
+    def _try_consumer(
+        self, fetch: DelayedFetch, entries: list[SessionEntry], now: Now, *, needs_records: bool = False
+    ) -> bool:
+        """Serve a consumer from these entries. With `needs_records`, give up unless one of them has records."""
         request = fetch.request
-        bytes_max = min(request.max_bytes, self.bytes_max)
-        first_entries = entries[:FAST_PARTITIONS_A_TURN]
-        found = find_new_batches(first_entries, self.partitions, request.min_bytes, bytes_max, now)
-        if found is None or (not found and len(entries) > FAST_PARTITIONS_A_TURN):
+        result = read_for_consumer(entries, self.partitions, FAST_PARTITIONS_A_TURN, now)
+        if result is None:
+            return False
+        reads, size_bytes = result
+        if (needs_records and not size_bytes) or not self._is_within_limits(request, size_bytes):
             return False
         fetch.missing = {}
-        if not found and request.min_bytes > 0 and now.mono < fetch.until_ns:
-            self._park(fetch, fetch.until_ns - now.mono, now)
-        else:
-            self._reply(fetch, response_with(fetch, found, self.repeats, now))
+        if size_bytes or request.min_bytes <= 0 or now.mono >= fetch.until_ns:
+            self._reply(fetch, response_for_consumer(fetch, reads, self.repeats, now))
+            return True
+        self._park(fetch, fetch.until_ns - now.mono, now)
+        for _, partition, _, _ in reads:
+            fetch.context.wait_in(partition, partition.visible_offsets(to_follower=False))
         return True
 
     def _try_follower(self, fetch: DelayedFetch, entries: list[SessionEntry], now: Now) -> bool:
@@ -322,7 +330,7 @@ class FetchHandler:
         if result is None or request.isolation_level == READ_COMMITTED:
             return False
         reads, size_bytes = result
-        if size_bytes and not request.min_bytes <= size_bytes <= min(request.max_bytes, self.bytes_max):
+        if not self._is_within_limits(request, size_bytes):
             return False
         is_first = fetch.missing is None
         if is_first:
@@ -337,6 +345,10 @@ class FetchHandler:
         for _, partition, _, _ in reads:
             fetch.context.wait_in(partition, partition.visible_offsets(to_follower=True))
         return True
+
+    def _is_within_limits(self, request: FetchRequest, size_bytes: int) -> bool:
+        """Return whether a fast path has found no records, or an amount that the response may have."""
+        return not size_bytes or request.min_bytes <= size_bytes <= min(request.max_bytes, self.bytes_max)
 
     def _reply(self, fetch: DelayedFetch, response: FetchResponse) -> None:
         self._forget(fetch)

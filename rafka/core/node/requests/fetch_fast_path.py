@@ -1,11 +1,14 @@
-"""The fast path of Fetch: one pass over the changed partitions of a consumer that follows the ends of its logs.
+"""The fast path of Fetch: one pass over the partitions of a consumer that follows the ends of its logs.
 
 It gives the same result as the general path (`fetch.py`) for the usual fetch, in which each partition either has
 nothing new, or has new batches that the log can locate in memory and that all fit into the response. If any partition
 needs more than that, the whole attempt is left to the general path.
+
+Of a fetch session, only the partitions that have changed are read. A client without sessions, such as librdkafka,
+names all its partitions in every request, and every response lists them all.
 """
 
-from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse
+from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, PartitionData
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.node.requests.fetch_results import (
@@ -19,28 +22,28 @@ from rafka.core.replication.fetch_session import SessionEntry
 from rafka.core.replication.partition import Partition
 from rafka.core.types import FileSlice, Now
 
-NewBatches = tuple[SessionEntry, Partition, int, FileSlice]
-"""An entry, its partition, the high watermark, and the batches from the fetch offset up to that."""
+ConsumerRead = tuple[SessionEntry, Partition, int, FileSlice | None]
+"""An entry, its partition, the high watermark, and the batches from the fetch offset up to that, if there are any."""
 
 
-def find_new_batches(
-    entries: list[SessionEntry], partitions: Partitions, bytes_min: int, bytes_max: int, now: Now
-) -> list[NewBatches] | None:
-    """Return the new batches of a session's entries, and let the entries without any become idle.
+def read_for_consumer(
+    entries: list[SessionEntry], partitions: Partitions, slices_max: int, now: Now
+) -> tuple[list[ConsumerRead], int] | None:
+    """Return the results that belong in the response, and the size of all their batches.
 
-    The result is None if the general path is needed, also if there are batches but fewer than `bytes_min` or more than
-    `bytes_max` bytes of them.
+    A session's entries that have nothing new become idle. The result is None if the general path is needed, also if
+    more than `slices_max` partitions have new batches.
     """
-    found: list[NewBatches] = []
+    reads: list[ConsumerRead] = []
     size_bytes = 0
     topic: str | bytes | None = None
-    hosted: dict[int, Partition] | None = None
+    hosted: dict[int, Partition] = {}
     for entry in entries:
         if entry.key[0] != topic:
             topic = entry.key[0]
-            hosted = partitions.by_name_or_id(topic)
+            hosted = partitions.by_name_or_id(topic) or {}
         wanted = entry.wanted
-        partition = None if hosted is None else hosted.get(wanted.partition)
+        partition = hosted.get(wanted.partition)
         if partition is None or partition.following is not None:
             return None
         log, role = partition.log, partition.role
@@ -52,40 +55,52 @@ def find_new_batches(
         ):
             return None
         high_watermark = log.durable_offset if role is None else role.high_watermark
-        if wanted.fetch_offset == high_watermark:
-            if entry.high_watermark != high_watermark or entry.log_start_offset != log.log_start_offset:
-                return None  # the client must be told
+        if wanted.fetch_offset != high_watermark:
+            piece = log.newest_slice(wanted.fetch_offset, high_watermark, now)
+            if piece is None or piece.length > wanted.partition_max_bytes or not slices_max:
+                return None
+            reads.append((entry, partition, high_watermark, piece))
+            size_bytes += piece.length
+            slices_max -= 1
+        elif entry.session is None:
+            if (
+                log.transactions is not None
+                or log.config.is_restoring
+                or high_watermark < log.log_start_offset
+            ):
+                return None
+            reads.append((entry, partition, high_watermark, None))
+        elif entry.high_watermark == high_watermark and entry.log_start_offset == log.log_start_offset:
             entry.rest(partition, None)
-            continue
-        piece = log.newest_slice(wanted.fetch_offset, high_watermark, now)
-        if piece is None or piece.length > wanted.partition_max_bytes:
-            return None
-        found.append((entry, partition, high_watermark, piece))
-        size_bytes += piece.length
-    return found if not found or bytes_min <= size_bytes <= bytes_max else None
+        else:
+            return None  # the client must be told the new offsets
+    return reads, size_bytes
 
 
-def response_with(
-    fetch: DelayedFetch, found: list[NewBatches], repeats: RepeatedFetches, now: Now
+def response_for_consumer(
+    fetch: DelayedFetch, reads: list[ConsumerRead], repeats: RepeatedFetches, now: Now
 ) -> FetchResponse:
-    """Build the response with new batches, and record in the session what the client has been sent."""
+    """Build the response, and record in the session, if there is one, what the client has been sent."""
     topics: list[FetchableTopicResponse] = []
     topic: str | bytes | None = None
-    results = []
+    results: list[PartitionData] = []
     is_committed_only = fetch.request.isolation_level == READ_COMMITTED
-    for entry, partition, high_watermark, piece in found:
-        log, key, offset = partition.log, entry.key, entry.wanted.fetch_offset
+    for entry, partition, high_watermark, piece in reads:
+        log, key = partition.log, entry.key
         if key[0] != topic:
             topic, results = key[0], topic_entry(topics, key).partitions
         start_offset = log.earliest_offset if log.log_start_offset else 0
         data = served_partition(key[1], high_watermark, high_watermark, start_offset)
-        data.records = [piece]
         if is_committed_only:
             data.aborted_transactions = []
         results.append(data)
-        entry.served(high_watermark, log.log_start_offset)
+        if piece is None:
+            continue
+        data.records = [piece]
+        if entry.session is not None:
+            entry.served(high_watermark, log.log_start_offset)
         log.traffic.fetched_bytes += piece.length
         # A repeated fetch may mean corrupt data.
-        if repeats.is_repeat(fetch.conn, -1, key, offset):
-            log.verify(offset, piece.length, now)
+        if repeats.is_repeat(fetch.conn, -1, key, entry.wanted.fetch_offset):
+            log.verify(entry.wanted.fetch_offset, piece.length, now)
     return fetch_response(fetch.context.session_id, topics, [])

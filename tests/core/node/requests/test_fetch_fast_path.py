@@ -14,6 +14,7 @@ from rafka.core.log.read.trust import TRUST_NS
 from rafka.core.node.requests import fetch
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.record.batch import HEADER_BYTES, Header
+from rafka.core.replication.fetch_session import FINAL_EPOCH
 from tests.core.node.requests.test_produce import producing
 from tests.core.node.test_plain import made
 from tests.core.node.world import WALL_MS, World
@@ -25,9 +26,10 @@ USUAL = {"max_wait_ms": 500, "min_bytes": 1, "max_bytes": 1 << 20}, {"partition_
 
 
 class Consumer:
-    """A broker with one consumer, which keeps a session and names only the partitions whose position has changed."""
+    """A broker with one consumer. If that keeps a session, it names only the partitions whose position has changed."""
 
-    def __init__(self, configs, version, partitions=PARTITIONS):
+    def __init__(self, configs, version, partitions=PARTITIONS, *, has_session=True):
+        self.has_session = has_session
         self.world, self.version = World(log_journal_bytes="1000000", log_write_behind_min_rate="0"), version
         self.topic_id = self.world.create("t", partitions, **configs)
         self.client, self.other = self.world.connect(), self.world.connect()
@@ -40,6 +42,8 @@ class Consumer:
     def fetch(self, fields, partition_fields):
         if self.is_waiting:
             return
+        if not self.has_session:
+            self.epoch, self.changed = FINAL_EPOCH, set(self.positions)
         partitions = [
             FetchPartition(partition=index, fetch_offset=self.positions[index], **partition_fields)
             for index in sorted(self.changed)
@@ -112,11 +116,15 @@ rounds = st.tuples(
 )
 
 
-@settings(max_examples=60)
+with_and_without_session = pytest.mark.parametrize("has_session", [True, False])
+
+
+@with_and_without_session
+@settings(max_examples=50)
 @given(st.sampled_from(TOPICS), st.sampled_from([7, 11, 12, 17]), st.lists(rounds, min_size=4, max_size=14))
-def test_whatever_a_consumer_asks_it_sees_no_difference(configs, version, program):
+def test_whatever_a_consumer_asks_it_sees_no_difference(has_session, configs, version, program):
     def responses():
-        consumer = Consumer(configs, version)
+        consumer = Consumer(configs, version, has_session=has_session)
         for changes, (_, fields, partition_fields), wait_ms in program:
             consumer.fetch(fields, partition_fields if version >= 9 else {"partition_max_bytes": 1 << 20})
             for method, *arguments in changes:
@@ -130,8 +138,9 @@ def test_whatever_a_consumer_asks_it_sees_no_difference(configs, version, progra
         assert with_fast_path == responses()
 
 
-def test_a_consumer_at_the_ends_of_its_logs_never_needs_the_general_path(monkeypatch):
-    consumer = Consumer({}, 17)
+@with_and_without_session
+def test_a_consumer_at_the_ends_of_its_logs_never_needs_the_general_path(monkeypatch, has_session):
+    consumer = Consumer({}, 17, has_session=has_session)
     for number in range(6):
         if number == 2:
             monkeypatch.setattr(FetchHandler, "_take", None)
@@ -142,8 +151,8 @@ def test_a_consumer_at_the_ends_of_its_logs_never_needs_the_general_path(monkeyp
     assert consumer.positions == dict.fromkeys(range(PARTITIONS), 6)
 
 
-def caught_up_consumer(partitions):
-    consumer = Consumer({}, 17, partitions)
+def caught_up_consumer(partitions, *, has_session=True):
+    consumer = Consumer({}, 17, partitions, has_session=has_session)
     consumer.produce_to_all()
     consumer.poll()
     return consumer
@@ -168,6 +177,26 @@ def test_a_wide_fetch_does_not_wait_while_only_its_last_partition_has_records(mo
     consumer.wait(0)
     consumer.poll()
     assert consumer.positions[9] == 2
+
+
+def test_without_a_session_one_record_ends_the_wait_and_all_partitions_are_listed(monkeypatch):
+    consumer = caught_up_consumer(10, has_session=False)
+    monkeypatch.setattr(fetch, "FAST_PARTITIONS_A_TURN", 4)
+    monkeypatch.setattr(FetchHandler, "_take", None)
+    consumer.poll()
+    assert consumer.is_waiting
+    consumer.produce(9, 1)
+    consumer.wait(0)
+    results = consumer.responses[-1][1].responses[0].partitions
+    assert [(data.high_watermark, bool(data.records)) for data in results] == [(1, False)] * 9 + [(2, True)]
+
+
+def test_without_a_session_no_partition_is_left_out_because_of_the_limit_of_a_turn(monkeypatch):
+    consumer = caught_up_consumer(10, has_session=False)
+    monkeypatch.setattr(fetch, "FAST_PARTITIONS_A_TURN", 4)
+    consumer.produce_to_all()
+    consumer.poll()
+    assert consumer.positions == dict.fromkeys(range(10), 2)
 
 
 def test_the_periodic_review_of_checksums_does_not_need_the_general_path(monkeypatch):
