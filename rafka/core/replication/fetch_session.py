@@ -26,7 +26,7 @@ Source: KIP-227; Kafka's FetchSession, FetchManager (without the eviction of sma
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from operator import attrgetter
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest
@@ -94,6 +94,12 @@ class SessionEntry:
         self.high_watermark, self.log_start_offset = high_watermark, log_start_offset
         self.rank = session.last_rank = session.last_rank + 1
 
+    def tell(self, high_watermark: int, log_start_offset: int) -> bool:
+        """Record a result without records, and return whether its offsets are new to the client."""
+        is_new = self.high_watermark != high_watermark or self.log_start_offset != log_start_offset
+        self.high_watermark, self.log_start_offset = high_watermark, log_start_offset
+        return is_new
+
     def rest(self, partition: Partition, copy: RemoteReplica | None) -> None:
         """Become idle, and have the partition wake this entry when it changes."""
         assert self.session is not None
@@ -116,7 +122,7 @@ class SessionEntry:
             self.idle_in = None
             session.awake[self] = None
             fetch = session.current
-            if fetch is not None and fetch.ticket:
+            if fetch is not None and fetch.ticket and fetch.ticket not in fetch.retried_soon:
                 # A consumer has nothing to get from an append or a follower's progress that commits no record.
                 seen = self.log_start_offset, self.high_watermark, self.high_watermark
                 fetch.wait_in(partition, seen if self.copy is None else None)
@@ -209,6 +215,8 @@ class FetchContext:
     _waits_in: list[Partition] = field(factory=list)
     on_change: Callable[[Ticket], None] | None = None
     """If set, it is called when an idle entry wakes during the present wait."""
+    retried_soon: Container[Ticket] = ()
+    """The tickets of the node's parked fetches that are due for another attempt, and so need no further wake-up."""
 
     def _shared(self) -> _Session | None:
         """Return the session if this is its current fetch, which uses the session's entries in place of its own."""

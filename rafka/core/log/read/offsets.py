@@ -98,14 +98,13 @@ def slices(
 
 
 def newest_slice(log: LogState, offset: int, end_offset: int, now: Now) -> FileSlice | None:
-    """Return all batches from the one that begins at `offset` up to `end_offset`, if any consumer may get them so.
+    """Return all batches from the one that begins at `offset` up to `end_offset`, as `find` and `slices` would.
 
     The result is None unless they lie in the tail of the last segment, are trusted, and need neither loading nor
-    filtering, nor a list of aborted transactions. It then equals that of `find` and `slices`.
+    filtering. Only if the log has transactions must the caller still ask `may_have_fillers`.
     """
     if (
         not log.log_start_offset <= offset < end_offset <= log.written_offset
-        or log.transactions is not None
         or log.is_damaged
         or not log.config.is_served_as_stored
         or (log.config.cleanup_compact and _may_end_with_empty_batch(log, offset))

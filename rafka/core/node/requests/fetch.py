@@ -302,42 +302,42 @@ class FetchHandler:
         # The next fetch begins with the other partitions, as it does after a full response. The general path would
         # take several turns, in which ever more partitions change, so that the consumer would never catch up.
         is_cut = len(entries) > FAST_PARTITIONS_A_TURN
-        return self._try_consumer(fetch, entries[:FAST_PARTITIONS_A_TURN], now, needs_records=is_cut)
+        return self._try_consumer(fetch, entries[:FAST_PARTITIONS_A_TURN], now, may_wait=not is_cut)
 
     def _try_consumer(
-        self, fetch: DelayedFetch, entries: list[SessionEntry], now: Now, *, needs_records: bool = False
+        self, fetch: DelayedFetch, entries: list[SessionEntry], now: Now, *, may_wait: bool = True
     ) -> bool:
-        """Serve a consumer from these entries. With `needs_records`, give up unless one of them has records."""
-        request = fetch.request
-        result = read_for_consumer(entries, self.partitions, FAST_PARTITIONS_A_TURN, now)
+        """Serve a consumer from these entries. Unless it `may_wait`, they must have enough records."""
+        result = read_for_consumer(fetch, entries, self.partitions, FAST_PARTITIONS_A_TURN, now)
         if result is None:
             return False
         reads, size_bytes = result
-        if (needs_records and not size_bytes) or not self._is_within_limits(request, size_bytes):
+        if self._fills_response(fetch, size_bytes):
+            return False
+        if not may_wait and size_bytes < max(fetch.request.min_bytes, 1):
             return False
         fetch.missing = {}
-        if size_bytes or request.min_bytes <= 0 or now.mono >= fetch.until_ns:
+        if size_bytes >= fetch.request.min_bytes or now.mono >= fetch.until_ns:
             self._reply(fetch, response_for_consumer(fetch, reads, self.repeats, now))
             return True
         self._park(fetch, fetch.until_ns - now.mono, now)
-        for _, partition, _, _ in reads:
-            fetch.context.wait_in(partition, partition.visible_offsets(to_follower=False))
+        for _, partition, high_watermark, stable_offset, _ in reads:
+            fetch.context.wait_in(partition, (partition.log.log_start_offset, stable_offset, high_watermark))
         return True
 
     def _try_follower(self, fetch: DelayedFetch, entries: list[SessionEntry], now: Now) -> bool:
-        request = fetch.request
         result = read_for_follower(fetch, entries, self.partitions, now)
-        if result is None or request.isolation_level == READ_COMMITTED:
+        if result is None or fetch.request.isolation_level == READ_COMMITTED:
             return False
         reads, size_bytes = result
-        if not self._is_within_limits(request, size_bytes):
+        if self._fills_response(fetch, size_bytes):
             return False
         is_first = fetch.missing is None
         if is_first:
             fetch.missing = {}
             for entry, partition, leading, _ in reads:
                 record_progress(fetch, partition, leading, entry.wanted, self.partitions.history, now)
-        if size_bytes or request.min_bytes <= 0 or now.mono >= fetch.until_ns:
+        if size_bytes >= fetch.request.min_bytes or now.mono >= fetch.until_ns:
             self._reply(fetch, response_for_follower(fetch, reads, self.repeats, now))
             return True
         self._adjust_wait(fetch, now, is_first=is_first)
@@ -346,9 +346,9 @@ class FetchHandler:
             fetch.context.wait_in(partition, partition.visible_offsets(to_follower=True))
         return True
 
-    def _is_within_limits(self, request: FetchRequest, size_bytes: int) -> bool:
-        """Return whether a fast path has found no records, or an amount that the response may have."""
-        return not size_bytes or request.min_bytes <= size_bytes <= min(request.max_bytes, self.bytes_max)
+    def _fills_response(self, fetch: DelayedFetch, size_bytes: int) -> bool:
+        """Return whether records of this size reach the limit of a response, which only the general path applies."""
+        return size_bytes > 0 and size_bytes >= min(fetch.request.max_bytes, self.bytes_max)
 
     def _reply(self, fetch: DelayedFetch, response: FetchResponse) -> None:
         self._forget(fetch)
@@ -725,6 +725,7 @@ class FetchHandler:
     def _park(self, fetch: DelayedFetch, wait_ns: int, now: Now) -> None:
         wait_ms = -(-wait_ns // 1_000_000)  # rounded up
         fetch.context.ticket = self.purgatory.park(fetch, self._timed_out, now, wait_ms)
+        fetch.context.retried_soon = self._marked
         self._of_conn.setdefault(fetch.conn, {})[fetch] = None
 
     def _unpark(self, fetch: DelayedFetch) -> None:

@@ -8,11 +8,13 @@ Of a fetch session, only the partitions that have changed are read. A client wit
 names all its partitions in every request, and every response lists them all.
 """
 
+from rafka.core.api.fetch_request import FetchPartition
 from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, PartitionData
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.node.requests.fetch_results import (
     READ_COMMITTED,
+    aborted_transactions,
     fetch_response,
     served_partition,
     topic_entry,
@@ -22,22 +24,23 @@ from rafka.core.replication.fetch_session import SessionEntry
 from rafka.core.replication.partition import Partition
 from rafka.core.types import FileSlice, Now
 
-ConsumerRead = tuple[SessionEntry, Partition, int, FileSlice | None]
-"""An entry, its partition, the high watermark, and the batches from the fetch offset up to that, if there are any."""
+ConsumerRead = tuple[SessionEntry, Partition, int, int, FileSlice | None]
+"""An entry, its partition, the high watermark, the last stable offset, and the new batches, if there are any."""
 
 
 def read_for_consumer(
-    entries: list[SessionEntry], partitions: Partitions, slices_max: int, now: Now
+    fetch: DelayedFetch, entries: list[SessionEntry], partitions: Partitions, slices_max: int, now: Now
 ) -> tuple[list[ConsumerRead], int] | None:
-    """Return the results that belong in the response, and the size of all their batches.
+    """Return the result for each entry, and the size of all their batches.
 
-    A session's entries that have nothing new become idle. The result is None if the general path is needed, also if
-    more than `slices_max` partitions have new batches.
+    A session's entries whose client knows everything become idle, and have no result. The function returns None if
+    the general path is needed, also if more than `slices_max` partitions have new batches.
     """
     reads: list[ConsumerRead] = []
     size_bytes = 0
     topic: str | bytes | None = None
     hosted: dict[int, Partition] = {}
+    is_committed_only = fetch.request.isolation_level == READ_COMMITTED
     for entry in entries:
         if entry.key[0] != topic:
             topic = entry.key[0]
@@ -46,35 +49,41 @@ def read_for_consumer(
         partition = hosted.get(wanted.partition)
         if partition is None or partition.following is not None:
             return None
-        log, role = partition.log, partition.role
+        log, role, offset = partition.log, partition.role, wanted.fetch_offset
         if (
             wanted.current_leader_epoch not in (partition.leader_epoch, -1)
-            or wanted.last_fetched_epoch >= 0
+            or (wanted.last_fetched_epoch >= 0 and _has_diverged(partition, wanted))
             or wanted.verify
             or log.is_offline
         ):
             return None
-        high_watermark = log.durable_offset if role is None else role.high_watermark
-        if wanted.fetch_offset != high_watermark:
-            piece = log.newest_slice(wanted.fetch_offset, high_watermark, now)
+        high_watermark = stable_offset = log.durable_offset if role is None else role.high_watermark
+        # An entry without a session has never been told any offsets.
+        if (
+            offset == high_watermark == entry.high_watermark
+            and entry.log_start_offset == log.log_start_offset
+        ):
+            entry.rest(partition, None)
+            continue
+        if log.transactions is not None:
+            stable_offset = partition.last_stable_offset
+            if fetch.hides_fillers and log.may_have_fillers(offset, fetch.version):
+                return None
+        end_offset, piece = stable_offset if is_committed_only else high_watermark, None
+        if offset < end_offset:
+            piece = log.newest_slice(offset, end_offset, now)
             if piece is None or piece.length > wanted.partition_max_bytes or not slices_max:
                 return None
-            reads.append((entry, partition, high_watermark, piece))
             size_bytes += piece.length
             slices_max -= 1
-        elif entry.session is None:
-            if (
-                log.transactions is not None
-                or log.config.is_restoring
-                or high_watermark < log.log_start_offset
-            ):
-                return None
-            reads.append((entry, partition, high_watermark, None))
-        elif entry.high_watermark == high_watermark and entry.log_start_offset == log.log_start_offset:
-            entry.rest(partition, None)
-        else:
-            return None  # the client must be told the new offsets
+        elif not log.log_start_offset <= offset <= high_watermark or log.config.is_restoring:
+            return None
+        reads.append((entry, partition, high_watermark, stable_offset, piece))
     return reads, size_bytes
+
+
+def _has_diverged(partition: Partition, wanted: FetchPartition) -> bool:
+    return partition.consumer_diverging_epoch(wanted.last_fetched_epoch, wanted.fetch_offset) is not None
 
 
 def response_for_consumer(
@@ -85,22 +94,27 @@ def response_for_consumer(
     topic: str | bytes | None = None
     results: list[PartitionData] = []
     is_committed_only = fetch.request.isolation_level == READ_COMMITTED
-    for entry, partition, high_watermark, piece in reads:
+    for entry, partition, high_watermark, stable_offset, piece in reads:
         log, key = partition.log, entry.key
+        if entry.session is not None:
+            if piece is not None:
+                entry.served(high_watermark, log.log_start_offset)
+            elif not entry.tell(high_watermark, log.log_start_offset):
+                continue  # an incremental response leaves out the partitions that have nothing new
         if key[0] != topic:
             topic, results = key[0], topic_entry(topics, key).partitions
         start_offset = log.earliest_offset if log.log_start_offset else 0
-        data = served_partition(key[1], high_watermark, high_watermark, start_offset)
+        data = served_partition(key[1], high_watermark, stable_offset, start_offset)
         if is_committed_only:
             data.aborted_transactions = []
         results.append(data)
-        if piece is None:
-            continue
-        data.records = [piece]
-        if entry.session is not None:
-            entry.served(high_watermark, log.log_start_offset)
-        log.traffic.fetched_bytes += piece.length
-        # A repeated fetch may mean corrupt data.
-        if repeats.is_repeat(fetch.conn, -1, key, entry.wanted.fetch_offset):
-            log.verify(entry.wanted.fetch_offset, piece.length, now)
+        if piece is not None:
+            offset = entry.wanted.fetch_offset
+            data.records = [piece]
+            if is_committed_only and log.transactions is not None:
+                data.aborted_transactions = aborted_transactions(log, offset, piece, stable_offset)
+            log.traffic.fetched_bytes += piece.length
+            # A repeated fetch may mean corrupt data.
+            if repeats.is_repeat(fetch.conn, -1, key, offset):
+                log.verify(offset, piece.length, now)
     return fetch_response(fetch.context.session_id, topics, [])

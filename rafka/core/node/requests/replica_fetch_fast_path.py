@@ -93,17 +93,12 @@ def response_for_follower(
     for entry, partition, leading, piece in reads:
         log, key, high_watermark = partition.log, entry.key, leading.high_watermark
         start_offset = log.log_start_offset
-        if (
-            piece is not None
-            or entry.high_watermark != high_watermark
-            or entry.log_start_offset != start_offset
-        ):
+        if piece is not None or entry.tell(high_watermark, start_offset):
             if key[0] != topic:
                 topic, results = key[0], topic_entry(topics, key).partitions
             stable_offset = high_watermark if log.transactions is None else partition.last_stable_offset
             results.append(served_partition(key[1], high_watermark, stable_offset, start_offset))
         if piece is None:
-            entry.high_watermark, entry.log_start_offset = high_watermark, start_offset
             entry.rest_if_settled(partition, node_id)
         else:
             results[-1].records = [piece]

@@ -1,5 +1,8 @@
 """A consumer gets the same bytes at the same times from the fast path of Fetch as from the general path."""
 
+from collections import Counter
+from functools import cached_property
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -9,20 +12,56 @@ from rafka.core.api.delete_records_request import (
     DeleteRecordsRequest,
     DeleteRecordsTopic,
 )
+from rafka.core.api.end_txn_request import EndTxnRequest
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.log.read.trust import TRUST_NS
 from rafka.core.node.requests import fetch
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.replication.fetch_session import FINAL_EPOCH
-from tests.core.node.requests.test_produce import producing
+from tests.core.node.requests.test_produce import only, producing
 from tests.core.node.test_plain import made
 from tests.core.node.world import WALL_MS, World
 
 pytestmark = pytest.mark.pure
 PARTITIONS = 3
 TOPICS = [{}, {}, {"cleanup_policy": "compact"}, {"segment_ms": "2000"}, {"flush": "os"}]
+FIELD_VERSIONS = {"partition_max_bytes": 0, "current_leader_epoch": 9, "last_fetched_epoch": 12}
 USUAL = {"max_wait_ms": 500, "min_bytes": 1, "max_bytes": 1 << 20}, {"partition_max_bytes": 1 << 20}
+
+
+class TransactionalProducer:
+    """Writes to the topic "t" in transactions, and waits for each response."""
+
+    def __init__(self, client):
+        self.client, self.sequences = client, Counter()
+        client.ask(FindCoordinatorRequest(key_type=1, coordinator_keys=["writer"]))
+        self.state = client.ask(
+            InitProducerIdRequest(transactional_id="writer", transaction_timeout_ms=600_000)
+        )
+
+    @property
+    def ids(self):
+        return {"producer_id": self.state.producer_id, "producer_epoch": self.state.producer_epoch}
+
+    def write(self, index, timestamp):
+        records = made(
+            [b"v"], timestamp, b"k", base_sequence=self.sequences[index], transactional=True, **self.ids
+        )
+        request = producing("t", records, index=index)
+        request.transactional_id = "writer"
+        assert only(self.client.ask(request, 12)).error_code == 0
+        self.sequences[index] += 1
+
+    def end(self, *, committed):
+        if self.sequences:
+            self.state = self.client.ask(
+                EndTxnRequest(transactional_id="writer", committed=committed, **self.ids)
+            )
+            assert self.state.error_code == 0
+            self.sequences.clear()
 
 
 class Consumer:
@@ -39,13 +78,20 @@ class Consumer:
         self.is_waiting = False
         self.responses = []
 
+    @cached_property
+    def writer(self):
+        return TransactionalProducer(self.world.connect())
+
     def fetch(self, fields, partition_fields):
         if self.is_waiting:
             return
         if not self.has_session:
             self.epoch, self.changed = FINAL_EPOCH, set(self.positions)
+        known = {
+            name: number for name, number in partition_fields.items() if self.version >= FIELD_VERSIONS[name]
+        }
         partitions = [
-            FetchPartition(partition=index, fetch_offset=self.positions[index], **partition_fields)
+            FetchPartition(partition=index, fetch_offset=self.positions[index], **known)
             for index in sorted(self.changed)
         ]
         name = {"topic_id": self.topic_id} if self.version >= 13 else {"topic": "t"}
@@ -57,6 +103,12 @@ class Consumer:
     def produce(self, index, count):
         records = made([b"value"] * count, WALL_MS + self.world.mono_ns // 1_000_000, key=b"k")
         self.other.send(producing("t", records, index=index), 9)
+
+    def write_in_transaction(self, index):
+        self.writer.write(index, WALL_MS + self.world.mono_ns // 1_000_000)
+
+    def end_transaction(self, committed):
+        self.writer.end(committed=committed)
 
     def seek(self, index, offset):
         self.positions[index] = offset
@@ -106,27 +158,32 @@ fetches = st.tuples(
         }
     ),
     st.fixed_dictionaries(
-        {"partition_max_bytes": mostly(1 << 20, 100), "current_leader_epoch": mostly(-1, 0, 5)}
+        {
+            "partition_max_bytes": mostly(1 << 20, 100),
+            "current_leader_epoch": mostly(-1, 0, 5),
+            "last_fetched_epoch": mostly(-1, 0, 0, 0, 5),
+        }
     ),
 )
 produces = st.tuples(st.just("produce"), indexes, st.integers(1, 3))
 rare = st.tuples(st.sampled_from(["seek", "trim"]), indexes, st.integers(0, 5))
-rounds = st.tuples(
-    st.lists(st.one_of(produces, produces, produces, rare), max_size=3), fetches, mostly(0, 600, 3000, 70_000)
-)
+writes = st.tuples(st.just("write_in_transaction"), indexes)
+ends = st.tuples(st.just("end_transaction"), st.booleans())
+
+
+def programs(*changes):
+    rounds = st.tuples(st.lists(st.one_of(*changes), max_size=3), fetches, mostly(0, 600, 3000, 70_000))
+    return st.lists(rounds, min_size=4, max_size=14)
 
 
 with_and_without_session = pytest.mark.parametrize("has_session", [True, False])
 
 
-@with_and_without_session
-@settings(max_examples=50)
-@given(st.sampled_from(TOPICS), st.sampled_from([7, 11, 12, 17]), st.lists(rounds, min_size=4, max_size=14))
-def test_whatever_a_consumer_asks_it_sees_no_difference(has_session, configs, version, program):
+def assert_no_difference(configs, version, program, *, has_session):
     def responses():
         consumer = Consumer(configs, version, has_session=has_session)
         for changes, (_, fields, partition_fields), wait_ms in program:
-            consumer.fetch(fields, partition_fields if version >= 9 else {"partition_max_bytes": 1 << 20})
+            consumer.fetch(fields, partition_fields)
             for method, *arguments in changes:
                 getattr(consumer, method)(*arguments)
             consumer.wait(wait_ms)
@@ -136,6 +193,22 @@ def test_whatever_a_consumer_asks_it_sees_no_difference(has_session, configs, ve
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(FetchHandler, "_try_fast_path", lambda *_: False)
         assert with_fast_path == responses()
+
+
+@with_and_without_session
+@settings(max_examples=50)
+@given(
+    st.sampled_from(TOPICS), st.sampled_from([7, 11, 12, 17]), programs(produces, produces, produces, rare)
+)
+def test_whatever_a_consumer_asks_it_sees_no_difference(has_session, configs, version, program):
+    assert_no_difference(configs, version, program, has_session=has_session)
+
+
+@with_and_without_session
+@settings(max_examples=25)
+@given(st.sampled_from([11, 17]), programs(writes, writes, ends, ends, produces, rare))
+def test_whatever_transactions_do_a_consumer_sees_no_difference(has_session, version, program):
+    assert_no_difference({}, version, program, has_session=has_session)
 
 
 @with_and_without_session
@@ -197,6 +270,35 @@ def test_without_a_session_no_partition_is_left_out_because_of_the_limit_of_a_tu
     consumer.produce_to_all()
     consumer.poll()
     assert consumer.positions == dict.fromkeys(range(10), 2)
+
+
+@with_and_without_session
+def test_committed_and_aborted_transactions_are_served_without_the_general_path(monkeypatch, has_session):
+    consumer = caught_up_consumer(1, has_session=has_session)
+    monkeypatch.setattr(FetchHandler, "_take", None)
+    seen = []
+    for committed in (True, False):
+        consumer.write_in_transaction(0)
+        consumer.fetch(USUAL[0] | {"isolation_level": 1}, USUAL[1])
+        consumer.wait(0)
+        assert consumer.is_waiting
+        consumer.end_transaction(committed)
+        consumer.wait(0)
+        (data,) = consumer.responses[-1][1].responses[0].partitions
+        seen.append(
+            (data.last_stable_offset, [aborted.first_offset for aborted in data.aborted_transactions])
+        )
+    assert seen == [(3, []), (5, [3])]
+
+
+def test_a_consumer_that_names_its_last_epoch_and_waits_for_min_bytes_needs_no_general_path(monkeypatch):
+    consumer = caught_up_consumer(1)
+    monkeypatch.setattr(FetchHandler, "_take", None)
+    consumer.fetch(USUAL[0] | {"min_bytes": 100}, USUAL[1] | {"last_fetched_epoch": 0})
+    consumer.produce_to_all()
+    assert consumer.is_waiting
+    consumer.produce_to_all()
+    assert consumer.positions == {0: 3}
 
 
 def test_the_periodic_review_of_checksums_does_not_need_the_general_path(monkeypatch):

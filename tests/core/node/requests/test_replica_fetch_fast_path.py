@@ -12,6 +12,7 @@ from rafka.core.api.delete_records_request import (
 from rafka.core.log import appender, roll
 from rafka.core.node.replicas.fetcher import ReplicaFetcher
 from rafka.core.node.requests.fetch import FetchHandler
+from rafka.core.record.batch import Header
 from tests.core.node.brokers import Cluster
 from tests.core.node.requests.test_fetch_fast_path import mostly
 from tests.core.node.requests.test_produce import producing
@@ -39,6 +40,17 @@ class ReplicatedTopic:
         records = made([b"value"] * count, WALL_MS + self.cluster.mono_ns // 1_000_000, key=b"k")
         self.send(index, producing("t", records, index=index), 9)
 
+    def write_in_transaction(self, index, _number):
+        """Append a transactional batch at the leader. It bypasses Produce, which would need a coordinator."""
+        leader = self.cluster.image("t", index).leader
+        partition = self.cluster[leader].partition("t", index) if leader >= 0 else None
+        if partition is not None and partition.following is None:
+            ids = {"producer_id": partition.log.log_end_offset, "producer_epoch": 0, "base_sequence": 0}
+            view = memoryview(bytearray(made([b"v"], key=b"k", transactional=True, **ids)))
+            self.cluster[leader].node.partitions.append(
+                partition, [(view, Header(view))], self.cluster[leader].now
+            )
+
     def trim(self, index, offset):
         partition = DeleteRecordsPartition(partition_index=index, offset=offset)
         topic = DeleteRecordsTopic(name="t", partitions=[partition])
@@ -65,7 +77,10 @@ class ReplicatedTopic:
 
 
 steps = st.tuples(
-    mostly("produce", "trim", "cut", "depose"), st.integers(0, 1), st.integers(1, 3), mostly(-1, 0, 0, 600)
+    mostly("produce", "write_in_transaction", "trim", "cut", "depose"),
+    st.integers(0, 1),
+    st.integers(1, 3),
+    mostly(-1, 0, 0, 600),
 )
 
 
@@ -105,3 +120,13 @@ def test_followers_that_keep_up_never_need_the_general_paths(monkeypatch):
         topic.produce(number % 2, 1)
         topic.cluster.wait(1200, step=300)
     assert {broker.ends("t", index) for broker in topic.cluster.up() for index in (0, 1)} == {(0, 3, 3)}
+
+
+def test_a_log_with_transactions_is_copied_without_the_general_path_of_fetch(monkeypatch):
+    topic = ReplicatedTopic({}, {})
+    for number in range(3):
+        if number == 1:
+            monkeypatch.setattr(FetchHandler, "_take", None)
+        topic.write_in_transaction(0, 1)
+        topic.cluster.wait(1200, step=300)
+    assert {broker.ends("t", 0) for broker in topic.cluster.up()} == {(0, 3, 3)}
