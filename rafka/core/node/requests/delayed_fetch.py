@@ -6,6 +6,7 @@ slices (byte ranges of segment files) still exist. But an outdated result must n
 fetch session skip the partition.
 """
 
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest
@@ -36,6 +37,7 @@ IDS_FROM = 13
 """The first version of Fetch that names topics by id."""
 REPLICA_STATE_FROM = 15
 """The first version of Fetch that has the follower's id in `replica_state`."""
+_KEY = attrgetter("key")
 
 
 class DelayedFetch:
@@ -113,7 +115,7 @@ class DelayedFetch:
     def denied_topics(self, access: "RecordAccess", now: Now) -> dict[str | bytes, ErrorCode]:
         """Return the topics that the client may not read, and wake their entries."""
         context = self.context
-        keys = [entry.key for entry in context.entries()]
+        keys = map(_KEY, context.entries())
         denied = access.fetch_refusals(self.conn, keys, now, is_follower=context.is_follower)
         if denied:
             for entry in context.entries():

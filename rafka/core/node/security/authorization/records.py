@@ -97,7 +97,7 @@ class RecordAccess:
             is_follower and self._may(grants, "Fetch", rights.CLUSTER_ACTION, CLUSTER_NAME, now)
         ):
             return {}
-        topics = [topic for topic, _ in keys]
+        topics = list(dict(keys))  # each topic once, without a Python loop over a session's idle partitions
         if is_follower:
             return dict.fromkeys(topics, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
         return self._refusals(grants, "Fetch", rights.READ_TOPIC, topics, now)
