@@ -8,7 +8,7 @@
 #include <Python.h>
 #include <stdint.h>
 
-#define VERSION 2
+#define VERSION 3
 #define UNUSUAL (-1)
 #define UNREAD 0
 #define NULL_FIELD 1 /* the zigzag varint of -1 */
@@ -157,6 +157,28 @@ static PyObject *scan_batch(PyObject *module, PyObject *const *arguments, Py_ssi
     return PyLong_FromLongLong(items);
 }
 
+/* ---- core/pieces.py --------------------------------------------------------------------------------------- */
+
+static PyObject *size_of(PyObject *piece, PyObject *length_name) {
+    if (!PyObject_CheckBuffer(piece))
+        return PyObject_GetAttr(piece, length_name);
+    Py_ssize_t size = PyObject_Size(piece);
+    return size < 0 ? NULL : PyLong_FromSsize_t(size);
+}
+
+static PyObject *sizes_of(PyObject *module, PyObject *pieces) {
+    PyObject *length_name = PyUnicode_InternFromString("length");
+    PyObject *sizes = length_name ? PySequence_List(pieces) : NULL;
+    /* Each piece of this copy is replaced by its size. */
+    for (Py_ssize_t index = 0; sizes && index < PyList_Size(sizes); index++) {
+        PyObject *size = size_of(PyList_GetItem(sizes, index), length_name);
+        if (!size || PyList_SetItem(sizes, index, size) < 0)
+            Py_CLEAR(sizes);
+    }
+    Py_XDECREF(length_name);
+    return sizes;
+}
+
 /* ---- net/kafka/produce_partitions.py ---------------------------------------------------------------------- */
 
 static inline int read_length(Cursor *cursor, int is_flexible, int64_t *length) {
@@ -228,6 +250,7 @@ static int add_version(PyObject *module) {
 static PyMethodDef functions[] = {
     {"count_items", (PyCFunction)(void (*)(void))count_items, METH_FASTCALL, NULL},
     {"scan_batch", (PyCFunction)(void (*)(void))scan_batch, METH_FASTCALL, NULL},
+    {"sizes_of", sizes_of, METH_O, NULL},
     {"split_partitions", (PyCFunction)(void (*)(void))split_partitions, METH_FASTCALL, NULL},
     {NULL},
 };

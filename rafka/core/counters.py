@@ -1,5 +1,7 @@
 """Counters for metrics. The core only increases them, so they affect no decision; `rafka.observe` reads them."""
 
+from collections import Counter
+
 
 class Histogram:
     """Counts of integers in buckets by powers of two, and their sum."""
@@ -22,6 +24,12 @@ class Histogram:
         except IndexError:
             self._count(number.bit_length(), times)
         self.total += number * times
+
+    def add_all(self, numbers: list[int]) -> None:
+        """Count many non-negative numbers, at a fraction of the cost of `add` for each."""
+        for bucket, count in Counter(map(int.bit_length, numbers)).items():
+            self._count(bucket, count)
+        self.total += sum(numbers)
 
     def merge(self, other: "Histogram") -> None:
         """Add the counts of another histogram."""

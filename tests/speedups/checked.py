@@ -62,6 +62,7 @@ def simulate(nodes, seeds):
 def main(library, workload, *numbers):
     module, calls = load_library(Path(library)), Counter()
     functions = {name: checked(getattr(module, name), calls) for name in REFUSALS}
+    functions["sizes_of"] = module.sizes_of  # it reads no bytes, so there is nothing to copy
     sys.modules["rafka._speedups"] = SimpleNamespace(VERSION=module.VERSION, **functions)
     result = {"fuzz": fuzz, "simulate": simulate}[workload](*map(int, numbers))
     print(json.dumps({"result": result, "calls": calls}))

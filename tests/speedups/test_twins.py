@@ -10,9 +10,11 @@ from hypothesis import strategies as st
 
 from rafka import speedups
 from rafka.core.message.wire import put_uvarint
+from rafka.core.pieces import sizes_of  # noqa: F401 – the import registers its twin
 from rafka.core.record import scan
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.record.builder import Record
+from rafka.core.types import FileSlice
 from rafka.net.kafka import produce_partitions  # noqa: F401 – the import registers its twin
 from tests.core.record.test_scan import records, splices
 from tests.core.record.test_validate import NOW, batch_of
@@ -158,6 +160,23 @@ def test_a_start_outside_the_buffer_finds_nothing(module, start):
     assert same_result(module, "split_partitions", bytes(8), start, True, 9) is None
 
 
+pieces = st.lists(
+    st.integers(0, 2**62).map(lambda length: FileSlice("file", 0, length))
+    | st.builds(lambda kind, data: kind(data), st.sampled_from([bytes, bytearray, memoryview]), st.binary())
+)
+
+
+@given(pieces, st.sampled_from([list, tuple, iter]))
+def test_pieces_are_measured_alike(module, pieces, container):
+    assert module.sizes_of(container(pieces)) == speedups.PYTHON_TWINS["sizes_of"](container(pieces))
+
+
+def test_measuring_leaves_the_pieces_as_they_are(module):
+    pieces = [b"ab", FileSlice("file", 1, 3)]
+    assert module.sizes_of(pieces) == [2, 3]
+    assert pieces == [b"ab", FileSlice("file", 1, 3)]
+
+
 def test_the_batches_are_writable_views_of_the_frame(module):
     frame = bytearray(array_of([(0, b"old")], False))
     ((_, batch),) = module.split_partitions(memoryview(frame), 0, False, 1)
@@ -205,6 +224,9 @@ def test_no_call_keeps_an_object_or_a_buffer(module):
         assert module.count_items(records, 0, 3, latest, 9, False) == scan.UNUSUAL
         assert module.split_partitions(memoryview(frame), 0, False, 9) == PARTITIONS
         assert module.split_partitions(memoryview(frame)[:-1], 0, False, 9) is None
+        assert module.sizes_of([frame, FileSlice("file", 0, HUGE)]) == [len(frame), HUGE]
+        with pytest.raises(AttributeError):
+            module.sizes_of([bytes(1000), None, bytes(1000)])
         with pytest.raises(MemoryError):
             module.split_partitions(frame, 0, False, 9)
 

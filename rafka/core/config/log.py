@@ -192,6 +192,10 @@ class LogConfig:
     """The records of every produced batch are read, whatever its header says."""
     checks_schemas: bool = field(init=False, repr=False)
     """The schema id of every produced key or value is checked."""
+    batch_bytes_max: int = field(init=False, repr=False)
+    """The largest batch that both max.message.bytes and segment.bytes allow."""
+    scans_with_header: bool = field(init=False, repr=False)
+    """The records of a batch are read in the same pass as its header, which is cheap and checks all that is needed."""
     allows_plain: bool = field(init=False, repr=False)
     """A produce may take the fast path at all."""
     stores_unchanged: bool = field(init=False, repr=False)
@@ -223,6 +227,10 @@ class LogConfig:
         modes = ("full", "auto") if self.is_reading_cheap else ("full",)
         object.__setattr__(self, "reads_all", self.cleanup_compact or self.record_validation in modes)
         object.__setattr__(self, "checks_schemas", self.key_schema_validation or self.value_schema_validation)
+        segment_bytes = max(self.segment_bytes, SEGMENT_BYTES_MIN)
+        object.__setattr__(self, "batch_bytes_max", min(self.max_message_bytes, segment_bytes))
+        scans_with_header = self.is_reading_cheap and self.reads_all and not self.checks_schemas
+        object.__setattr__(self, "scans_with_header", scans_with_header)
         is_classified = CLASSIFIED.issuperset(self.__match_args__)
         for shortcut, needs in SHORTCUTS.items():
             is_allowed = is_classified and all(

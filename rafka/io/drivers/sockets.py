@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from rafka.core.pieces import sizes_of
 from rafka.core.types import Buffer, ConnId, FileSlice, Piece
 from rafka.io.storage.files import OpenFile, OpenFiles, after
 from rafka.observe.tally import Tally
@@ -228,7 +229,7 @@ class SocketConnection:
         if len(pieces) == 1 and not isinstance(only_piece := pieces[0], FileSlice):
             size, buffers = len(only_piece), [only_piece]
         else:
-            sizes = [piece.length if isinstance(piece, FileSlice) else len(piece) for piece in pieces]
+            sizes = sizes_of(pieces)
             size = sum(sizes)
             is_short = 0 < size <= size_max and len(pieces) <= GATHER_MAX and max(sizes) <= SENDFILE_MIN
             buffers = _loaded(pieces, files) if is_short else []

@@ -31,6 +31,7 @@ from rafka.core.message import codec, decode_prefix
 from rafka.core.message.base import Records
 from rafka.core.message.wire import ARRAY_LENGTH_MAX, put_uvarint, read_uvarint
 from rafka.core.node.requests.fetch_results import NO_CURRENT_LEADER, NO_DIVERGING_EPOCH, NO_SNAPSHOT_ID
+from rafka.core.pieces import sizes_of
 from rafka.core.types import ZERO_UUID, FileSlice, Piece, Uuid
 
 _VERSIONS = frozenset(FetchRequest.VERSIONS)
@@ -375,10 +376,7 @@ def _size_of(records: Records | None) -> int:
         return -1
     if isinstance(records, (bytes, bytearray, memoryview)):
         return len(records)
-    size = 0
-    for piece in records:
-        size += piece.length if isinstance(piece, FileSlice) else len(piece)
-    return size
+    return sum(sizes_of(records))
 
 
 def _add_records(pieces: list[Piece], records: Records | None) -> None:

@@ -46,7 +46,7 @@ _numbers = Struct(">ihqqq").pack
 class ProduceTemplate:
     """The decoded fields and the response template of one prefix."""
 
-    __slots__ = ("_after_numbers", "_after_one", "_before_one", "_ending", "_opening", "head")
+    __slots__ = ("_after_numbers", "_after_one", "_before_one", "_opening", "head")
 
     def __init__(self, head: PlainHead) -> None:
         self.head = head
@@ -58,13 +58,13 @@ class ProduceTemplate:
         # Each partition ends with no record errors and a null message, and the response with no throttle time. In a
         # flexible version, an empty tagged section follows each partition, the topic and the response.
         if version >= FLEXIBLE_FROM:
-            self._after_numbers, self._ending = b"\1\0\0", bytes(6)
+            self._after_numbers, ending = b"\1\0\0", bytes(6)
         else:
             self._after_numbers = b"\0\0\0\0\xff\xff" if version >= ERRORS_FROM else b""
-            self._ending = bytes(4)
+            ending = bytes(4)
         self._before_one = self._opening + array_length(version, 1)
-        """All that precedes the numbers of a single partition; `_after_one` is all that follows them."""
-        self._after_one = self._after_numbers + self._ending
+        """All that precedes the numbers of a single partition; `_after_one` is all that follows the last numbers."""
+        self._after_one = self._after_numbers + ending
 
     def answer(self, correlation_id: int, produce: PlainProduce) -> bytes:
         """Return the response frame for a request whose batches are all committed."""
@@ -73,13 +73,11 @@ class ProduceTemplate:
             numbers = _numbers(index, 0, base_offset, log_append_time_ms, log_start_offset)
             body = self._before_one + numbers + self._after_one
             return _answer_head(4 + len(body), correlation_id) + body
-        after_numbers = self._after_numbers
-        parts = [self._opening, array_length(self.head.api_version, len(produce.results))]
-        for index, base_offset, log_append_time_ms, log_start_offset in produce.results:
-            parts.append(_numbers(index, 0, base_offset, log_append_time_ms, log_start_offset))
-            parts.append(after_numbers)
-        parts.append(self._ending)
-        body = b"".join(parts)
+        partitions = self._after_numbers.join(
+            [_numbers(index, 0, offset, time_ms, start) for index, offset, time_ms, start in produce.results]
+        )
+        count = array_length(self.head.api_version, len(produce.results))
+        body = self._opening + count + partitions + self._after_one
         return _answer_head(4 + len(body), correlation_id) + body
 
 

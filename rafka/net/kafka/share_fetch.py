@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 
 from rafka.core.message import Message, codec
 from rafka.core.message.wire import put_uvarint
-from rafka.core.types import Buffer, FileSlice, Piece
+from rafka.core.pieces import sizes_of
+from rafka.core.types import Buffer, Piece
 
 if TYPE_CHECKING:
     from rafka.core.api.share_fetch_response import ShareFetchResponse
@@ -34,7 +35,7 @@ def encode_response(version: int, response: "ShareFetchResponse") -> list[Piece]
             records = (
                 [partition.records] if isinstance(partition.records, Buffer) else partition.records or ()
             )
-            size = sum(piece.length if isinstance(piece, FileSlice) else len(piece) for piece in records)
+            size = sum(sizes_of(records))
             put_uvarint(out, size + 1)
             if size:
                 pieces += [out, *records]

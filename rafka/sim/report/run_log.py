@@ -37,7 +37,8 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Done, Event, Failed, Filled, Loaded, Received, Synced, Written
 from rafka.core.machine import Entropy
 from rafka.core.message import Message
-from rafka.core.types import ConnId, FileSlice, MonoNs, Now
+from rafka.core.pieces import sizes_of
+from rafka.core.types import ConnId, MonoNs, Now
 from rafka.sim.clients.scripted_client import ScriptDisconnected, ScriptedClient, Wait, WorkloadScript
 from rafka.sim.layout import CONTROLLER_GROUP, layout_in
 from rafka.sim.report.messages import End, Messages
@@ -388,10 +389,7 @@ class _HostLogger:
             exchange = self._exchange_of(effect.conn)
             if exchange is not None:
                 exchange.answered_ns = recorder.time_ns
-            count = sum(
-                piece.length if isinstance(piece, FileSlice) else len(piece) for piece in effect.pieces
-            )
-            recorder.sent((self.lane, effect.conn), count)
+            recorder.sent((self.lane, effect.conn), sum(sizes_of(effect.pieces)))
         elif isinstance(effect, Fill):
             self._fills[effect.conn] = effect.buffer
         elif isinstance(effect, Note) and effect.level in ("warning", "error"):

@@ -13,7 +13,7 @@ built for it.
 from collections.abc import Callable, Sequence
 
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
-from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, SEGMENT_BYTES_MIN, LogConfig
+from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, LogConfig
 from rafka.core.events import Requested
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.node.free_space import space_for
@@ -265,12 +265,10 @@ def _usual_header(
     The cost is positive if the records were read in the same pass, and are valid. The checks repeat those of
     `one_batch`, `check_header`, `needs_records` and `accept`, to save their calls.
     """
-    items_max = (
-        HEADERS_MAX if config.is_reading_cheap and config.reads_all and not config.checks_schemas else 0
-    )
+    items_max = HEADERS_MAX if config.scans_with_header else 0
     timestamp_max = now.wall + config.message_timestamp_after_max_ms
-    items = scan_batch(view, config.max_message_bytes, timestamp_max, items_max, config.cleanup_compact)
-    if items == UNUSUAL or (len(view) > config.segment_bytes and len(view) > SEGMENT_BYTES_MIN):
+    items = scan_batch(view, config.batch_bytes_max, timestamp_max, items_max, config.cleanup_compact)
+    if items == UNUSUAL:
         return None, 0
     header = Header(view)
     if header.attributes and config.max_decompressed_message_bytes != DECOMPRESSED_BYTES_MAX:
