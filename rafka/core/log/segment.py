@@ -248,6 +248,18 @@ class Segment:
         self.trusted_from = max(self.trusted_from, min(position, self.size_bytes))
         self.checked = 0
 
+    def trusted_end(self, position: int) -> int:
+        """Return how far the batches from `position` on were recently written or checked; 0 if the first was not."""
+        if position >= self.trusted_from:
+            return UNBOUNDED
+        if not self.is_restored:
+            return 0
+        index = bisect_right(self.link_positions, position)
+        later_ranges = self.checked >> index
+        # Adding 1 carries through the lowest run of set bits, so the result has as many bits as that run.
+        checked_count = (later_ranges & ~(later_ranges + 1)).bit_length()
+        return self.link_positions[index + checked_count - 1] if checked_count else 0
+
     def is_link_due(self) -> bool:
         """Return whether the segment has grown enough for another link."""
         return self.size_bytes >= self.link_at
@@ -359,7 +371,7 @@ class Segment:
         return self.is_restored or bool(self.offsets and self.offsets[0] <= offset - self.base_offset)
 
     def locate(self, offset: int, generation: int) -> BatchLocation | None:
-        """Return the location of the batch that holds `offset`, if the index has that batch and both its neighbours."""
+        """Return the location of the batch that holds `offset`, if it is trusted, and indexed with both neighbours."""
         dense, positions = self.dense, self.positions
         index = bisect_left(self.offsets, offset - self.base_offset)
         if dense is None or not 0 < index < len(positions) - 1:
@@ -367,11 +379,10 @@ class Segment:
         boundary = bisect_right(dense, positions[index - 1])
         start, end = positions[index], positions[index + 1]
         # Starts and ends alternate in `dense`, so an even index means that the previous batch is in no dense range.
-        if boundary % 2 == 0 or end > dense[boundary]:
+        if boundary % 2 == 0 or end > dense[boundary] or not (limit := self.trusted_end(start)):
             return None
-        return BatchLocation(
-            self.file, start, end - start, self.base_offset + self.offsets[index - 1] + 1, generation
-        )
+        base_offset = self.base_offset + self.offsets[index - 1] + 1
+        return BatchLocation(self.file, start, end - start, base_offset, generation, limit)
 
     def near(self, offset: int) -> int:
         """Return the position of a batch at or before the one that holds `offset`."""

@@ -35,19 +35,18 @@ def find(log: LogState, offset: int) -> BatchLocation | None:
     tail = log.tail
     index = tail.find(offset)
     if index < 0:
-        segment = log.segment_of(offset)
-        location = segment.locate(offset, log.generation)
-        return location if location is not None and location.position >= segment.trusted_from else None
+        return log.segment_of(offset).locate(offset, log.generation)
     base = tail.offsets[index]
     position = tail.positions[index]
     segment = log.segment_of(base)
-    if position < segment.trusted_from:
+    limit = segment.trusted_end(position)
+    if not limit:
         return None
     end = segment.size_bytes
     # The batch ends where the next one begins, unless that is in the next segment and has a lower position.
     if index + 1 < len(tail.offsets) and tail.positions[index + 1] > position:
         end = tail.positions[index + 1]
-    return BatchLocation(segment.file, position, end - position, base, log.generation)
+    return BatchLocation(segment.file, position, end - position, base, log.generation, limit)
 
 
 def lookup(log: LogState, offset: int) -> Script[BatchLocation | ErrorCode]:

@@ -113,11 +113,8 @@ def checked_end(log: LogState, segment: Segment, position: int) -> Script[int]:
         end = links[index]
         yield from check_range(log, segment, first_index, end, segment.link_chains[index])
         segment.checked |= (1 << (index + 1)) - (1 << first_index)
-    # Extend the result over the following ranges that are checked already.
-    while segment.is_restored and segment.checked >> (index + 1) & 1:
-        index += 1
-        end = segment.link_positions[index]
-    return end
+    # The following ranges may be checked already.
+    return max(end, segment.trusted_end(position))
 
 
 def last_range_of_check(log: LogState, segment: Segment, index: int) -> int:

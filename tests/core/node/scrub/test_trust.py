@@ -5,6 +5,7 @@ import pytest
 from rafka.core.effects import Read
 from rafka.core.errors import ErrorCode
 from rafka.core.log.read.trust import TRUST_NS
+from rafka.core.log.segment import LINK_BYTES_APART
 from rafka.core.record.builder import Record, build_batch
 from tests.core.node.requests.test_fetch import Topic, rows, values
 from tests.core.node.share.sharing import results
@@ -94,6 +95,32 @@ def test_one_fetch_gets_the_old_batches_of_many_small_ranges():
         world.wait(3 * TRUST_MS)
     assert world.log.segments[0].links_saved > 5
     assert len(values(world.fetch(0))) >= 18
+
+
+def old_ranges():
+    """Return a log of nine old batches, with a link after every third one."""
+    world = Payments(flush="os")
+    for offset in range(9):
+        world.write(b"amount=%d" % offset + bytes(LINK_BYTES_APART // 3))
+    world.wait(3 * TRUST_MS)
+    return world
+
+
+def test_batches_that_were_just_checked_are_located_without_a_read():
+    world = old_ranges()
+    assert len(values(world.fetch(0))) >= 2
+    world.read_bytes = 0
+    assert [value[:8] for value in values(world.fetch(1))] == [b"amount=1", b"amount=2"]
+    assert world.read_bytes == 0
+
+
+def test_a_fetch_from_a_checked_range_does_not_reach_into_an_unchecked_one():
+    world = old_ranges()
+    for offset in (0, 6):
+        assert values(world.fetch(offset))
+    world.change(b"amount=3", b"amount=8")
+    assert [value[:8] for value in values(world.fetch(2))] == [b"amount=2"]
+    assert world.fetch(3).error_code == ErrorCode.CORRUPT_MESSAGE
 
 
 def test_a_share_group_does_not_deliver_a_value_that_has_changed_since_its_first_delivery():
