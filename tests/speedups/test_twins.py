@@ -104,8 +104,9 @@ def test_batches_are_scanned_alike(module, records, splices, size_max, timestamp
 
 
 @pytest.mark.parametrize("count", [1, 2])
-def test_every_cut_and_every_changed_byte_of_a_batch(module, count):
-    damaged = cuts_and_changes(bytes(batch_of(RECORDS[:count])))
+@pytest.mark.parametrize("producer", [{}, {"producer_id": 7, "producer_epoch": 0, "base_sequence": 0}])
+def test_every_cut_and_every_changed_byte_of_a_batch(module, count, producer):
+    damaged = cuts_and_changes(bytes(batch_of(RECORDS[:count], **producer)))
     results = {same_result(module, "scan_batch", data, 1000, HUGE, 9, False) for data in damaged}
     assert results == {2 * count, scan.UNREAD, scan.UNUSUAL}
 

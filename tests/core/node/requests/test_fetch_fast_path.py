@@ -16,11 +16,14 @@ from rafka.core.api.end_txn_request import EndTxnRequest
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.errors import ErrorCode
 from rafka.core.log.read.trust import TRUST_NS
 from rafka.core.node.requests import fetch
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.record.batch import HEADER_BYTES, Header
+from rafka.core.record.marker import PRODUCER_RESET, build_marker
 from rafka.core.replication.fetch_session import FINAL_EPOCH
+from rafka.core.shape import evolve
 from tests.core.node.requests.test_produce import only, producing
 from tests.core.node.test_plain import made
 from tests.core.node.world import WALL_MS, World
@@ -291,6 +294,20 @@ def test_committed_and_aborted_transactions_are_served_without_the_general_path(
     assert seen == [(3, []), (5, [3])]
 
 
+def test_a_session_is_told_once_of_a_high_watermark_behind_an_open_transaction(monkeypatch):
+    consumer = caught_up_consumer(1)
+    monkeypatch.setattr(FetchHandler, "_take", None)
+    consumer.write_in_transaction(0)
+    for _ in range(2):
+        consumer.fetch(USUAL[0] | {"isolation_level": 1, "max_wait_ms": 0}, USUAL[1])
+        consumer.wait(0)
+    (_, first), (_, second) = consumer.responses[-2:]
+    assert [(data.high_watermark, data.last_stable_offset) for data in first.responses[0].partitions] == [
+        (2, 1)
+    ]
+    assert second.responses == []
+
+
 def test_a_consumer_that_names_its_last_epoch_and_waits_for_min_bytes_needs_no_general_path(monkeypatch):
     consumer = caught_up_consumer(1)
     monkeypatch.setattr(FetchHandler, "_take", None)
@@ -299,6 +316,23 @@ def test_a_consumer_that_names_its_last_epoch_and_waits_for_min_bytes_needs_no_g
     assert consumer.is_waiting
     consumer.produce_to_all()
     assert consumer.positions == {0: 3}
+
+
+def test_an_empty_partition_that_is_being_restored_is_refused():
+    consumer = Consumer({}, 17, 1, has_session=False)
+    log = consumer.world.node.partitions.find("t", 0).log
+    log.config = evolve(log.config, is_restoring=True)
+    consumer.poll()
+    assert consumer.responses[-1][1].responses[0].partitions[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def test_an_old_client_does_not_get_the_marker_of_a_failover():
+    consumer = Consumer({}, 11, 1, has_session=False)
+    partitions, marker = consumer.world.node.partitions, memoryview(build_marker(PRODUCER_RESET, WALL_MS))
+    partitions.append(partitions.find("t", 0), [(marker, Header(marker))], consumer.world.now)
+    consumer.produce_to_all()
+    consumer.poll()
+    assert Header(consumer.responses[-1][1].responses[0].partitions[0].records).base_offset == 1
 
 
 def test_the_periodic_review_of_checksums_does_not_need_the_general_path(monkeypatch):

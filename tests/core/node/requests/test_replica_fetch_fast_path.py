@@ -11,6 +11,7 @@ from rafka.core.api.delete_records_request import (
 )
 from rafka.core.log import appender, roll
 from rafka.core.node.replicas.fetcher import ReplicaFetcher
+from rafka.core.node.requests import fetch
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.record.batch import Header
 from tests.core.node.brokers import Cluster
@@ -130,3 +131,15 @@ def test_a_log_with_transactions_is_copied_without_the_general_path_of_fetch(mon
         topic.write_in_transaction(0, 1)
         topic.cluster.wait(1200, step=300)
     assert {broker.ends("t", 0) for broker in topic.cluster.up()} == {(0, 3, 3)}
+
+
+def test_followers_return_to_the_fast_path_after_more_changed_partitions_than_a_turn_allows(monkeypatch):
+    topic = ReplicatedTopic({}, {})
+    monkeypatch.setattr(fetch, "FAST_PARTITIONS_A_TURN", 1)
+    for indexes in ([0, 1], [0, 1], [0], [1]):
+        if len(indexes) == 1:
+            monkeypatch.setattr(FetchHandler, "_take", None)
+        for index in indexes:
+            topic.produce(index, 1)
+        topic.cluster.wait(1200, step=300)
+    assert {broker.ends("t", index) for broker in topic.cluster.up() for index in (0, 1)} == {(0, 3, 3)}

@@ -114,8 +114,11 @@ def test_batches_that_were_just_checked_are_located_without_a_read():
     assert world.read_bytes == 0
 
 
-def test_a_fetch_from_a_checked_range_does_not_reach_into_an_unchecked_one():
+@pytest.mark.parametrize("is_in_tail", [True, False])
+def test_a_fetch_from_a_checked_range_does_not_reach_into_an_unchecked_one(is_in_tail):
     world = old_ranges()
+    if not is_in_tail:  # the batches are then found in the offset index
+        world.log.tail.truncate(0)
     for offset in (0, 6):
         assert values(world.fetch(offset))
     world.change(b"amount=3", b"amount=8")
