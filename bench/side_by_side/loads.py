@@ -120,6 +120,7 @@ class Loads:
             rate=row.records,
             size=row.value_bytes,
             compression=row.codec,
+            fetch_sessions=row.has_fetch_sessions,
             secs=seconds,
         )
         records = report["records"]

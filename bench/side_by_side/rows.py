@@ -24,6 +24,7 @@ class Row:
     partitions: int = 1
     value_bytes: int = 1000
     codec: str = "none"
+    has_fetch_sessions: bool = True
 
 
 def application(name: str, partitions: int, rate: int = 10_000, **more) -> Row:
@@ -39,6 +40,8 @@ def at_rate(row: Row, rate: int) -> Row:
     ]
     if row.codec != "none":
         parts.append(row.codec)
+    if not row.has_fetch_sessions:
+        parts.append("no fetch sessions")
     if row.nodes > 1:
         parts.append(f"{row.nodes} replicas")
     return replace(row, title=", ".join(parts), records=rate)
@@ -51,6 +54,7 @@ APPLICATIONS = [
     application("app-1000p", 1000),
     application("app-busy", 16, 100_000, value_bytes=200),
     application("app-zstd", 16, 50_000, value_bytes=200, codec="zstd"),
+    application("app-no-sessions", 100, has_fetch_sessions=False),
     application("app-replicated", 16, 2000, nodes=3),
 ]
 APPLICATION_GOALS = {

@@ -10,7 +10,7 @@ from bench.side_by_side import chart, machine, report
 from bench.side_by_side.results import Sample, Server
 from bench.side_by_side.rows import APPLICATIONS, FSYNC_COSTS, ROWS
 
-ONE_PARTITION, MANY_PARTITIONS, REPLICATED = APPLICATIONS[0], APPLICATIONS[3], APPLICATIONS[6]
+ONE_PARTITION, MANY_PARTITIONS, REPLICATED = APPLICATIONS[0], APPLICATIONS[3], APPLICATIONS[-1]
 SVG = "{http://www.w3.org/2000/svg}"
 
 
