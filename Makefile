@@ -56,7 +56,7 @@ $(BIN)/python:
 
 # The stamps make a second start free: pip runs again only when pyproject.toml or the lock has changed.
 $(VENV)/.runs: pyproject.toml $(LOCK) | $(BIN)/python
-	@echo "installing what running needs into $(VENV)" >&2
+	@echo "installing what running needs into $(VENV); this usually takes less than a minute" >&2
 	@$(LOCKED) $(INSTALL) --quiet --editable '.[web]' >&2
 	@$(BIN)/python -m compileall -q rafka >&2
 	@touch $@
