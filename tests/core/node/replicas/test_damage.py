@@ -153,7 +153,8 @@ def test_damage_that_a_consumer_does_not_get_past_is_copied_over(node_id):
 )
 def test_a_reader_gives_up_only_if_no_other_replica_has_the_damaged_records(monkeypatch, is_alone, code):
     cluster, topic = three_have(b"a" * 50)
-    monkeypatch.setattr(Log, "find", lambda *_: None)  # as with all but the newest batches
+    for search_in_memory in ("find", "newest_slice"):  # as with all but the newest batches
+        monkeypatch.setattr(Log, search_in_memory, lambda *_: None)
     if is_alone:
         for other in (2, 3):
             cluster.stop(other)

@@ -25,6 +25,7 @@ ALL = [(index, 0) for index in range(COUNT)]
 @pytest.fixture
 def topic(monkeypatch):
     monkeypatch.setattr(fetch, "PARTITIONS_A_TURN", 1)
+    monkeypatch.setattr(fetch.FetchHandler, "_try_fast_path", lambda *_: False)  # which never divides a fetch
     return Topic(COUNT)
 
 
