@@ -371,7 +371,9 @@ class Segment:
         return self.is_restored or bool(self.offsets and self.offsets[0] <= offset - self.base_offset)
 
     def locate(self, offset: int, generation: int) -> BatchLocation | None:
-        """Return the location of the batch that holds `offset`, if it is trusted, and indexed with both neighbours."""
+        """Return the location of the batch that holds `offset`, if it is trusted and the index has it and both its
+        neighbours.
+        """
         dense, positions = self.dense, self.positions
         index = bisect_left(self.offsets, offset - self.base_offset)
         if dense is None or not 0 < index < len(positions) - 1:

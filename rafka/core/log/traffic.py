@@ -3,8 +3,8 @@
 A log counts batches together when it issues their Write, even if the Write then fails. The totals of bytes, records
 and batches are exact. A histogram update costs more than all other Python work for a batch, so if a Write has more
 than `SAMPLES` batches, only every n-th enters the histograms, with a weight of n. The histograms are therefore
-exact under light load; at thousands of batches a second they rest on hundreds of samples. The batches of Writes
-that have only one are collected in lists, and enter the histograms together.
+exact under light load; at thousands of batches a second they rest on hundreds of samples. If a Write has a single
+batch, its numbers are collected, and enter the histograms together with later ones.
 """
 
 from collections.abc import Sequence
@@ -14,7 +14,8 @@ from rafka.core.counters import Histogram
 from rafka.core.types import Buffer
 
 SAMPLES = 4
-COLLECTED_MAX = 256
+COLLECTED_MAX = 64
+"""More would save little time, and each of thousands of topics may hold this many numbers twice."""
 _COUNT_AT = 57
 _count = Struct(">i")
 _base_offset = Struct(">q")

@@ -5,7 +5,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafka.core.log.traffic import SAMPLES, Traffic
+from rafka.core.log.traffic import COLLECTED_MAX, SAMPLES, Traffic
 from rafka.core.record.batch import patch
 from rafka.core.record.builder import Record, build_batch
 
@@ -51,3 +51,14 @@ def test_of_many_batches_bytes_records_and_their_number_are_exact(number):
     assert traffic.batch_records.total == end - 7
     seen = {len(one).bit_length() for one in batches}
     assert set(traffic.batch_bytes.counts) <= seen
+
+
+@given(st.integers(1, 3 * COLLECTED_MAX))
+def test_single_batches_are_counted_exactly_however_many_are_collected(number):
+    batches, _ = written([(2, size) for size in range(number)], base_offset=0)
+    traffic = Traffic()
+    for index, single in enumerate(batches):
+        traffic.appended([single], len(single), 2 * index + 2)
+    assert (traffic.batch_records.counts, traffic.batch_records.total) == ({2: number}, 2 * number)
+    assert traffic.batch_bytes.counts == Counter(len(single).bit_length() for single in batches)
+    assert traffic.batch_bytes.total == sum(map(len, batches))
