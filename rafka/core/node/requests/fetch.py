@@ -1,7 +1,8 @@
 """Serves Fetch (key 1): returns the available records, or waits for `min_bytes` or the client's timeout.
 
 This module is the general path. A consumer that follows the ends of its logs is served by `fetch_fast_path.py`, and
-a follower that keeps up by `replica_fetch_fast_path.py`.
+a follower that keeps up by `replica_fetch_fast_path.py`. `wide_fetches.py` paces the consumers that name many
+partitions in every request.
 
 Records are never read here: a response holds slices, which are byte ranges of segment files. The positions of the
 newest batches are in memory. For older ones a lookup reads batch headers from the nearest index entry, and the
@@ -79,6 +80,7 @@ from rafka.core.node.requests.replica_fetch_fast_path import (
     record_progress,
     response_for_follower,
 )
+from rafka.core.node.requests.wide_fetches import WideFetchQueue
 from rafka.core.replication.fetch_session import FetchSessions, SessionEntry, SessionKey
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.replication.throttle import Throttle
@@ -126,6 +128,7 @@ class FetchHandler:
     throttle: Throttle = field(init=False)
     idle_followers: IdleFollowers = field(init=False)
     _loaded: LoadedReplies = field(init=False)
+    _wide: WideFetchQueue = field(init=False)
     _marked: dict[Ticket, None] = field(factory=dict)
     """The tickets of the parked fetches that are due for another attempt, as an ordered set."""
     _divided: dict[DelayedFetch, FetchAttempt] = field(factory=dict)
@@ -140,6 +143,7 @@ class FetchHandler:
         self.throttle = Throttle(self.hints.image.node_id)
         self.idle_followers = IdleFollowers(self.out, self._mark)
         self._loaded = LoadedReplies(self.out)
+        self._wide = WideFetchQueue(self.out, self._retry)
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Begin a fetch, and answer it if it need not wait."""
@@ -216,12 +220,15 @@ class FetchHandler:
             for ticket in list(islice(self._marked, retries_left)):
                 retries_left -= 1
                 del self._marked[ticket]
-                fetch = self.purgatory.find(ticket)
-                if isinstance(fetch, DelayedFetch):
-                    self._unpark(fetch)
-                    self._try_complete(fetch, now)
+                self._retry(ticket, now)
         if self._marked:
             self.out.alarms.set(self.tick, MonoNs(0))
+
+    def _retry(self, ticket: Ticket, now: Now) -> None:
+        fetch = self.purgatory.find(ticket)
+        if isinstance(fetch, DelayedFetch):
+            self._unpark(fetch)
+            self._try_complete(fetch, now)
 
     def _found(
         self, lookup: tuple[DelayedFetch, SessionKey], location: BatchLocation | ErrorCode, now: Now
@@ -293,7 +300,7 @@ class FetchHandler:
         if fetch.is_native or fetch.missing or self.nearest is not None:
             return False
         if not context.session_id:
-            return fetch.replica_id < 0 and bool(context.own) and self._try_consumer(fetch, context.own, now)
+            return fetch.replica_id < 0 and self._try_without_session(fetch, now)
         if not context.is_current_increment:
             return False
         entries = context.awake()
@@ -303,6 +310,20 @@ class FetchHandler:
         # take several turns, in which ever more partitions change, so that the consumer would never catch up.
         is_cut = len(entries) > FAST_PARTITIONS_A_TURN
         return self._try_consumer(fetch, entries[:FAST_PARTITIONS_A_TURN], now, may_wait=not is_cut)
+
+    def _try_without_session(self, fetch: DelayedFetch, now: Now) -> bool:
+        """Serve a consumer that names all its partitions. If those are many, it may have to wait its turn."""
+        entries = fetch.context.own
+        if len(entries) <= PARTITIONS_A_TURN:
+            return bool(entries) and self._try_consumer(fetch, entries, now)
+        if not self._wide.is_paused:
+            self._wide.pause(now)
+            return self._try_consumer(fetch, entries, now)
+        if now.mono >= fetch.until_ns:
+            return False  # it may wait no longer, and the general path divides it over several turns
+        self._park(fetch, fetch.until_ns - now.mono, now)
+        self._wide.add(fetch.ticket)
+        return True
 
     def _try_consumer(
         self, fetch: DelayedFetch, entries: list[SessionEntry], now: Now, *, may_wait: bool = True
@@ -730,6 +751,7 @@ class FetchHandler:
 
     def _unpark(self, fetch: DelayedFetch) -> None:
         self.purgatory.finish(fetch.ticket)
+        self._wide.remove(fetch.ticket)
         if fetch.context.on_change is not None:
             self.idle_followers.unparked(fetch)
         fetch.context.stop_waiting()
