@@ -299,6 +299,15 @@ class Outbox:
         if is_limited:
             self.alarms.set(self.report_suppressed, self.note_limit.period_end)
 
+    def note_distinct(self, level: str, name: str, /, **fields: object) -> None:
+        """Log a problem that clients can run into at any rate, but the same line only once in a period."""
+        if self.note_limit.is_muted:  # earlier releases logged every line
+            self.note(level, name, **fields)
+            return
+        if self.note_limit.admit_distinct(name, tuple(fields.values())):
+            self.note(level, name, **fields)
+        self.alarms.set(self.report_suppressed, self.note_limit.period_end)
+
     def report_suppressed(self, now: Now) -> None:
         """Log how many lines `note_limited` has suppressed, and begin a new period."""
         self.alarms.clear(self.report_suppressed)

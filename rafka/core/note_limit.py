@@ -101,6 +101,10 @@ class NoteLimit:
         """Count a line of a kind that is written only once in a period, and return whether it is the first."""
         return self._kinds.setdefault(name, LineAllowance()).admit(1)
 
+    def admit_distinct(self, name: str, content: Hashable) -> bool:
+        """Count a line, and return whether to write it: not if one with this content was written in this period."""
+        return self._kinds.setdefault(name, LineAllowance()).admit(KIND_LINES_MAX, content)
+
     def begin_period(self, now: MonoNs) -> list[Note]:
         """Renew all allowances, and return the lines that say what the last period has suppressed."""
         summaries = [

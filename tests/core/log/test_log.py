@@ -10,7 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from rafka.core.config import LogConfig
 from rafka.core.effects import Note, Read, Sync, Write
-from rafka.core.errors import ErrorCode
+from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.epochs import Epochs
 from rafka.core.log.log import Log
 from rafka.core.log.producers import Duplicate, Producers
@@ -286,6 +286,14 @@ def content(disk):
     return {name: bytes(inode.data) for name, inode in disk.files.items() if inode}
 
 
+def test_a_replay_names_the_position_of_a_damaged_batch_in_its_file():
+    world = twelve()
+    data = world.disk.files[world.log.segments[1].file].data
+    data[-1] ^= 1
+    with pytest.raises(CorruptRecord, match=f"at byte {len(data) // 2}:"):
+        world.script(world.log.replay(lambda *_: None))
+
+
 def test_damage_below_the_last_segment_is_reported_to_the_reader() -> None:  # LO3
     world = twelve()
     world.disk.files[world.log.segments[1].file].data[70] ^= 1
@@ -295,7 +303,9 @@ def test_damage_below_the_last_segment_is_reported_to_the_reader() -> None:  # L
     assert world.script(world.log.lookup(2)) == ErrorCode.CORRUPT_MESSAGE
     assert world.script(world.log.lookup(3)) == ErrorCode.CORRUPT_MESSAGE
     assert world.script(world.log.lookup(4)).base_offset == 4
-    assert [n.name for n in world.notes] == ["corrupt batches"] * 2
+    assert [(note.name, note.fields["file"]) for note in world.notes] == [
+        ("corrupt batches", world.log.segments[1].file)
+    ]
 
 
 def test_damage_in_a_segment_that_is_read_whole_takes_the_log_offline() -> None:

@@ -6,10 +6,10 @@ from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.compaction import swap
 from rafka.core.log.read import index_loader, search
-from rafka.core.log.read.segment_reader import data_of_read
+from rafka.core.log.read.segment_reader import check_in_file, data_of_read
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
-from rafka.core.record.batch import HEADER_BYTES, Header, check, size_at
+from rafka.core.record.batch import HEADER_BYTES, Header, size_at
 from rafka.core.script import Script
 
 READ_BYTES = 1 << 20
@@ -71,8 +71,7 @@ def _walk(
                 pause_at = used + step_bytes
                 # The read only ends this turn; its result is not used.
                 yield Read(segment.file, 0, 1)
-            batch = view[used : used + size]
-            take(batch, check(batch))
+            take(view[used : used + size], check_in_file(view, used, position))
             used += size
         if used == 0 and len(view) < length:
             raise CorruptRecord(position, f"{segment.file} ends inside a batch")

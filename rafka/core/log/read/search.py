@@ -190,7 +190,7 @@ def _check_between(
         index_loader.require_chain(chain, end_chain, start_position)
     except CorruptRecord as error:
         fields = {"file": segment.file, "position": error.position, "reason": error.reason}
-        log.out.note("error", "corrupt batches", **fields)
+        log.out.note_distinct("error", "corrupt batches", **fields)
         raise
     return batch_count
 

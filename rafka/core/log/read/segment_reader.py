@@ -79,7 +79,7 @@ def written_end(log: LogState, segment: Segment) -> int:
 def read_batch(log: LogState, segment: Segment, position: int, header: Header) -> Script[Batch]:
     """Read and check the batch at `position`."""
     view = memoryview((yield from read(log, segment, position, header.size_bytes)))
-    return view, check(view)
+    return view, check_in_file(view, 0, position)
 
 
 def each_batch(
@@ -102,7 +102,7 @@ def each_batch(
             # The batch continues beyond this read, so the next read begins with it.
             if len(data) < used + size <= end - position:
                 break
-            take(check(data, used), data[used : used + size])
+            take(check_in_file(data, used, position), data[used : used + size])
             used += size
         if used == 0 and len(data) < min(length, end - position):
             raise CorruptRecord(position, "the file is shorter than it was")
@@ -111,6 +111,14 @@ def each_batch(
         # If not even one batch has fitted, read exactly that batch next.
         length = CHECK_BYTES if used else size_at(data, 0)[1]
         position += used
+
+
+def check_in_file(data: memoryview, start: int, data_position: int) -> Header:
+    """Like `check`, for bytes from `data_position` in a file on. An error names the batch's position in that file."""
+    try:
+        return check(data, start)
+    except CorruptRecord as error:
+        raise CorruptRecord(data_position + start, error.reason) from None
 
 
 def some_batches(

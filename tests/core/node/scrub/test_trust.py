@@ -2,10 +2,11 @@
 
 import pytest
 
-from rafka.core.effects import Read
+from rafka.core.effects import Note, Read
 from rafka.core.errors import ErrorCode
 from rafka.core.log.read.trust import TRUST_NS
 from rafka.core.log.segment import LINK_BYTES_APART
+from rafka.core.note_limit import SUPPRESSED
 from rafka.core.record.builder import Record, build_batch
 from tests.core.node.requests.test_fetch import Topic, rows, values
 from tests.core.node.share.sharing import results
@@ -21,12 +22,15 @@ class Payments(Queue):
     read_bytes = 0
 
     def __init__(self, **topic):
+        self.logged = []
         super().__init__(topic=topic)
         self.id = self.topic_id
 
     def perform(self, effect):
         if isinstance(effect, Read) and effect.file.endswith(".log"):
             self.read_bytes += effect.length
+        elif isinstance(effect, Note):
+            self.logged.append(effect)
         super().perform(effect)
 
     @property
@@ -124,6 +128,19 @@ def test_a_fetch_from_a_checked_range_does_not_reach_into_an_unchecked_one(is_in
     world.change(b"amount=3", b"amount=8")
     assert [value[:8] for value in values(world.fetch(2))] == [b"amount=2"]
     assert world.fetch(3).error_code == ErrorCode.CORRUPT_MESSAGE
+
+
+def test_damage_is_logged_with_its_position_in_the_file_and_not_for_every_fetch():
+    world = old_ranges()
+    batch_bytes = world.log.size_bytes // 9
+    world.change(b"amount=4", b"amount=8")
+    for _ in range(10):
+        assert world.fetch(4).error_code == ErrorCode.CORRUPT_MESSAGE
+    world.wait(61_000)
+    lines = [note for note in world.logged if note.name == "corrupt batches"]
+    assert {note.fields["position"] for note in lines} == {4 * batch_bytes}
+    assert len(lines) <= 2  # the first line also begins a new period
+    assert Note("info", SUPPRESSED, {"kind": "corrupt batches", "count": 10 - len(lines)}) in world.logged
 
 
 def test_a_share_group_does_not_deliver_a_value_that_has_changed_since_its_first_delivery():
