@@ -47,9 +47,9 @@ def test_a_view_loses_the_person_for_good(erasing, tmp_path):
     order(erasing, "orders", "buyer-7", name="Zebulon", amount=4)
     order(erasing, "orders", "buyer-8", name="Bo", amount=1)
     query = "SELECT buyer, max(name) AS name, sum(amount) AS total FROM orders GROUP BY ALL"
-    erasing.run("sql", f"CREATE MATERIALIZED VIEW per_buyer AS {query}")
+    erasing.run("sql", f"CREATE MATERIALIZED VIEW buyer_totals AS {query}")
     with running_views(erasing, tmp_path):
-        await_rows(erasing, "per_buyer", [["buyer-7", "Zebulon", 4], ["buyer-8", "Bo", 1]])
+        await_rows(erasing, "buyer_totals", [["buyer-7", "Zebulon", 4], ["buyer-8", "Bo", 1]])
         assert files_with(tmp_path, b"Zebulon")
         assert erasing.erase("orders", "--key", "buyer-7", "--wait", "5m")["done"]
         for planted in (b"Zebulon", b"buyer-7"):
@@ -61,10 +61,10 @@ def test_a_view_loses_the_person_for_good(erasing, tmp_path):
         assert erasing.values("_rafka_views") == catalog_before, "a repeated command rebuilds nothing"
 
         order(erasing, "orders", "buyer-7", amount=2)
-        await_rows(erasing, "per_buyer", [["buyer-7", None, 2], ["buyer-8", "Bo", 1]])
+        await_rows(erasing, "buyer_totals", [["buyer-7", None, 2], ["buyer-8", "Bo", 1]])
 
         erasing.erase("orders", "--key", "buyer-8", "--no-follow", code=3)
-        assert "not been rebuilt" in erasing.remaining("orders", "--status", code=3)["view per_buyer"]
+        assert "not been rebuilt" in erasing.remaining("orders", "--status", code=3)["view buyer_totals"]
 
 
 def test_a_view_that_cannot_be_rebuilt_now_is_never_done(erasing):
