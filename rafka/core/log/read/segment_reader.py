@@ -114,7 +114,7 @@ def each_batch(
 
 
 def check_in_file(data: memoryview, start: int, data_position: int) -> Header:
-    """Like `check`, for bytes from `data_position` in a file on. An error names the batch's position in that file."""
+    """Like `check`, but an error names the batch's position in the file, where `data` begins at `data_position`."""
     try:
         return check(data, start)
     except CorruptRecord as error:

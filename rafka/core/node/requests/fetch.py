@@ -101,7 +101,7 @@ SOON_NS = 20_000_000
 PARTITIONS_A_TURN = 100
 """The most partitions that one fetch reads in one turn. The idle partitions of its session do not count."""
 FAST_PARTITIONS_A_TURN = 300
-"""The most partitions from which the fast path takes records. It needs less than a third as long for each."""
+"""The most partitions from which the fast path takes records. It reads each over three times as fast."""
 RETRIES_MAX = 100
 """The most fetches that one `tick` retries. A turn calls `tick` at most twice: from the node, and from an alarm."""
 STORAGE_ERROR_FROM = 6
@@ -312,7 +312,7 @@ class FetchHandler:
         return self._try_consumer(fetch, entries[:FAST_PARTITIONS_A_TURN], now, may_wait=not is_cut)
 
     def _try_without_session(self, fetch: DelayedFetch, now: Now) -> bool:
-        """Serve a consumer that names all its partitions. If those are many, it may have to wait its turn."""
+        """Serve a consumer that names all its partitions. If those are many, the fetch may be queued first."""
         entries = fetch.context.own
         if len(entries) <= PARTITIONS_A_TURN:
             return bool(entries) and self._try_consumer(fetch, entries, now)
@@ -328,7 +328,7 @@ class FetchHandler:
     def _try_consumer(
         self, fetch: DelayedFetch, entries: list[SessionEntry], now: Now, *, may_wait: bool = True
     ) -> bool:
-        """Serve a consumer from these entries. Unless it `may_wait`, they must have enough records."""
+        """Serve a consumer from these entries. Without `may_wait`, return False if they have too few records."""
         result = read_for_consumer(fetch, entries, self.partitions, FAST_PARTITIONS_A_TURN, now)
         if result is None:
             return False

@@ -58,7 +58,7 @@ def read_for_consumer(
         ):
             return None
         high_watermark = stable_offset = log.durable_offset if role is None else role.high_watermark
-        # An entry without a session has never been told any offsets.
+        # Only an entry of a session can match: the offsets of any other entry are still -1.
         if (
             offset == high_watermark == entry.high_watermark
             and entry.log_start_offset == log.log_start_offset
@@ -69,7 +69,8 @@ def read_for_consumer(
             stable_offset = partition.last_stable_offset
             if fetch.hides_fillers and log.may_have_fillers(offset, fetch.version):
                 return None
-        end_offset, piece = stable_offset if is_committed_only else high_watermark, None
+        end_offset = stable_offset if is_committed_only else high_watermark
+        piece = None
         if offset < end_offset:
             piece = log.newest_slice(offset, end_offset, now)
             if piece is None or piece.length > wanted.partition_max_bytes or not slices_max:
