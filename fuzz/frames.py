@@ -2,7 +2,7 @@
 
 A case interleaves one well-behaved client with a few hostile connections, whose streams are split at random. Each
 attack is one of `STREAMS`: requests of every API and version with valid, damaged or random bodies; false sizes; false
-counts; damaged produces on the fast path; other protocols; incomplete frames.
+counts; damaged produces and fetches on their fast paths; other protocols; incomplete frames.
 
 After every turn: the machine's invariants hold; the well-behaved client is answered in the same turn; only
 RemoteProtocolError closes a connection, and only its own. At the end: connections with a partial frame have timed out,
@@ -15,14 +15,17 @@ from struct import pack
 from fuzz.memory import bounded
 from rafka.core.api import APIS, request_header_version
 from rafka.core.api.api_versions_request import ApiVersionsRequest
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.effects import Close, Effect, Fill, Note, Pause, Reply, Resume, Send
 from rafka.core.events import Connected, Disconnected, Event, Filled, Received, Requested
 from rafka.core.message import Message, encode
 from rafka.core.message.wire import put_uvarint
+from rafka.core.node.requests.fetch_results import served_partition
 from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, PlainProduce
 from rafka.core.time_units import MS
-from rafka.core.types import ConnId, MonoNs, Now, WallMs
+from rafka.core.types import ConnId, File, FileSlice, MonoNs, Now, WallMs
 from rafka.net.frame import SIZE, frame_of
 from rafka.net.kafka import fetch, produce
 from rafka.net.kafka.session import KafkaProtocol, request_bytes
@@ -53,7 +56,9 @@ class AnsweringNode:
 
     def handle(self, event: Event, now: Now) -> None:
         del now
-        if isinstance(event, Requested):
+        if isinstance(event, Requested) and isinstance(event.body, FetchRequest):
+            self.effects.append(Reply(event.conn, event.correlation, fetched(event.body)))
+        elif isinstance(event, Requested):
             wants_none = event.api_key == 0 and event.body.acks == 0
             body = None if wants_none else APIS[event.api_key].response()
             self.effects.append(Reply(event.conn, event.correlation, body))
@@ -69,6 +74,19 @@ class AnsweringNode:
 
     def deadline(self) -> MonoNs | None:
         return None
+
+
+def fetched(request: FetchRequest) -> FetchResponse:
+    """A response in which each partition's fetch offset chooses between no records, a slice and loaded records."""
+    response = FetchResponse()
+    for topic in request.topics:
+        results = []
+        for wanted in topic.partitions:
+            offset = wanted.fetch_offset
+            results.append(served_partition(wanted.partition, offset, offset, 0))
+            results[-1].records = (b"", [FileSlice(File("f"), 0, 1 + offset % 20_000)], b"loaded")[offset % 3]
+        response.responses.append(FetchableTopicResponse(topic_id=topic.topic_id, partitions=results))
+    return response
 
 
 # ---- hostile streams ---------------------------------------------------------------------------------
@@ -143,6 +161,15 @@ def a_damaged_plain_produce(rng: Random) -> bytes:
     return valid + frame_of(valid[SIZE.size : split] + damaged(valid[split:], rng))
 
 
+def a_damaged_fetch(rng: Random) -> bytes:
+    """A valid Fetch of a version that has a hand-written decoder, and then the same with a damaged end."""
+    partitions = [FetchPartition(fetch_offset=rng.getrandbits(20)) for _ in range(rng.randrange(1, 4))]
+    body = FetchRequest(topics=[FetchTopic(partitions=partitions)])
+    valid = request_bytes(body, api_key=1, version=rng.choice((11, 16)), correlation_id=1, client_id="f")
+    split = rng.randrange(len(valid) // 2, len(valid))
+    return valid + frame_of(valid[SIZE.size : split] + damaged(valid[split:], rng))
+
+
 def a_lying_size(rng: Random) -> bytes:
     """The start of a frame with a false size."""
     size = rng.choice((-1, -(2**31), 0, 1, 4, 2**31 - 1, LIMITS.frame_bytes_max, LIMITS.frame_bytes_max + 1))
@@ -192,6 +219,8 @@ STREAMS = (
     a_huge_array,
     a_damaged_plain_produce,
     a_damaged_plain_produce,
+    a_damaged_fetch,
+    a_damaged_fetch,
     a_lying_size,
     a_burst,
     another_protocol,

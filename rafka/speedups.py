@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar, cast
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-VERSION: Final = 3
+VERSION: Final = 4
 """Rises when a function changes, here and in `_speedups.c`, so that a module from an earlier checkout is not used."""
 PYTHON_TWINS: Final[dict[str, Callable[..., Any]]] = {}
 """The Python functions that have a twin in C, by name."""

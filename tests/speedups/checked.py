@@ -15,7 +15,7 @@ from types import SimpleNamespace
 
 from tools.build_speedups import load_library
 
-REFUSALS = {"count_items": -1, "scan_batch": -1, "split_partitions": None}
+REFUSALS = {"count_items": -1, "decode_partitions": None, "scan_batch": -1, "split_partitions": None}
 
 
 def exact_copy(data):
@@ -42,13 +42,30 @@ def checked(c_function, calls):
     return call
 
 
+def compared(c_function, calls):
+    """Like `checked`, for a function whose first argument is not a buffer from the network."""
+    name = c_function.__name__
+
+    def call(*arguments):
+        from rafka.speedups import PYTHON_TWINS
+
+        result = c_function(*arguments)
+        assert result == PYTHON_TWINS[name](*arguments), (name, arguments)
+        calls[f"{name} {'refused' if result is None else 'accepted'}"] += 1
+        return result
+
+    return call
+
+
 def fuzz(frame_seeds, batch_seeds):
     from fuzz import batches, frames
+    from rafka.core.log.formats.chain import chained
 
     for seed in range(frame_seeds):
         frames.attack(seed)
     for seed in range(batch_seeds):
         batches.attack(seed)
+        chained(seed, exact_copy(bytes(seed % 30)))
 
 
 def simulate(nodes, seeds):
@@ -62,7 +79,9 @@ def simulate(nodes, seeds):
 def main(library, workload, *numbers):
     module, calls = load_library(Path(library)), Counter()
     functions = {name: checked(getattr(module, name), calls) for name in REFUSALS}
-    functions["sizes_of"] = module.sizes_of  # it reads no bytes, so there is nothing to copy
+    functions |= {
+        name: compared(getattr(module, name), calls) for name in ("chained", "encode_partitions", "sizes_of")
+    }
     sys.modules["rafka._speedups"] = SimpleNamespace(VERSION=module.VERSION, **functions)
     result = {"fuzz": fuzz, "simulate": simulate}[workload](*map(int, numbers))
     print(json.dumps({"result": result, "calls": calls}))

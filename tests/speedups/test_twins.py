@@ -9,13 +9,18 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rafka import speedups
+from rafka.core.api.fetch_request import FetchPartition
+from rafka.core.api.fetch_response import AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, SnapshotId
+from rafka.core.log.formats import chain  # noqa: F401 – the import registers its twin
+from rafka.core.message import encode
 from rafka.core.message.wire import put_uvarint
+from rafka.core.node.requests.fetch_results import served_partition
 from rafka.core.pieces import sizes_of  # noqa: F401 – the import registers its twin
 from rafka.core.record import scan
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.record.builder import Record
 from rafka.core.types import FileSlice
-from rafka.net.kafka import produce_partitions  # noqa: F401 – the import registers its twin
+from rafka.net.kafka import fetch_partitions, produce_partitions  # noqa: F401 – the imports register their twins
 from tests.core.record.test_scan import records, splices
 from tests.core.record.test_validate import NOW, batch_of
 from tools.build_speedups import load_library
@@ -24,6 +29,11 @@ HUGE = 2**70
 ODD_BYTES = (0, 1, 2, 3, 0x7F, 0x80, 0xFF)
 RECORDS = [Record(b"k", None, (("h", None),), NOW + 70), Record(None, bytes(70), (("", b"v"),), NOW)]
 PARTITIONS = [(1000, b"records"), (-1, b""), (7, bytes(130))]
+BLANK_WANTED, BLANK_RESULT = FetchPartition(), served_partition(0, 0, 0, 0)
+WANTED = [
+    FetchPartition(partition=7, current_leader_epoch=2, fetch_offset=2**40, partition_max_bytes=2**31 - 1),
+    FetchPartition(partition=-(2**31), fetch_offset=-(2**63), log_start_offset=2**63 - 1),
+]
 
 partitions = st.lists(
     st.tuples(st.integers(-(2**31), 2**31 - 1), st.binary(max_size=4) | st.just(bytes(200))), max_size=4
@@ -161,6 +171,110 @@ def test_a_start_outside_the_buffer_finds_nothing(module, start):
     assert same_result(module, "split_partitions", bytes(8), start, True, 9) is None
 
 
+def wanted_bytes(partitions, is_flexible):
+    return b"".join(encode(partition, 16 if is_flexible else 11) for partition in partitions)
+
+
+@pytest.mark.parametrize("is_flexible", [False, True])
+def test_every_cut_and_every_changed_byte_of_fetched_partitions(module, is_flexible):
+    damaged = cuts_and_changes(b"head" + wanted_bytes(WANTED, is_flexible))
+    results = [
+        same_result(module, "decode_partitions", data, 4, 2, is_flexible, BLANK_WANTED) for data in damaged
+    ]
+    assert None in results
+    assert WANTED in results
+
+
+@pytest.mark.parametrize(
+    ("start", "count", "expected"),
+    [(0, 0, []), (66, 0, []), (33, 1, WANTED[1:]), (34, 1, None), (0, 3, None), (67, 0, None), (-33, 1, None)]
+    + [
+        (start, count, None)
+        for number in (2**62, HUGE, -HUGE, -1)
+        for start, count in [(number, 1), (0, number)]
+    ],
+)
+def test_fetched_partitions_must_lie_within_the_buffer(module, start, count, expected):
+    data = wanted_bytes(WANTED, True)
+    assert same_result(module, "decode_partitions", data, start, count, True, BLANK_WANTED) == expected
+
+
+def result_with(**fields):
+    result = served_partition(1, 2, 3, 4)
+    for name, value in fields.items():
+        setattr(result, name, value)
+    return result
+
+
+def encoded_alike(module, results, is_flexible):
+    pieces = module.encode_partitions(results, is_flexible, BLANK_RESULT)
+    assert pieces == speedups.PYTHON_TWINS["encode_partitions"](results, is_flexible, BLANK_RESULT)
+    return pieces
+
+
+int32s, int64s = st.integers(-(2**31), 2**31 - 1), st.integers(-(2**63), 2**63 - 1)
+usual_results = st.builds(
+    result_with,
+    partition_index=int32s,
+    error_code=st.integers(-(2**15), 2**15 - 1),
+    high_watermark=int64s,
+    last_stable_offset=int64s,
+    log_start_offset=int64s,
+    aborted_transactions=st.sampled_from([None, []]),
+    preferred_read_replica=int32s,
+    records=st.just(b"") | st.integers(1, 20_000).map(lambda length: [FileSlice("file", 0, length)]),
+)
+
+
+@given(st.lists(usual_results, max_size=4), st.booleans())
+def test_usual_results_are_encoded_as_by_the_generated_codec(module, results, is_flexible):
+    pieces = encoded_alike(module, results, is_flexible)
+    assert pieces[1::2] == [result.records[0] for result in results if result.records]
+    for result in results:
+        result.records = bytes(sum(piece.length for piece in result.records))
+    sent = [bytes(piece.length) if isinstance(piece, FileSlice) else piece for piece in pieces]
+    assert b"".join(sent) == b"".join(encode(result, 16 if is_flexible else 11) for result in results)
+
+
+@pytest.mark.parametrize("is_flexible", [False, True])
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"partition_index": 2**31},
+        {"error_code": -(2**15) - 1},
+        {"high_watermark": 2**63},
+        {"last_stable_offset": None},
+        {"log_start_offset": -HUGE},
+        {"preferred_read_replica": -(2**31) - 1},
+        {"aborted_transactions": [AbortedTransaction()]},
+        {"diverging_epoch": EpochEndOffset()},
+        {"current_leader": LeaderIdAndEpoch()},
+        {"snapshot_id": SnapshotId()},
+        {"records": None},
+        {"records": b"batch"},
+        {"records": memoryview(b"")},
+        {"records": []},
+        {"records": [b"batch"]},
+        {"records": [FileSlice("file", 0, 0)]},
+        {"records": [FileSlice("file", 0, 2**31)]},
+        {"records": [FileSlice("file", 0, 1), FileSlice("file", 1, 1)]},
+    ],
+)
+def test_one_unusual_result_is_refused_with_all_others(module, fields, is_flexible):
+    longest = result_with(records=[FileSlice("file", 0, 2**31 - 1)])
+    assert len(encoded_alike(module, [longest], is_flexible)) == 3
+    assert encoded_alike(module, [longest, result_with(**fields), longest], is_flexible) is None
+
+
+@given(st.integers(0, 2**64 - 1), st.binary(max_size=30), st.sampled_from([bytes, bytearray, memoryview]))
+def test_batches_are_chained_alike(module, value, data, kind):
+    assert module.chained(value, kind(data)) == speedups.PYTHON_TWINS["chained"](value, kind(data))
+
+
+def test_the_chain_is_the_crc_of_the_xz_format(module):
+    assert module.chained(0, b"123456789") == 0x995DC9BBDF1939FA
+
+
 pieces = st.lists(
     st.integers(0, 2**62).map(lambda length: FileSlice("file", 0, length))
     | st.builds(lambda kind, data: kind(data), st.sampled_from([bytes, bytearray, memoryview]), st.binary())
@@ -187,7 +301,12 @@ def test_the_batches_are_writable_views_of_the_frame(module):
 
 @pytest.mark.parametrize(
     ("name", "numbers"),
-    [("count_items", (0, 1, 0, 9, 0)), ("scan_batch", (9, 0, 9, 0)), ("split_partitions", (0, 0, 9))],
+    [
+        ("count_items", (0, 1, 0, 9, 0)),
+        ("scan_batch", (9, 0, 9, 0)),
+        ("split_partitions", (0, 0, 9)),
+        ("decode_partitions", (0, 0, 0, BLANK_WANTED)),
+    ],
 )
 def test_wrong_arguments_raise_an_error(module, name, numbers):
     function, data = getattr(module, name), memoryview(bytes(8))
@@ -216,7 +335,7 @@ class UnsliceableFrame(bytearray):
 def test_no_call_keeps_an_object_or_a_buffer(module):
     body, latest = body_of(RECORDS)
     records, frame = bytearray(body), UnsliceableFrame(array_of(PARTITIONS, False))
-    batch = bytearray(batch_of(RECORDS))
+    batch, wanted = bytearray(batch_of(RECORDS)), bytearray(wanted_bytes(WANTED, True))
 
     def call_in_every_way():
         assert module.scan_batch(batch, HUGE, HUGE, 9, False) == 4
@@ -226,6 +345,20 @@ def test_no_call_keeps_an_object_or_a_buffer(module):
         assert module.split_partitions(memoryview(frame), 0, False, 9) == PARTITIONS
         assert module.split_partitions(memoryview(frame)[:-1], 0, False, 9) is None
         assert module.sizes_of([frame, FileSlice("file", 0, HUGE)]) == [len(frame), HUGE]
+        assert module.chained(2**63, batch)
+        assert module.decode_partitions(wanted, 0, 2, True, BLANK_WANTED) == WANTED
+        assert module.decode_partitions(wanted[:-1] + b"\1", 0, 2, True, BLANK_WANTED) is None
+        served = result_with(
+            high_watermark=2**40, aborted_transactions=[], records=[FileSlice("file", 0, 999)]
+        )
+        assert len(module.encode_partitions([served, served], True, BLANK_RESULT)) == 5
+        assert module.encode_partitions([served, result_with(records=None)], True, BLANK_RESULT) is None
+        with pytest.raises(AttributeError):
+            module.encode_partitions([served, None], True, BLANK_RESULT)
+        with pytest.raises(AttributeError):
+            module.decode_partitions(wanted, 0, 2, True, BLANK_RESULT)
+        with pytest.raises(OverflowError):
+            module.chained(-1, batch)
         with pytest.raises(AttributeError):
             module.sizes_of([bytes(1000), None, bytes(1000)])
         with pytest.raises(MemoryError):
@@ -240,5 +373,5 @@ def test_no_call_keeps_an_object_or_a_buffer(module):
     for _ in range(1000):
         call_in_every_way()
     assert counts() == pytest.approx(before, abs=500)
-    for buffer in (records, frame, batch):
+    for buffer in (records, frame, batch, wanted):
         buffer.clear()  # raises BufferError while anything has a view of it

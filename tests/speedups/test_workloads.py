@@ -45,17 +45,15 @@ def fuzz_sanitized(compiler, tmp_path):
 
 @pytest.mark.parametrize(
     ("frame_seeds", "batch_seeds"),
-    [(12, 150), pytest.param(500, 6000, marks=[pytest.mark.long, pytest.mark.timeout(1800)])],
+    [(40, 150), pytest.param(500, 6000, marks=[pytest.mark.long, pytest.mark.timeout(1800)])],
 )
 def test_the_fuzzers_hold_under_the_sanitizers(fuzz_sanitized, frame_seeds, batch_seeds):
     report = report_of(fuzz_sanitized(build_speedups.SOURCE.read_text("utf-8"), frame_seeds, batch_seeds))
+    refusing = ("count_items", "decode_partitions", "encode_partitions", "scan_batch", "split_partitions")
     assert set(report["calls"]) == {
-        "count_items accepted",
-        "count_items refused",
-        "scan_batch accepted",
-        "scan_batch refused",
-        "split_partitions accepted",
-        "split_partitions refused",
+        "chained accepted",
+        "sizes_of accepted",
+        *(f"{name} {outcome}" for name in refusing for outcome in ("accepted", "refused")),
     }
 
 
@@ -81,5 +79,10 @@ def test_a_seed_has_the_same_trace_hash_with_and_without_the_module(library, nod
         report_of(start(library, "simulate", nodes, seeds, RAFKA_PURE=pure)) for pure in "01"
     )
     assert with_c["result"] == without_c["result"]
-    assert {"scan_batch accepted", "split_partitions accepted"} <= set(with_c["calls"])
+    assert {
+        "chained accepted",
+        "encode_partitions accepted",
+        "scan_batch accepted",
+        "split_partitions accepted",
+    } <= set(with_c["calls"])
     assert without_c["calls"] == {}

@@ -1,6 +1,6 @@
 """A hand-written codec for Fetch (key 1) that sends records without copying them.
 
-The usual request of versions 9 to 11 and 15 to 18 is read with one struct call for each topic and partition. Other
+The usual request of versions 9 to 11 and 15 to 18 is read here, and its partitions by `fetch_partitions.py`. Other
 versions, a request with forgotten topics or unusual tagged fields, and anything malformed are left to the generated
 codec, which gives the same result. Versions 15 to 18 are
 
@@ -23,6 +23,7 @@ from __future__ import annotations
 
 from struct import Struct
 from struct import error as StructError  # noqa: N812  # an exception by its usual spelling
+from typing import cast
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic, ReplicaState
 from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, NodeEndpoint, PartitionData
@@ -30,9 +31,20 @@ from rafka.core.errors import LocalProtocolError
 from rafka.core.message import codec, decode_prefix
 from rafka.core.message.base import Records
 from rafka.core.message.wire import ARRAY_LENGTH_MAX, put_uvarint, read_uvarint
-from rafka.core.node.requests.fetch_results import NO_CURRENT_LEADER, NO_DIVERGING_EPOCH, NO_SNAPSHOT_ID
+from rafka.core.node.requests.fetch_results import (
+    NO_CURRENT_LEADER,
+    NO_DIVERGING_EPOCH,
+    NO_SNAPSHOT_ID,
+    served_partition,
+)
 from rafka.core.pieces import sizes_of
-from rafka.core.types import ZERO_UUID, FileSlice, Piece, Uuid
+from rafka.core.types import ZERO_UUID, Piece, Uuid
+from rafka.net.kafka.fetch_partitions import (
+    FIXED_PARTITION,
+    ID_PARTITION,
+    decode_partitions,
+    encode_partitions,
+)
 
 _VERSIONS = frozenset(FetchRequest.VERSIONS)
 _SESSIONS_FROM = 7
@@ -45,28 +57,25 @@ HIGH_WATERMARK_UNSUPPORTED = 0x7FFF_FFFF_FFFF_FFFF
 
 ID_HEAD = Struct(">iiibii")
 TOPIC_ID = Struct(">16s")
-ID_PARTITION = Struct(">iiqiqiB")
 REPLICA_STATE = Struct(">BBBiqB")
 """A follower's tagged section: one field, its tag and size, the replica's id and epoch, and no further tags."""
 _FIXED_HEAD = Struct(">iiiibiii")
-_FIXED_PARTITION = Struct(">iiqqi")
 _INT16 = Struct(">h")
 
 NO_TAGS = b"\0"
-_NO_RECORDS_OR_TAGS = b"\1\0"
 _BYTE = Struct(">B")
 _TWO_BYTES = Struct(">BB")
 _INT32 = Struct(">i")
 RESPONSE_HEAD = Struct(">ihi")
 _PARTITION = Struct(">ihqqq")
 _PARTITION_V4 = Struct(">ihqq")
-PLAIN_PARTITION = Struct(">ihqqqBi")
-"""A flexible partition without aborted transactions, up to its records."""
-_PLAIN_PARTITION_V11 = Struct(">ihqqqii")
 _ABORTED = Struct(">qq")
 _DIVERGING = Struct(">BBiqB")
 _LEADER = Struct(">BBiiB")
 _SNAPSHOT = Struct(">BBqiB")
+
+_BLANK_WANTED = FetchPartition()
+_BLANK_RESULT = served_partition(0, 0, 0, 0)
 
 
 def decode_request(version: int, body: memoryview) -> FetchRequest:
@@ -104,24 +113,14 @@ def _by_id(body: memoryview) -> FetchRequest | None:
         return None
     for _ in range(topics_plus_one - 1):
         (topic_id,) = TOPIC_ID.unpack_from(body, position)
-        partitions = _add_topic(request, "", Uuid(topic_id))
         partitions_plus_one, position = read_uvarint(body, position + TOPIC_ID.size)
         if not 0 < partitions_plus_one <= ARRAY_LENGTH_MAX:
             return None
-        for _ in range(partitions_plus_one - 1):
-            partition = _add_partition(partitions)
-            (
-                partition.partition,
-                partition.current_leader_epoch,
-                partition.fetch_offset,
-                partition.last_fetched_epoch,
-                partition.log_start_offset,
-                partition.partition_max_bytes,
-                tags,
-            ) = ID_PARTITION.unpack_from(body, position)
-            if tags:
-                return None
-            position += ID_PARTITION.size
+        partitions = decode_partitions(body, position, partitions_plus_one - 1, True, _BLANK_WANTED)
+        if partitions is None:
+            return None
+        _add_topic(request, "", Uuid(topic_id), partitions)
+        position += len(partitions) * ID_PARTITION.size
         if body[position]:
             return None
         position += 1
@@ -168,19 +167,11 @@ def _by_name(version: int, body: memoryview) -> FetchRequest | None:
         (partition_count,) = _INT32.unpack_from(body, end)
         if not 0 <= partition_count <= ARRAY_LENGTH_MAX:
             return None
-        partitions = _add_topic(request, str(body[position + _INT16.size : end], "utf-8"), ZERO_UUID)
-        position = end + _INT32.size
-        for _ in range(partition_count):
-            partition = _add_partition(partitions)
-            (
-                partition.partition,
-                partition.current_leader_epoch,
-                partition.fetch_offset,
-                partition.log_start_offset,
-                partition.partition_max_bytes,
-            ) = _FIXED_PARTITION.unpack_from(body, position)
-            partition.last_fetched_epoch = -1
-            position += _FIXED_PARTITION.size
+        partitions = decode_partitions(body, end + _INT32.size, partition_count, False, _BLANK_WANTED)
+        if partitions is None:
+            return None
+        _add_topic(request, str(body[position + _INT16.size : end], "utf-8"), ZERO_UUID, partitions)
+        position = end + _INT32.size + partition_count * FIXED_PARTITION.size
     (forgotten_count,) = _INT32.unpack_from(body, position)
     position += _INT32.size
     if version < _READ_REPLICA_FROM:
@@ -211,24 +202,12 @@ def _blank_request() -> FetchRequest:
     return request
 
 
-def _add_topic(request: FetchRequest, name: str, topic_id: Uuid) -> list[FetchPartition]:
-    """Add a topic to a request, and return its list of partitions."""
+def _add_topic(request: FetchRequest, name: str, topic_id: Uuid, partitions: list[FetchPartition]) -> None:
     topic = object.__new__(FetchTopic)
     topic.topic = name
     topic.topic_id = topic_id
-    topic.partitions = []
+    topic.partitions = partitions
     request.topics.append(topic)
-    return topic.partitions
-
-
-def _add_partition(partitions: list[FetchPartition]) -> FetchPartition:
-    """Add and return a partition with the defaults of its tagged fields. The caller sets the other fields."""
-    partition = object.__new__(FetchPartition)
-    partition.replica_directory_id = ZERO_UUID
-    partition.high_watermark = HIGH_WATERMARK_UNSUPPORTED
-    partition.verify = False  # a tagged field of Rafka's own
-    partitions.append(partition)
-    return partition
 
 
 def encode_response(version: int, response: FetchResponse) -> list[Piece]:
@@ -251,23 +230,18 @@ def _pieces(version: int, response: FetchResponse) -> list[Piece]:
     out = [_head(version, response), length_bytes(len(response.responses), flexible=flexible)]
     for topic in response.responses:
         _put_topic(out, version, topic)
-        for partition in topic.partitions:
-            if flexible and _put_usual_partition(pieces, out, partition):
-                continue
-            _put_partition(out, version, partition)
-            records = partition.records
-            size = _size_of(records)
-            out.append(length_bytes(size, flexible=flexible))
-            if size > 0:
-                pieces.append(b"".join(out))
-                _add_records(pieces, records)
-                out = []
-            if _has_extras(partition):
-                if not flexible:
-                    raise LocalProtocolError(f"a partition's tagged fields do not exist in version {version}")
-                out.append(_partition_tags(partition))
-            elif flexible:
-                out.append(NO_TAGS)
+        usual = None
+        if version >= _READ_REPLICA_FROM:
+            usual = encode_partitions(topic.partitions, flexible, _BLANK_RESULT)
+        if usual is None:
+            for partition in topic.partitions:
+                _put_partition(pieces, out, version, partition)
+        else:
+            out.append(cast("bytes", usual[0]))
+            if len(usual) > 1:
+                usual[0] = b"".join(out)
+                out = [cast("bytes", usual.pop())]
+                pieces += usual
         if flexible:
             out.append(NO_TAGS)
     if response.node_endpoints:
@@ -278,34 +252,22 @@ def _pieces(version: int, response: FetchResponse) -> list[Piece]:
     return pieces
 
 
-def _put_usual_partition(pieces: list[Piece], out: list[bytes], partition: PartitionData) -> bool:
-    """Write a partition of a flexible version, if it has at most one slice and no list or tagged field to report."""
-    records, aborted = partition.records, partition.aborted_transactions
-    if (
-        aborted
-        or partition.diverging_epoch is not NO_DIVERGING_EPOCH
-        or partition.current_leader is not NO_CURRENT_LEADER
-        or partition.snapshot_id is not NO_SNAPSHOT_ID
-    ):
-        return False
-    fields = PLAIN_PARTITION.pack(
-        partition.partition_index,
-        partition.error_code,
-        partition.high_watermark,
-        partition.last_stable_offset,
-        partition.log_start_offset,
-        0 if aborted is None else 1,
-        partition.preferred_read_replica,
-    )
-    if isinstance(records, list) and len(records) == 1 and isinstance(piece := records[0], FileSlice):
-        out.append(fields + _uvarint(piece.length + 1))
-        pieces += b"".join(out), piece
-        out[:] = (NO_TAGS,)
-        return True
-    if records == b"":
-        out.append(fields + _NO_RECORDS_OR_TAGS)
-        return True
-    return False
+def _put_partition(pieces: list[Piece], out: list[bytes], version: int, partition: PartitionData) -> None:
+    """Write any partition. If it has records, `out` is moved to `pieces` before them."""
+    flexible = version >= _FLEXIBLE_FROM
+    _put_numbers(out, version, partition)
+    size = _size_of(partition.records)
+    out.append(length_bytes(size, flexible=flexible))
+    if size > 0:
+        pieces.append(b"".join(out))
+        _add_records(pieces, partition.records)
+        out.clear()
+    if _has_extras(partition):
+        if not flexible:
+            raise LocalProtocolError(f"a partition's tagged fields do not exist in version {version}")
+        out.append(_partition_tags(partition))
+    elif flexible:
+        out.append(NO_TAGS)
 
 
 def _head(version: int, response: FetchResponse) -> bytes:
@@ -330,7 +292,7 @@ def _put_topic(out: list[bytes], version: int, topic: FetchableTopicResponse) ->
     out.append(length_bytes(len(topic.partitions), flexible=flexible))
 
 
-def _put_partition(out: list[bytes], version: int, partition: PartitionData) -> None:
+def _put_numbers(out: list[bytes], version: int, partition: PartitionData) -> None:
     """Write a partition up to its records."""
     flexible = version >= _FLEXIBLE_FROM
     aborted, read_replica = partition.aborted_transactions, partition.preferred_read_replica
@@ -341,20 +303,6 @@ def _put_partition(out: list[bytes], version: int, partition: PartitionData) -> 
         partition.last_stable_offset,
         partition.log_start_offset,
     )
-    if version >= _READ_REPLICA_FROM and aborted_count <= 0:
-        if flexible:
-            out.append(
-                PLAIN_PARTITION.pack(
-                    index, error_code, high_watermark, last_stable, log_start, aborted_count + 1, read_replica
-                )
-            )
-        else:
-            out.append(
-                _PLAIN_PARTITION_V11.pack(
-                    index, error_code, high_watermark, last_stable, log_start, aborted_count, read_replica
-                )
-            )
-        return
     if version > 4:
         out.append(_PARTITION.pack(index, error_code, high_watermark, last_stable, log_start))
     else:

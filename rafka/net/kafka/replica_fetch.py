@@ -23,14 +23,13 @@ from rafka.core.types import ZERO_UUID, Uuid
 from rafka.net.kafka.fetch import (
     HIGH_WATERMARK_UNSUPPORTED,
     ID_HEAD,
-    ID_PARTITION,
     NO_TAGS,
-    PLAIN_PARTITION,
     REPLICA_STATE,
     RESPONSE_HEAD,
     TOPIC_ID,
     length_bytes,
 )
+from rafka.net.kafka.fetch_partitions import ID_PARTITION, PLAIN_PARTITION
 
 _VERSIONS = frozenset(range(15, 19))
 

@@ -39,9 +39,10 @@ TIMES_VALIDATED: the segment was started by a version that corrects max_timestam
 from struct import Struct
 
 from rafka.core.record.crc32c import crc32c
-from rafka.core.record.crc64 import crc64_from
+from rafka.core.record.crc64 import crc64_from, summed
 from rafka.core.shape import value
 from rafka.core.types import Buffer, Uuid
+from rafka.speedups import has_c_twin
 
 CHAIN = ".chain"
 LINK_BYTES = 112
@@ -111,9 +112,10 @@ def seed(topic_id: Uuid, partition: int) -> int:
     return crc64_from(0, topic_id + partition.to_bytes(4, "big"))
 
 
+@has_c_twin
 def chained(chain: int, batch: Buffer) -> int:
     """Return the chain after a batch, patched as it is in the file."""
-    return crc64_from(chain, memoryview(batch)[:PREFIX_BYTES])
+    return summed(batch[:PREFIX_BYTES], chain)
 
 
 def encode(link: ChainLink, seed: int, base_offset: int) -> bytes:
