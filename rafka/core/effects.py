@@ -62,6 +62,11 @@ class Write:
     bytes at once. Until a Sync they may be lost even if only the process dies. If they cannot be written, that may
     be reported as `Failed`, and the file's later Writes, Truncates and Syncs fail.
     """
+    precedes_sync: bool = False
+    """Whether a Sync of the file follows, and nothing depends on the Written until that has been answered too.
+
+    The driver need not begin a turn for such a Written.
+    """
 
 
 @value

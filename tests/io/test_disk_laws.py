@@ -12,11 +12,12 @@ from hypothesis import strategies as st
 from rafka.core.effects import List, MakeDir, Measure, Read, Rename, Sync, SyncDir, Truncate, Unlink, Write
 from rafka.core.events import Done, Entry, Failed, Loaded, Measured, Synced, Written
 from rafka.core.types import File, Token
+from rafka.io.drivers.engine import Engine
 from rafka.io.storage.disk import Disk
 from rafka.io.storage.files import OpenFiles
 from rafka.io.storage.positional_io import read_cached
 from rafka.observe.tally import Tally
-from tests.io.support import DISKS, Scenario, SimulatedDriver, play
+from tests.io.support import DISKS, DRIVERS, Scenario, SimulatedDriver, play
 
 A, B, DIR = File("a"), File("b"), File("d")
 NO = Token(0)
@@ -43,6 +44,30 @@ def disk(request, tmp_path):
         return scenario
 
     return played
+
+
+@pytest.mark.pure
+@pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.parametrize("precedes_sync", [False, True])
+def test_a_write_that_precedes_a_sync_causes_no_turn_of_its_own(driver, precedes_sync, tmp_path, monkeypatch):
+    busy_after_write, turn = [], Engine.turn
+
+    def watched_turn(engine):
+        code = turn(engine)
+        if Written(A, Token(1)) in engine.events:
+            busy_after_write.append(engine.is_busy)
+        return code
+
+    def script(s):
+        s.is_quiet = True
+        s.do(Write(A, 0, [b"x"], s.token(), precedes_sync=precedes_sync), Sync(A, s.token()))
+        yield from s.until(lambda: s.answers(2))
+        assert s.events == [Written(A, Token(1)), Synced(A, Token(2))]
+        assert isinstance((yield from s.ask(Write(A, 1, [b"y"]))), Written), "later answers do not wait"
+
+    monkeypatch.setattr(Engine, "turn", watched_turn)
+    play(driver, script, tmp_path)
+    assert busy_after_write == [not precedes_sync]
 
 
 def test_the_volume_is_measured(disk):

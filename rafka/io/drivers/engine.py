@@ -210,7 +210,8 @@ class Engine:
         batch of appends. After a long turn, though, the requests that arrived meanwhile must not wait for another.
         """
         code = self.turn()
-        return self.turn() if code is None and self.events and self._last_turn_ns < SHORT_TURN_NS else code
+        has_events = len(self.events) > self.disk.deferrable_answers
+        return self.turn() if code is None and has_events and self._last_turn_ns < SHORT_TURN_NS else code
 
     def turn(self) -> int | None:
         """Run one turn; return the exit code after shutdown, otherwise None."""
@@ -229,6 +230,7 @@ class Engine:
             handshakes.tick(now.mono)
         events = self.events[:]
         self.events.clear()
+        self.disk.deferrable_answers = 0
         machine = self.machine
         for event in events:
             machine.handle(event, now)
@@ -256,7 +258,7 @@ class Engine:
     @property
     def is_busy(self) -> bool:
         """Whether the next turn must follow at once."""
-        if self.events or self._ready or self._unflushed:
+        if len(self.events) > self.disk.deferrable_answers or self._ready or self._unflushed:
             return True
         return bool(self._acceptable) and not self._acceptor.paused_until
 

@@ -90,6 +90,8 @@ class Disk:
         self.files = files
         self.background = background
         self.answers = answers
+        self.deferrable_answers = 0
+        """How many of `answers` can wait for a turn that has another cause. Whoever takes the answers resets it."""
         self.tally = tally
         self.pending = 0
         """The number of operations that are in flight or wait for their file."""
@@ -178,6 +180,7 @@ class Disk:
                 return
         if effect.token:
             self.answers.append(Written(effect.file, effect.token))
+            self.deferrable_answers += effect.precedes_sync
 
     def _write_from_reserve(self, effect: Write, opened: OpenFile | None = None) -> bool:
         """Retry a write on a full disk with space from the reserve; return whether it succeeded."""

@@ -183,7 +183,7 @@ class Journal:
                     # The checkpoint that the roll asked for, for the cleaner, may have begun before this write.
                     queue.is_checkpoint_due = True
         buffers = frame(file.id, parts)
-        out.effects.append(Write(file.path, file.size_bytes, buffers, out.token(self)))
+        out.effects.append(Write(file.path, file.size_bytes, buffers, out.token(self), precedes_sync=True))
         out.effects.append(Sync(file.path, out.token(self)))
         self._frame, self._frame_file, self._unanswered = writes, file, 2
         if self._expire not in out.alarms:
