@@ -36,6 +36,9 @@ _APPENDED: Final = int(HistoryKind.APPENDED)
 _SYNCED: Final = int(HistoryKind.SYNCED)
 _REPLICATED: Final = int(HistoryKind.REPLICATED)
 
+AppendStart = tuple[Log, int, int]
+"""A log, its leader epoch, and the first offset of an append."""
+
 
 class HistoryActor(NamedTuple):
     """A producer's connection, or a member of a share group. `name` is its client id or member id."""
@@ -92,15 +95,34 @@ class HistoryStore:
         self, log: Log, epoch: int, offset: int, conn: ConnId, client_id: str | None, acks: int, now: Now
     ) -> None:
         """Note that a client has written the records from an offset on."""
-        if self.bytes_max:
-            number = self._numbers.get((conn, client_id)) or self._producer(conn, client_id)
-            self._add(log, _pack(_APPENDED, acks, epoch, offset, number, now.mono, now.wall))
+        self.appended_to([(log, epoch, offset)], conn, client_id, acks, now)
+
+    def appended_to(
+        self, starts: list[AppendStart], conn: ConnId, client_id: str | None, acks: int, now: Now
+    ) -> None:
+        """Like `appended`, for all logs to which one request has written."""
+        if not self.bytes_max:
+            return
+        number = self._numbers.get((conn, client_id)) or self._producer(conn, client_id)
+        for log, epoch, offset in starts:
+            entries = self._entries.get(log)
+            if entries is None:
+                entries = self._entries[log] = bytearray()
+            entries += _pack(_APPENDED, acks, epoch, offset, number, now.mono, now.wall)
+        self._room -= len(starts) * ENTRY_BYTES
+        if self._room < 0:
+            self._trim()
 
     def advanced(self, log: Log, epoch: int, high_watermark: int, now: Now) -> None:
         """Note a leader's durable offset and high watermark."""
-        if log in self._entries:
-            is_synced = log.config.flush_fsync
-            self._add(log, _pack(_SYNCED, is_synced, epoch, log.durable_offset, 0, now.mono, high_watermark))
+        entries = self._entries.get(log)
+        if entries is not None:
+            entries += _pack(
+                _SYNCED, log.config.flush_fsync, epoch, log.durable_offset, 0, now.mono, high_watermark
+            )
+            self._room -= ENTRY_BYTES
+            if self._room < 0:
+                self._trim()
 
     def replicated(self, log: Log, epoch: int, node_id: int, end_offset: int, now: Now) -> None:
         """Note that a follower has stored the records below an offset."""

@@ -10,12 +10,11 @@ Sources: KIP-98, KIP-101; Kafka's `UnifiedLog`.
 from collections.abc import Sequence
 
 from rafka.core.log import roll
-from rafka.core.log.formats.chain import PREFIX_BYTES
+from rafka.core.log.formats.chain import chained
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState, PendingWrite
 from rafka.core.record.batch import CODEC_MASK, ENCRYPTED, TRANSACTIONAL, Batch, Header, place
 from rafka.core.record.compression import ZSTD
-from rafka.core.record.crc64 import summed
 from rafka.core.types import Now
 
 
@@ -46,21 +45,18 @@ def append(log: LogState, batches: Sequence[Batch], leader_epoch: int, now: Now)
         place(view, offset, leader_epoch)
         if log.config.encryption_key_ids and not header.is_control:
             view, header = log.encrypt(view)
-        segment = roll.segment_for(log, header, offset, now.wall)
-        last_offset = offset + header.last_offset_delta
-        _enqueue(log, segment, view, offset, last_offset, header.max_timestamp)
-        log.producers.update(header, offset, now.wall)
+        _enqueue(log, roll.segment_for(log, header, offset, now.wall), view, header, offset, now)
         if header.attributes & TRANSACTIONAL:
             log.track_transactions().update(view, header, offset)
-        offset = last_offset + 1
+        offset = log.log_end_offset
     return first_offset
 
 
 def append_plain(log: LogState, view: memoryview, header: Header, leader_epoch: int, now: Now) -> bool:
     """Append one batch on the fast path. Its bytes already have the log end offset and the leader epoch.
 
-    The result is False if the batch is unusual, if it may need a new segment or a new leader epoch, or if the log
-    refuses appends. Nothing has changed then, and the caller must take the general path.
+    The caller has made the same checks as for `append`. The result is False if the batch is unusual, or if it may
+    need a new segment or a new leader epoch. Nothing has changed then, and the caller must take the general path.
     """
     if not 0 <= header.attributes <= ZSTD:  # it has an attribute other than a codec
         return False
@@ -69,22 +65,18 @@ def append_plain(log: LogState, view: memoryview, header: Header, leader_epoch: 
         limits = log.roll_limits = roll.limits_of(log.active, log.config, log.epochs.latest)
         if limits is None:
             return False
-    segment, offset, max_timestamp = limits.segment, log.log_end_offset, header.max_timestamp
-    last_offset = offset + header.last_offset_delta
+    segment = limits.segment
+    offset = log.log_end_offset
     if (
         segment.size_bytes + len(view) > limits.end
-        or not 0 <= max_timestamp <= limits.latest
-        or last_offset > limits.last_offset_max
+        or not 0 <= header.max_timestamp <= limits.latest
+        or offset + header.last_offset_delta > limits.last_offset_max
         or leader_epoch != limits.epoch
-        or log.is_offline
-        or log.rollback_token
-        or now.mono < log.retry_at
     ):
         log.roll_limits = None
         return False
     segment.modified_ms = now.wall
-    _enqueue(log, segment, view, offset, last_offset, max_timestamp)
-    log.producers.update(header, offset, now.wall)
+    _enqueue(log, segment, view, header, offset, now)
     return True
 
 
@@ -124,36 +116,37 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_
         if offset > log_end_offset:
             log.tail.truncate(0)
             segment.dense = None  # both assume that a batch begins at the offset after the previous one
-        _enqueue(log, segment, view, offset, header.last_offset, header.max_timestamp)
-        log.producers.update(header, offset, now.wall)
+        _enqueue(log, segment, view, header, offset, now)
         if header.attributes & TRANSACTIONAL:
             log.track_transactions().update(view, header, offset)
 
 
 def _enqueue(
-    log: LogState, segment: Segment, view: memoryview, offset: int, last_offset: int, max_timestamp: int
+    log: LogState, segment: Segment, view: memoryview, header: Header, offset: int, now: Now
 ) -> None:
-    """Add a batch that has its offset to the tail, the indexes, the checksum chain and the write queue."""
-    queue = log.queue
-    if queue and queue[-1].segment is segment:
-        write = queue[-1]
-    else:
-        write = PendingWrite(segment, segment.size_bytes)
-        queue.append(write)
+    """Add a batch that has its offset to the indexes, the checksum chain, the producer state and the write queue."""
     size_bytes = len(view)
+    last_offset = offset + header.last_offset_delta
+    end_offset = log.log_end_offset = last_offset + 1
     index_interval_bytes = log.config.index_interval_bytes
-    position = segment.add(last_offset, size_bytes, max_timestamp, index_interval_bytes)
+    position = segment.add(last_offset, size_bytes, header.max_timestamp, index_interval_bytes)
     log.tail.add(offset, position)
     # After a batch larger than the index interval, the next batch is indexed too. Within such a range a read finds
     # its batch from the index alone.
     if size_bytes > index_interval_bytes and segment.positions and segment.positions[-1] == position:
         segment.mark_dense(position)
-    write.chain = segment.chain = summed(view[:PREFIX_BYTES], segment.chain)
+    chain = segment.chain = chained(segment.chain, view)
     if segment.size_bytes >= segment.link_at:
-        segment.link(last_offset + 1)
-    write.buffers.append(view)
-    write.size_bytes += size_bytes
-    write.end_offset = log.log_end_offset = last_offset + 1
+        segment.link(end_offset)
+    log.producers.update(header, offset, now.wall)
+    queue = log.queue
+    if queue and (write := queue[-1]).segment is segment:
+        write.buffers.append(view)
+        write.size_bytes += size_bytes
+        write.end_offset = end_offset
+        write.chain = chain
+    else:
+        queue.append(PendingWrite(segment, position, [view], size_bytes, end_offset, chain))
 
 
 def _begin_epoch(log: LogState, epoch: int, offset: int) -> None:

@@ -21,6 +21,8 @@ from rafka.core.shape import value
 BATCHES_KEPT = 5
 SEQUENCES = 1 << 31
 """The number of different sequences, at which they wrap."""
+_STILL_KEPT = slice(1 - BATCHES_KEPT, None)
+"""The remembered batches that stay when another is added."""
 
 BatchMetadata = tuple[int, int, int]
 """The first sequence, last sequence and base offset of a batch."""
@@ -63,8 +65,16 @@ class Producers:
     def check(self, header: Header) -> ErrorCode | Duplicate | None:
         """Return None if a batch may be appended, or else the reason. The state does not change."""
         state = self._states.get(header.producer_id)
-        if header.attributes & 0x20:  # a control batch: markers have no sequence
-            return None
+        if state is not None:
+            epoch, batches, _ = state
+            if header.producer_epoch == epoch and batches and header.base_sequence == batches[-1][1] + 1:
+                return None  # the usual case: the next sequence
+        return None if header.is_control else self._check_unusual(header, state)  # markers have no sequence
+
+    def _check_unusual(
+        self, header: Header, state: ProducerStateEntry | None
+    ) -> ErrorCode | Duplicate | None:
+        """Check a batch of records that does not simply continue its producer's last one."""
         if state is None:
             awaited = self._awaited.get(header.producer_id)
             if awaited is None or awaited[0] != header.producer_epoch:
@@ -77,8 +87,8 @@ class Producers:
             return ErrorCode.INVALID_PRODUCER_EPOCH
         if header.producer_epoch > epoch:
             return None if first_sequence == 0 else ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-        # The usual case: the next sequence. No batch is remembered if a marker began the epoch.
-        if first_sequence == ((batches[-1][1] + 1) % SEQUENCES if batches else 0):
+        # Sequences begin at 0 after they have wrapped, and after a marker that began the epoch.
+        if first_sequence == 0 and (not batches or batches[-1][1] == SEQUENCES - 1):
             return None
         last_sequence = (first_sequence + header.last_offset_delta) % SEQUENCES
         for batch in batches:
@@ -121,7 +131,7 @@ class Producers:
         if not header.attributes & 0x20:  # not a control batch
             first_sequence = header.base_sequence
             newest = (first_sequence, (first_sequence + header.last_offset_delta) % SEQUENCES, base_offset)
-            batches = batches[1 - BATCHES_KEPT :] + (newest,)  # noqa: RUF005  # a star makes a list first
+            batches = batches[_STILL_KEPT] + (newest,)
         self._states[producer] = (header.producer_epoch, batches, wall_ms)
         self.is_changed = True
         if self._awaited:

@@ -70,15 +70,23 @@ class PendingWrite:
         "token",
     )
 
-    def __init__(self, segment: Segment, position: int) -> None:
+    def __init__(
+        self,
+        segment: Segment,
+        position: int,
+        buffers: list[Buffer],
+        size_bytes: int,
+        end_offset: int,
+        chain: int,
+    ) -> None:
         self.segment = segment
         self.position = position
-        self.size_bytes = 0
-        self.end_offset = 0
+        self.buffers = buffers
+        self.size_bytes = size_bytes
+        self.end_offset = end_offset
         """The offset after the last batch."""
-        self.chain = 0
+        self.chain = chain
         """The value of the chain after the last batch."""
-        self.buffers: list[Buffer] = []
         self.token: Token = NO_ANSWER
         """Identifies the Write while it is in flight."""
         self.is_journalled = False
@@ -233,7 +241,6 @@ class LogState:
         "in_flight": "Issued Writes, oldest first.",
         "is_awaited": "Whether a reader that needs its batches in memory has come to the end since the last write.",
         "kept_write": "The last write, if it was awaited and small.",
-        "writes": "The number of Writes issued.",
         "written_position": "The file position at written_offset.",
         "written_chain": "The chain at written_offset.",
         "synced_offset": "The end of the last completed Sync.",
@@ -317,7 +324,6 @@ class LogState:
         self.in_flight: list[PendingWrite] = []
         self.is_awaited = False
         self.kept_write: KeptWrite | None = None
-        self.writes = 0
         self.written_position = 0
         self.written_chain = self.seed
         self.synced_offset = self.syncing_offset = 0
@@ -523,8 +529,9 @@ class LogState:
         if self.is_offline or self.rollback_token or now.mono < self.retry_at:
             return ErrorCode.KAFKA_STORAGE_ERROR
         # An empty log whose start offset is being raised (`skip_to`) does not know its first offset yet.
-        is_skipping = not self.log_end_offset and self.start_checkpoint.updates
-        return ErrorCode.KAFKA_STORAGE_ERROR if is_skipping else None
+        if not self.log_end_offset and self.start_checkpoint.updates:
+            return ErrorCode.KAFKA_STORAGE_ERROR
+        return None
 
     def epoch_end(self, epoch: int) -> tuple[int, int]:
         """Return (the largest epoch <= `epoch`, its end offset); (-1, -1) when unknown. Source: KIP-101."""
@@ -537,7 +544,7 @@ class LogState:
     def segment_synced_offset(self) -> int:
         """Return the offset up to which both the batches and the names of their files are synced."""
         # A Sync may complete before a Write that it was to cover, and that Write may still fail.
-        synced = min(self.synced_offset, self.written_offset)
+        synced = min(self.written_offset, self.synced_offset)
         return synced if self.unnamed is None else min(synced, self.unnamed.base_offset)
 
     def segment_of(self, offset: int) -> Segment:

@@ -75,7 +75,6 @@ def _write(log: LogState, now: Now) -> None:
     queue, journal = log.queue, log.journal
     while queue and (queue[0].position > 0 or _may_begin_segment(log, queue[0], now)):
         write = queue.pop(0)
-        log.writes += 1
         if not log.is_copying:
             log.traffic.appended(write.buffers, write.size_bytes, write.end_offset)
         # The first write of a segment is always direct, because a replay of the journal creates no files.
@@ -203,7 +202,7 @@ def _advance_durable_offset(log: LogState) -> None:
         log.journalled_offset = log.framed_offset
     offset = log.written_offset
     if log.config.flush_fsync:
-        offset = max(synced_offset, log.journalled_offset)
+        offset = max(log.journalled_offset, synced_offset)
     if offset > log.durable_offset and not log.is_offline:
         log.durable_offset = offset
         log.out.moved.append(log)

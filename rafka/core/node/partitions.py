@@ -17,8 +17,9 @@ from rafka.core.log.journal.journal import Journal
 from rafka.core.log.log import IndexCache, Log
 from rafka.core.log.traffic import TenantTraffic, Traffic
 from rafka.core.machine import Outbox
-from rafka.core.node.free_space import FreeSpaceGuard
-from rafka.core.record.batch import Batch, Header, place
+from rafka.core.node.free_space import FreeSpaceGuard, space_for
+from rafka.core.plain_produce import PlainResult
+from rafka.core.record.batch import LOG_APPEND_TIME, Batch, Header, place
 from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import NO_KEYS, Keyring
 from rafka.core.replication.partition import Partition
@@ -27,6 +28,9 @@ from rafka.core.script import run
 from rafka.core.shape import field, mutable
 from rafka.core.tenant.names import prefix_of
 from rafka.core.types import ConnId, File, Now, Uuid
+
+CheckedBatch = tuple[Partition, memoryview, Header]
+"""A partition, and a batch that may be appended to it, with the batch's header."""
 
 
 def directory_of(topic: str, index: int) -> File:
@@ -197,21 +201,30 @@ class Partitions:
             self.history.appended(partition.log, partition.leader_epoch, offset, ConnId(0), None, -1, now)
         return offset
 
-    def append_one(self, partition: Partition, view: memoryview, header: Header, now: Now) -> int:
-        """Like `append`, for one batch of a producer. The usual batch takes fewer steps."""
-        log = partition.log
-        offset = log.log_end_offset
-        if log.config.is_restoring:
-            return self.append(partition, [(view, header)], now)
-        place(view, offset, partition.leader_epoch)
-        if not log.append_plain(view, header, partition.leader_epoch, now):
-            return self.append(partition, [(view, header)], now)
-        if not partition.is_dirty:
-            self.mark(partition)
-        # Only followers fetch uncommitted records. The commit wakes the sessions of consumers.
-        if partition.watchers and partition.role is not None:
-            partition.wake_watchers()
-        return offset
+    def append_each(self, batches: list[CheckedBatch], now: Now) -> list[PlainResult]:
+        """Like `append`, for a producer's request with one batch for each partition. It also spends the disk space."""
+        results: list[PlainResult] = []
+        space_bytes = 0
+        for partition, view, header in batches:
+            log = partition.log
+            offset = log.log_end_offset
+            is_appended = False
+            if not log.config.is_restoring:  # a restored batch may keep its offset
+                place(view, offset, partition.leader_epoch)
+                is_appended = log.append_plain(view, header, partition.leader_epoch, now)
+            if not is_appended:
+                offset = self.append(partition, [(view, header)], now)
+            elif partition.role is not None:
+                # Only followers fetch uncommitted records. The commit wakes the sessions of consumers.
+                partition.wake_watchers()
+            if not partition.is_dirty:
+                partition.is_dirty = True
+                self._dirty.append(partition)
+            space_bytes += space_for(log, len(view))
+            log_append_time_ms = header.max_timestamp if header.attributes & LOG_APPEND_TIME else -1
+            results.append((partition.index, offset, log_append_time_ms, log.log_start_offset))
+        self.space.spend_space(space_bytes, now)
+        return results
 
     def copied(self, partition: Partition) -> None:
         """Schedule the flush of a follower's append for the end of the turn."""

@@ -115,19 +115,25 @@ class SessionEntry:
             self.rest(partition, leading.copies[node_id])
 
     def wake(self) -> None:
-        """Cease to be idle. A parked fetch of the session now waits in the partition, as if it had read it."""
+        """Cease to be idle, if the entry is."""
+        if self.idle_in is not None:
+            self.idle_in.unwatch(self)
+            self.woken()
+
+    def woken(self) -> None:
+        """See `PartitionWatcher`. A parked fetch of the session now waits in the partition, as if it had read it."""
         partition, session = self.idle_in, self.session
-        if partition is not None and session is not None:
-            partition.unwatch(self)
-            self.idle_in = None
-            session.awake[self] = None
-            fetch = session.current
-            if fetch is not None and fetch.ticket and fetch.ticket not in fetch.retried_soon:
-                # A consumer has nothing to get from an append or a follower's progress that commits no record.
-                seen = self.log_start_offset, self.high_watermark, self.high_watermark
-                fetch.wait_in(partition, seen if self.copy is None else None)
-                if fetch.on_change is not None:
-                    fetch.on_change(fetch.ticket)
+        assert partition is not None
+        assert session is not None
+        self.idle_in = None
+        session.awake[self] = None
+        fetch = session.current
+        if fetch is not None and fetch.ticket and fetch.ticket not in fetch.retried_soon:
+            # A consumer has nothing to get from an append or a follower's progress that commits no record.
+            seen = self.log_start_offset, self.high_watermark, self.high_watermark
+            fetch.wait_in(partition, seen if self.copy is None else None)
+            if fetch.on_change is not None:
+                fetch.on_change(fetch.ticket)
 
     def poll(self, broker_epoch: int, now: Now | None) -> None:
         """Wake the entry if its partition or its follower has changed without reporting it.

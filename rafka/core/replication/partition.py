@@ -53,8 +53,8 @@ class LostRecords:
 class PartitionWatcher(Protocol):
     """An entry of a fetch session that is skipped until its partition changes."""
 
-    def wake(self) -> None:
-        """Cease to watch: the partition has changed."""
+    def woken(self) -> None:
+        """Handle a change of the partition, which has forgotten this watcher."""
 
 
 class Partition:
@@ -275,9 +275,10 @@ class Partition:
             self.wake_watchers()
 
     def wake_watchers(self) -> None:
-        """Wake all watchers."""
-        for watcher in list(self.watchers or ()):
-            watcher.wake()
+        """Wake all watchers, and forget them."""
+        watchers, self.watchers = self.watchers, None
+        for watcher in watchers or ():
+            watcher.woken()
 
     # ---- fencing -----------------------------------------------------------------------------------
 
@@ -291,16 +292,16 @@ class Partition:
         """Return the error for an append; None: the append is allowed."""
         if self.following is not None:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
-        refusal, config = self.log.refuses(now), self.log.config
+        log = self.log
+        refusal = log.refuses(now)
         if not self.policy.commits_by_replication:
             return self.policy.append_refusal(self.stored, now) or refusal
-        if not self.log.log_end_offset and self.log.awaits_remote:
+        if not log.log_end_offset and log.awaits_remote:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER  # it may have to continue records in the object store
-        may_lack_replicas = self.replicas < config.min_insync_replicas or config.min_insync_racks > 1
-        if refusal is None and acks == -1 and may_lack_replicas:
-            is_enough = self.leading is None or self.leading.has_enough
-            return None if is_enough else ErrorCode.NOT_ENOUGH_REPLICAS
-        return refusal
+        if self.leading is None or refusal is not None or acks != -1:
+            return refusal
+        may_lack_replicas = self.replicas < log.config.min_insync_replicas or log.config.min_insync_racks > 1
+        return ErrorCode.NOT_ENOUGH_REPLICAS if may_lack_replicas and not self.leading.has_enough else None
 
     def read_refusal(self, error: ErrorCode) -> ErrorCode:
         """Return the error for a failed read. Corruption is retriable if another replica may have the records."""

@@ -110,21 +110,18 @@ def _read(opened: OpenFile, count: int, position: int) -> bytes:
     return data
 
 
-def _loaded(pieces: Sequence[Piece], files: OpenFiles) -> list[Buffer]:
-    """Return the pieces with their slices read. Raises SliceError."""
-    buffers: list[Buffer] = []
+def _loaded(pieces: Sequence[Piece], size_bytes: int, files: OpenFiles) -> list[Buffer]:
+    """Return the pieces, which have this total size, with their slices read. Raises SliceError."""
     try:
-        for piece in pieces:
-            if isinstance(piece, FileSlice):
-                data = files.read(piece.file, piece.length, piece.position)
-                if len(data) < piece.length:
-                    raise SliceError("shorter than the slice")
-                buffers.append(data)
-            else:
-                buffers.append(piece)
+        buffers = [
+            files.read(piece.file, piece.length, piece.position) if isinstance(piece, FileSlice) else piece
+            for piece in pieces
+        ]
     except OSError as error:
         problem = "unreadable" if error.errno in FILE_ERRORS else "not there"
         raise SliceError(f"{problem}: {error.strerror}") from error
+    if sum(map(len, buffers)) < size_bytes:
+        raise SliceError("shorter than the slice")
     return buffers
 
 
@@ -232,7 +229,7 @@ class SocketConnection:
             sizes = sizes_of(pieces)
             size = sum(sizes)
             is_short = 0 < size <= size_max and len(pieces) <= GATHER_MAX and max(sizes) <= SENDFILE_MIN
-            buffers = _loaded(pieces, files) if is_short else []
+            buffers = _loaded(pieces, size, files) if is_short else []
         if size > size_max or not buffers:
             return pieces
         try:

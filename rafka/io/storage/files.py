@@ -226,10 +226,10 @@ class OpenFiles:
     def read(self, file: str, length: int, position: int) -> Buffer:
         """Read up to `length` bytes of a file, including its unwritten ones. This may wait for the device."""
         unwritten = self.unwritten.get(file)
+        if unwritten is not None and position >= unwritten.position:
+            return unwritten.read(position, position + length)
         if unwritten is None or position + length <= unwritten.position:
             return self.existing(file).read_slice(length, position)
-        if position >= unwritten.position:
-            return unwritten.read(position, position + length)
         written = read_some(self.existing(file).fd, unwritten.position - position, position)
         if position + len(written) < unwritten.position:
             return written

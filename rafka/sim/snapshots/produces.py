@@ -35,7 +35,7 @@ def renew_produces(converter: Converter, node: Node) -> None:
     for cohort, ticket in cohorts:
         is_parked = ticket in node.purgatory._parked
         arrivals = cohort.arrivals = Arrivals(waiters)
-        cohort.is_done, cohort.end_offset = False, -1
+        cohort.is_done, cohort.end_offset, cohort.write = False, -1, None
         for produce in cohort.members:
             produce.missing = int(is_parked)
         if is_parked:

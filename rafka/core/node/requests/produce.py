@@ -364,8 +364,9 @@ class ProduceHandler:
             self._refuse(result, _NO_ROOM)
             return
         else:
-            result.base_offset = self.partitions.append_one(partition, batch[0], header, now)
-            space.spend(log, len(batch[0]), now)
+            ((_, result.base_offset, _, _),) = self.partitions.append_each(
+                [(partition, batch[0], header)], now
+            )
             self.partitions.history.appended(
                 log,
                 partition.leader_epoch,

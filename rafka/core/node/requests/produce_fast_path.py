@@ -16,8 +16,7 @@ from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest,
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, LogConfig
 from rafka.core.events import Requested
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
-from rafka.core.node.free_space import space_for
-from rafka.core.node.partitions import Partitions
+from rafka.core.node.partitions import CheckedBatch, Partitions
 from rafka.core.node.requests.produce_waiters import DecodedProduce, ProduceWaiters
 from rafka.core.node.routing.produce_messages import topic_results
 from rafka.core.node.validation.acceptance import timed
@@ -30,11 +29,10 @@ from rafka.core.plain_produce import (
     PlainBatch,
     PlainHead,
     PlainProduce,
-    PlainResult,
 )
-from rafka.core.record.batch import CRC_STARTS, LOG_APPEND_TIME, Header
+from rafka.core.record.batch import CRC_STARTS, Batch, Header
 from rafka.core.record.crc32c import summed
-from rafka.core.record.scan import UNUSUAL, scan_batch
+from rafka.core.record.scan import UNREAD, UNUSUAL, scan_batch
 from rafka.core.record.stream import HEADERS_MAX, TURN_NS
 from rafka.core.record.validate import (
     TWIN_BATCH_NS,
@@ -50,8 +48,6 @@ from rafka.core.types import ZERO_UUID, Now
 
 Target = tuple[Partition, memoryview]
 """A partition, and the records that a request has for it."""
-CheckedBatch = tuple[Partition, memoryview, Header]
-"""A partition, and a batch that may be appended to it, with the batch's header."""
 
 
 @mutable(repr=False)
@@ -143,88 +139,115 @@ class ProduceFastPath:
     def _check(self, produce: PlainProduce, targets: list[Target], now: Now) -> list[CheckedBatch] | None:
         """Return the batches to append, or None if the request needs the general path.
 
-        Neither a log nor the request changes, since a later batch may still send all of them to the general path.
+        Neither a log nor the request changes before the last check, since any batch may send all of them to the
+        general path.
         """
-        head, conn, backlog, batch_count = produce.head, produce.conn, self.backlog, len(targets)
-        if (
-            (head.options is not None and not head.options.allows_plain())
-            or (batch_count > 1 and len(dict(targets)) < batch_count)
-            # Creating the first files of so many logs takes several turns.
-            or (
-                batch_count > PART_PARTITIONS
-                and any(partition.log.active is None for partition, _ in targets)
-            )
-        ):
+        head = produce.head
+        if (head.options is not None and not head.options.allows_plain()) or not _may_take_at_once(targets):
             return None
-        validator, acks, transactional_id = backlog.validator, head.acks, head.transactional_id
         # Validation may take only so much of a turn for each connection.
-        spent_ns = backlog.spent.get(conn, 0)
+        spent_ns = self.backlog.spent.get(produce.conn, 0)
         checked: list[CheckedBatch] = []
         size_bytes = 0
+        may_change = False
         for target in targets:
             partition, view = target
-            if partition.append_refusal(acks, now) is not None:
+            if partition.append_refusal(head.acks, now) is not None:
                 return None
             log = partition.log
             config = log.config
-            is_unchanged = config.stores_unchanged and transactional_id is None
-            if is_unchanged:
-                header, cost_ns = _usual_header(view, config, head.is_built_here, now)
+            if config.stores_unchanged and head.transactional_id is None:
+                # These checks repeat those of `one_batch`, `check_header`, `needs_records` and `accept`.
+                items = scan_batch(
+                    view,
+                    config.batch_bytes_max,
+                    now.wall + config.message_timestamp_after_max_ms,
+                    HEADERS_MAX if config.scans_with_header else 0,
+                    config.cleanup_compact,
+                )
+                if items == UNUSUAL:
+                    return None
+                header = Header(view)
+                if (
+                    (not head.is_built_here and summed(view[CRC_STARTS:], 0) != header.crc)
+                    or (header.attributes and config.max_decompressed_message_bytes != DECOMPRESSED_BYTES_MAX)
+                    or (log.transactions is not None and log.has_open_transaction(header.producer_id))
+                ):
+                    return None
             else:
-                header, cost_ns = _small_batch_header(view, config), 0
-            if header is None or (config.encryption_key_ids and log.lacks_key):
+                items, may_change = UNREAD, True
+                small_header = _small_batch_header(view, config)
+                if small_header is None or not self._fits_transaction(partition, small_header, head):
+                    return None
+                header = small_header
+            if (config.encryption_key_ids and log.lacks_key) or (
+                header.producer_id >= 0 and log.producers.check(header) is not None
+            ):
                 return None
-            if header.producer_id >= 0 and log.producers.check(header) is not None:
-                return None
-            may_be_in_transaction = log.transactions is not None or not is_unchanged
-            if may_be_in_transaction and not self._fits_transaction(partition, header, transactional_id):
-                return None
-            if not cost_ns and is_unchanged and config.reads_all and not config.checks_schemas:
-                cost_ns = scan_usual(view, header, config, validator.codecs, partition.topic)
-            if not cost_ns and (not is_unchanged or validator.may_read(conn, config, now)):
-                batch, cost_ns = validator.validate_at_once(
-                    conn, partition, (view, header), now, TURN_NS - spent_ns
+            if items == UNREAD:
+                batch, cost_ns = self._read_records(
+                    produce, partition, (view, header), TURN_NS - spent_ns, now
                 )
                 if batch is None:
                     return None
                 view, header = batch
+            else:
+                cost_ns = TWIN_BATCH_NS + items * TWIN_ITEM_NS
             spent_ns += cost_ns
             if spent_ns > TURN_NS and cost_ns:
                 return None
             checked.append((partition, view, header))
             size_bytes += len(view)
-        if not self.partitions.space.has_plenty(batch_count, size_bytes):
+        if not self.partitions.space.has_plenty(len(checked), size_bytes):
             return None
         if spent_ns:
-            backlog.spent[conn] = spent_ns
-        return checked
+            self.backlog.spent[produce.conn] = spent_ns
+        return [_with_time(batch, now) for batch in checked] if may_change else checked
 
-    def _fits_transaction(self, partition: Partition, header: Header, transactional_id: str | None) -> bool:
+    def _read_records(
+        self, produce: PlainProduce, partition: Partition, batch: Batch, spare_ns: int, now: Now
+    ) -> tuple[Batch | None, int]:
+        """Validate the records that `scan_batch` has not read, if they are to be read. See `validate_at_once`."""
+        validator, config = self.backlog.validator, partition.log.config
+        if config.stores_unchanged and produce.head.transactional_id is None:
+            if config.reads_all and not config.checks_schemas:
+                cost_ns = scan_usual(batch[0], batch[1], config, validator.codecs, partition.topic)
+                if cost_ns:
+                    return batch, cost_ns
+            if not validator.may_read(produce.conn, config, now):
+                return batch, 0
+        return validator.validate_at_once(produce.conn, partition, batch, now, spare_ns)
+
+    def _fits_transaction(self, partition: Partition, header: Header, head: PlainHead) -> bool:
         """Return whether a batch is inside its producer's open transaction, or has none and needs none."""
-        if transactional_id is None:
+        if head.transactional_id is None:
             return not (header.is_transactional or partition.log.has_open_transaction(header.producer_id))
-        return header.is_transactional and self.is_verified(transactional_id, partition, header)
+        return header.is_transactional and self.is_verified(head.transactional_id, partition, header)
 
     # ---- appending ---------------------------------------------------------------------------------
 
     def _append(self, produce: PlainProduce, batches: list[CheckedBatch], now: Now) -> None:
-        partitions, waiters = self.partitions, self.waiters
-        results: list[PlainResult] = []
-        produce.results = results
-        arrivals = waiters.admit(produce, len(batches), now)
-        space_bytes = 0
-        for batch in batches:
-            partition, view, header = batch
-            log = partition.log
-            if not log.config.stores_unchanged:
-                view, header = timed((view, header), log.config, now)
-            segment = log.active
-            base_offset = partitions.append_one(partition, view, header, now)
-            space_bytes += space_for(log, len(view))
-            log_append_time_ms = header.max_timestamp if header.attributes & LOG_APPEND_TIME else -1
-            results.append((partition.index, base_offset, log_append_time_ms, log.log_start_offset))
-            waiters.wait(arrivals, produce, partition, base_offset, log.active is segment, now)
-        partitions.space.spend_space(space_bytes, now)
+        produce.results = self.partitions.append_each(batches, now)
+        self.waiters.wait(produce, batches, now)
+
+
+def _may_take_at_once(targets: list[Target]) -> bool:
+    """Return whether the partitions are all different, and can all be written in one turn."""
+    if len(targets) == 1:
+        return True
+    if len(dict(targets)) < len(targets):
+        return False
+    # Creating the first files of so many logs takes several turns.
+    return len(targets) <= PART_PARTITIONS or all(
+        partition.log.active is not None for partition, _ in targets
+    )
+
+
+def _with_time(batch: CheckedBatch, now: Now) -> CheckedBatch:
+    """Give a batch the timestamp that its topic asks for."""
+    partition, view, header = batch
+    config = partition.log.config
+    return batch if config.stores_unchanged else (partition, *timed((view, header), config, now))
 
 
 def _plain_batches(topic: TopicProduceData) -> list[PlainBatch]:
@@ -257,29 +280,8 @@ def _produce_of(event: Requested, request: ProduceRequest) -> DecodedProduce:
     return produce
 
 
-def _usual_header(
-    view: memoryview, config: LogConfig, is_built_here: bool, now: Now
-) -> tuple[Header | None, int]:
-    """Return the header of a batch if that gives no reason to refuse or change the batch, and a cost in ns.
-
-    The cost is positive if the records were read in the same pass, and are valid. The checks repeat those of
-    `one_batch`, `check_header`, `needs_records` and `accept`, to save their calls.
-    """
-    items_max = HEADERS_MAX if config.scans_with_header else 0
-    timestamp_max = now.wall + config.message_timestamp_after_max_ms
-    items = scan_batch(view, config.batch_bytes_max, timestamp_max, items_max, config.cleanup_compact)
-    if items == UNUSUAL:
-        return None, 0
-    header = Header(view)
-    if header.attributes and config.max_decompressed_message_bytes != DECOMPRESSED_BYTES_MAX:
-        return None, 0
-    if not is_built_here and summed(view[CRC_STARTS:], 0) != header.crc:
-        return None, 0
-    return header, TWIN_BATCH_NS + items * TWIN_ITEM_NS if items else 0
-
-
 def _small_batch_header(view: memoryview, config: LogConfig) -> Header | None:
-    """Like `_usual_header`, with the general path's checks: for a batch in a transaction, or one that may change."""
+    """Return the header of a batch in a transaction, or of one that may change, if the general path accepts that."""
     if not config.allows_plain or len(view) > SMALL_BYTES:
         return None
     batch = one_batch(view)

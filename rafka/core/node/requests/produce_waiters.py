@@ -12,8 +12,10 @@ from collections.abc import Callable
 
 from rafka.core.api.produce_response import ProduceResponse, TopicProduceResponse
 from rafka.core.errors import ErrorCode
-from rafka.core.history.store import HistoryStore
+from rafka.core.history.store import AppendStart, HistoryStore
+from rafka.core.log.state import PendingWrite
 from rafka.core.machine import Outbox
+from rafka.core.node.partitions import CheckedBatch
 from rafka.core.node.purgatory import RECHECK_MS, Purgatory
 from rafka.core.plain_produce import Acknowledge, PlainProduce
 from rafka.core.replication.partition import Partition
@@ -56,15 +58,17 @@ class Arrivals:
 class Cohort:
     """Consecutive batches of plain produces, which wait for their commit as one."""
 
-    __slots__ = ("arrivals", "end_offset", "is_done", "members", "partition", "writes")
+    __slots__ = ("arrivals", "end_offset", "is_done", "members", "partition", "write")
 
-    def __init__(self, arrivals: Arrivals, partition: Partition, first: PlainProduce) -> None:
+    def __init__(
+        self, arrivals: Arrivals, partition: Partition, first: PlainProduce, write: PendingWrite
+    ) -> None:
         self.arrivals = arrivals
         self.partition = partition
         self.members = [first]
-        self.end_offset = partition.log.log_end_offset
-        self.writes = partition.log.writes
-        """The number of writes that the log had issued before the one with these batches."""
+        self.write: PendingWrite | None = write
+        """The write that has the batches; None in a snapshot of an earlier release."""
+        self.end_offset = write.end_offset
         self.is_done = False
 
     def committed(self, _now: Now, /) -> None:
@@ -73,7 +77,7 @@ class Cohort:
         complete: list[PlainProduce] = []
         for produce in self.members:
             produce.missing -= 1  # it is negative after a timeout
-            if produce.missing == 0:
+            if not produce.missing:
                 complete.append(produce)
         if complete:
             self.arrivals.owner.answer(self.arrivals, complete)
@@ -100,8 +104,39 @@ class ProduceWaiters:
     _cohorts: dict[Partition, Cohort] = field(factory=dict)
     """The cohorts that may still grow in this turn."""
 
-    def admit(self, produce: PlainProduce, batch_count: int, now: Now) -> Arrivals:
-        """Start the timeout of a produce. The caller then appends each batch, and calls `wait` for it."""
+    def wait(self, produce: PlainProduce, batches: list[CheckedBatch], now: Now) -> None:
+        """Make a produce wait for its batches, each of which has just become the last one in its log."""
+        arrivals = self._admit(produce, now)
+        head, results = produce.head, produce.results
+        starts: list[AppendStart] = []
+        for position, (partition, _, _) in enumerate(batches):
+            log = partition.log
+            write = log.queue[-1]
+            base_offset = results[position][1]
+            queue = partition.lines[head.acks]
+            cohort = self._cohorts.get(partition)
+            if (
+                cohort is not None
+                and cohort.write is write
+                and cohort.arrivals is arrivals
+                and cohort.end_offset == base_offset
+                and queue.extend(write.end_offset, cohort)
+            ):
+                previous = cohort.members[-1]
+                cohort.members.append(produce)
+                cohort.end_offset = write.end_offset
+                if previous.conn == produce.conn and previous.head is head:
+                    continue  # the history has one entry for a client's consecutive batches
+            else:
+                cohort = self._cohorts[partition] = Cohort(arrivals, partition, produce, write)
+                arrivals.cohorts.append(cohort)
+                queue.wait(write.end_offset, cohort)
+            starts.append((log, partition.leader_epoch, base_offset))
+        if starts:
+            self.history.appended_to(starts, produce.conn, head.client_id, head.acks, now)
+
+    def _admit(self, produce: PlainProduce, now: Now) -> Arrivals:
+        """Start the timeout of a produce."""
         timeout_ms = produce.head.timeout_ms
         arrivals = self._arrivals.get(timeout_ms)
         if arrivals is None or not arrivals.unanswered:
@@ -109,43 +144,10 @@ class ProduceWaiters:
             self.purgatory.park(arrivals, self._timed_out, now, max(timeout_ms, 0))
         arrivals.produces.append(produce)
         arrivals.unanswered += 1
-        produce.missing = batch_count
+        produce.missing = len(produce.results)
         if isinstance(produce, DecodedProduce):
             arrivals.failures[produce] = {}
         return arrivals
-
-    def wait(
-        self,
-        arrivals: Arrivals,
-        produce: PlainProduce,
-        partition: Partition,
-        base_offset: int,
-        is_same_segment: bool,
-        now: Now,
-    ) -> None:
-        """Make a produce wait for its batch at `base_offset`, the last one in the partition's log."""
-        log, head = partition.log, produce.head
-        queue, cohort = partition.lines[head.acks], self._cohorts.get(partition)
-        if (
-            cohort is not None
-            and is_same_segment
-            and cohort.arrivals is arrivals
-            and cohort.end_offset == base_offset
-            and cohort.writes == log.writes
-            and queue.extend(log.log_end_offset, cohort)
-        ):
-            previous = cohort.members[-1]
-            cohort.members.append(produce)
-            cohort.end_offset = log.log_end_offset
-            if previous.conn == produce.conn and previous.head is head:
-                return  # the history has one entry for a client's consecutive batches
-        else:
-            cohort = self._cohorts[partition] = Cohort(arrivals, partition, produce)
-            arrivals.cohorts.append(cohort)
-            queue.wait(log.log_end_offset, cohort)
-        self.history.appended(
-            log, partition.leader_epoch, base_offset, produce.conn, head.client_id, head.acks, now
-        )
 
     def share(self, produce: PlainProduce, partition: Partition, offset: int, now: Now) -> None:
         """Make a produce wait whose records, from `offset` on, are in the batch that another has just appended."""
