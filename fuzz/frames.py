@@ -162,12 +162,13 @@ def a_damaged_plain_produce(rng: Random) -> bytes:
 
 
 def a_damaged_fetch(rng: Random) -> bytes:
-    """A valid Fetch of a version that has a hand-written decoder, and then the same with a damaged end."""
+    """A valid Fetch of a version that has a hand-written decoder, and then the same with a damaged end or none."""
     partitions = [FetchPartition(fetch_offset=rng.getrandbits(20)) for _ in range(rng.randrange(1, 4))]
     body = FetchRequest(topics=[FetchTopic(partitions=partitions)])
     valid = request_bytes(body, api_key=1, version=rng.choice((11, 16)), correlation_id=1, client_id="f")
     split = rng.randrange(len(valid) // 2, len(valid))
-    return valid + frame_of(valid[SIZE.size : split] + damaged(valid[split:], rng))
+    ending = damaged(valid[split:], rng) if rng.random() < 0.5 else b""
+    return valid + frame_of(valid[SIZE.size : split] + ending)
 
 
 def a_lying_size(rng: Random) -> bytes:

@@ -60,13 +60,20 @@ class Write:
 
     It has no token, and the file must exist and have no other write pending. All later operations and slices see its
     bytes at once. Until a Sync they may be lost even if only the process dies. If they cannot be written, that may
-    be reported as `Failed`, and the file's later Writes, Truncates and Syncs fail.
+    be reported as `Failed`, and the file's later Writes, Truncates and Syncs fail. The core issues it in a `WriteAll`.
     """
     precedes_sync: bool = False
     """Whether a Sync of the file follows, and nothing depends on the Written until that has been answered too.
 
     The driver need not begin a turn for such a Written.
     """
+
+
+@value
+class WriteAll:
+    """Perform the write-behinds of one turn, in order. As one effect, they pass the layers around the core together."""
+
+    writes: Sequence[Write]
 
 
 @value
@@ -470,4 +477,17 @@ DiskEffect = (
 )
 StoreEffect = PutObject | GetObject | DeleteObjects | ListObjects
 NetEffect = Listen | Dial | Upgrade | Send | Fill | Pause | Unread | Resume | Close
-Effect = DiskEffect | StoreEffect | NetEffect | Reply | Acknowledge | Ask | Limit | Mute | Note | Stop
+Effect = (
+    DiskEffect | WriteAll | StoreEffect | NetEffect | Reply | Acknowledge | Ask | Limit | Mute | Note | Stop
+)
+
+
+def one_by_one(effects: Sequence[Effect]) -> list[Effect]:
+    """Return the effects with each `WriteAll` replaced by its Writes, as the simulator and recordings take them."""
+    single: list[Effect] = []
+    for effect in effects:
+        if isinstance(effect, WriteAll):
+            single += effect.writes
+        else:
+            single.append(effect)
+    return single

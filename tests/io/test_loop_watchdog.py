@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from rafka.client import Producer
-from rafka.core.effects import Note, Send, Stop, Write
+from rafka.core.effects import Note, Send, Stop, Write, WriteAll
 from rafka.io.loop_watchdog import LoopWatchdog
 from rafka.observe.tally import Tally
 from tests.clients.support import PATIENCE, until
@@ -24,7 +24,10 @@ def sampled(*performing):
     return [(note.name, note.fields.get("op")) for note in notes], any(exits)
 
 
-@pytest.mark.parametrize(("call", "op"), [(Write("a", 0, []), "write"), (Send(1, []), "read for a response")])
+@pytest.mark.parametrize(
+    ("call", "op"),
+    [(Write("a", 0, []), "write"), (WriteAll([]), "write"), (Send(1, []), "read for a response")],
+)
 def test_a_blocked_call_is_logged_once_and_so_is_its_end(call, op):
     assert sampled(*[call] * 4, None) == ([], False)
     assert sampled(*[call] * 20, None, None) == ([("disk hangs", op), ("disk works again", None)], False)

@@ -37,6 +37,7 @@ from rafka.core.log.read.index_cache import IndexCache
 from rafka.core.log.recovery import loader
 from rafka.core.log.state import LogState
 from rafka.core.log.tiered import reads as tiered
+from rafka.core.log.writer import flush_all
 
 __all__ = [
     "ON_LOOP_BYTES",
@@ -45,6 +46,7 @@ __all__ = [
     "IndexCache",
     "Log",
     "ScannedBatch",
+    "flush_all",
 ]
 
 
@@ -55,7 +57,7 @@ class Log(LogState):
 
     recover = loader.recover
 
-    # Any number of appends in a turn, then one flush.
+    # Any number of appends in a turn, then one flush. A node flushes all its logs with `flush_all`.
     lead = appender.lead
     append = appender.append
     append_plain = appender.append_plain

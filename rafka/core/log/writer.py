@@ -13,20 +13,22 @@ no Sync of its own: once it has succeeded, the journal syncs a copy. Any other w
 synced in its segment, and no later write is durable before that.
 
 While the node is busy and the disk has plenty of room, such a small Write is a *write-behind*: it counts as written at
-once, and goes into the journal in the same turn. The driver collects these writes, and a failure shows at the
-segment's next Sync.
+once, and goes into the journal in the same turn (`flush_all`). The driver collects these writes, and a failure
+shows at the segment's next Sync.
 """
 
+from collections.abc import Iterable
 from functools import partial
 
-from rafka.core.effects import Read, Sync, SyncDir, Write
+from rafka.core.effects import Read, Sync, SyncDir, Write, WriteAll
 from rafka.core.events import DiskEvent, Failed, Synced, Written
 from rafka.core.log import disk_errors
 from rafka.core.log.directory import make
-from rafka.core.log.journal.queue import WRITE_BYTES_MAX
+from rafka.core.log.journal.queue import WRITE_BYTES_MAX, JournalQueue
 from rafka.core.log.read.trust import review_trust
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.state import KeptWrite, LogState, PendingWrite
+from rafka.core.machine import Outbox
 from rafka.core.script import run_inline
 from rafka.core.types import NO_ANSWER, Now, Token
 
@@ -41,6 +43,46 @@ def flush(log: LogState, now: Now) -> None:
             review_trust(log, now)
         _write(log, now)
         _sync(log, now)
+
+
+def flush_all(
+    logs: Iterable[LogState], journal: JournalQueue[LogState, PendingWrite] | None, out: Outbox, now: Now
+) -> None:
+    """Flush the logs that were appended to in this turn, with write-behinds where the journal allows them."""
+    if journal is not None and journal.is_open and journal.writes_behind and now.mono < journal.busy_until:
+        logs = _write_behind(logs, out, now)
+    for log in logs:
+        flush(log, now)
+
+
+def _write_behind(logs: Iterable[LogState], out: Outbox, now: Now) -> list[LogState]:
+    """Issue the writes that may be write-behinds. Return the logs that still need a Write or a Sync."""
+    writes: list[Write] = []
+    unfinished: list[LogState] = []
+    for log in logs:
+        queue = log.queue
+        if (
+            len(queue) != 1
+            or log.in_flight
+            or log.is_offline
+            or log.rollback_token
+            or _is_direct(log, queue[0])
+        ):
+            unfinished.append(log)
+            continue
+        if now.mono >= log.trust_review_at:
+            review_trust(log, now)
+        write = queue.pop()
+        if not log.is_copying:
+            log.traffic.appended(write.buffers, write.size_bytes, write.end_offset)
+        writes.append(Write(write.segment.file, write.position, write.buffers, NO_ANSWER, True))
+        write.is_journalled = True
+        _mark_written(log, write)
+        if _needs_point(log):
+            unfinished.append(log)
+    if writes:
+        out.effects.append(WriteAll(writes))
+    return unfinished
 
 
 def completed(log: LogState, event: DiskEvent, now: Now) -> None:
@@ -77,24 +119,19 @@ def _write(log: LogState, now: Now) -> None:
         write = queue.pop(0)
         if not log.is_copying:
             log.traffic.appended(write.buffers, write.size_bytes, write.end_offset)
-        # The first write of a segment is always direct, because a replay of the journal creates no files.
-        if (
-            journal is None
-            or not (journal.is_open and log.config.flush_fsync)
-            or write.position == 0
-            or write.size_bytes > WRITE_BYTES_MAX
-        ):
+        if journal is None or not journal.is_open or _is_direct(log, write):
             log.direct_offset = write.end_offset
         else:
             write.is_journalled = True
-            if journal.writes_behind and now.mono < journal.busy_until and not log.in_flight:
-                effect = Write(write.segment.file, write.position, write.buffers, NO_ANSWER, True)
-                log.out.effects.append(effect)
-                _mark_written(log, write)
-                continue
         write.token = log.out.token(log)
         log.in_flight.append(write)
         log.out.effects.append(Write(write.segment.file, write.position, write.buffers, write.token))
+
+
+def _is_direct(log: LogState, write: PendingWrite) -> bool:
+    """Return whether even an open journal does not take a write."""
+    # A replay of the journal creates no files, so it cannot have the first write of a segment.
+    return not write.position or write.size_bytes > WRITE_BYTES_MAX or not log.config.flush_fsync
 
 
 def _may_begin_segment(log: LogState, write: PendingWrite, now: Now) -> bool:

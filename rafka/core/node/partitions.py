@@ -14,7 +14,7 @@ from rafka.core.history.store import HistoryStore
 from rafka.core.log.directory import ROOT, name_aside
 from rafka.core.log.durable_ends import DurableEnds
 from rafka.core.log.journal.journal import Journal
-from rafka.core.log.log import IndexCache, Log
+from rafka.core.log.log import IndexCache, Log, flush_all
 from rafka.core.log.traffic import TenantTraffic, Traffic
 from rafka.core.machine import Outbox
 from rafka.core.node.free_space import FreeSpaceGuard, space_for
@@ -65,8 +65,8 @@ class Partitions:
     """The record of how far each log of the data directory was synced and committed."""
     tenant_traffic: dict[str, TenantTraffic] = field(factory=dict)
     """The counters of each tenant, by its prefix. They outlast the tenant's topics."""
-    _dirty: list[Partition] = field(factory=list)
-    """The partitions to flush at the end of this turn."""
+    _unflushed: dict[Log, None] = field(factory=dict)
+    """The logs to flush at the end of this turn, as an ordered set."""
     _by_name: dict[str, dict[int, Partition]] = field(factory=dict)
     _by_id: dict[Uuid, dict[int, Partition]] = field(factory=dict)
     _by_log: dict[Log, Partition] = field(factory=dict)
@@ -188,8 +188,7 @@ class Partitions:
 
     def append(self, partition: Partition, batches: Sequence[Batch], now: Now) -> int:
         """Append checked batches, to be flushed at the end of the turn; return the first record's offset."""
-        if not partition.is_dirty:
-            self.mark(partition)
+        self._unflushed[partition.log] = None
         config = partition.log.config
         if config.is_restoring and config.is_mirrored:  # the batches keep their offsets and leader epochs
             partition.log.append_as_follower(batches, now, is_leader=True)
@@ -217,9 +216,7 @@ class Partitions:
             elif partition.role is not None:
                 # Only followers fetch uncommitted records. The commit wakes the sessions of consumers.
                 partition.wake_watchers()
-            if not partition.is_dirty:
-                partition.is_dirty = True
-                self._dirty.append(partition)
+            self._unflushed[log] = None
             space_bytes += space_for(log, len(view))
             log_append_time_ms = header.max_timestamp if header.attributes & LOG_APPEND_TIME else -1
             results.append((partition.index, offset, log_append_time_ms, log.log_start_offset))
@@ -228,19 +225,13 @@ class Partitions:
 
     def copied(self, partition: Partition) -> None:
         """Schedule the flush of a follower's append for the end of the turn."""
-        if not partition.is_dirty:
-            self.mark(partition)
-
-    def mark(self, partition: Partition) -> None:
-        """Schedule the flush of a partition that is not yet marked dirty."""
-        partition.is_dirty = True
-        self._dirty.append(partition)
+        self._unflushed[partition.log] = None
 
     def flush(self, now: Now) -> None:
         """Flush every log that was appended to in this turn: their batches share one write and one sync."""
-        for partition in self._dirty:
-            partition.is_dirty = False
-            partition.log.flush(now)
-        self._dirty.clear()
-        if self.journal is not None:
-            self.journal.flush(now)
+        journal = self.journal
+        if self._unflushed:
+            flush_all(self._unflushed, None if journal is None else journal.queue, self.out, now)
+            self._unflushed.clear()
+        if journal is not None:
+            journal.flush(now)

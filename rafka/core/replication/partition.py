@@ -78,7 +78,6 @@ class Partition:
         "doubts",
         "following",
         "index",
-        "is_dirty",
         "kept",
         "leader_epoch",
         "leader_id",
@@ -127,8 +126,6 @@ class Partition:
         A newer leader might accept the batch. This queue is ordered by monotonic time in nanoseconds, not by
         offset.
         """
-        self.is_dirty = False
-        """Whether records were appended since the last flush."""
         self.once_committed = 0
         """An earlier high watermark, from before the node's start or before a truncation. The present one may be
         lower.

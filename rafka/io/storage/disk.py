@@ -43,6 +43,7 @@ from rafka.core.effects import (
     Truncate,
     Unlink,
     Write,
+    WriteAll,
 )
 from rafka.core.errors import DISK_FULL
 from rafka.core.events import DiskEvent, Done, Event, Failed, Listed, Loaded, Measured, Synced, Written
@@ -104,6 +105,7 @@ class Disk:
         """Effects that wait for descriptors. Empty unless an operation is in flight."""
         self.perform: dict[type[Effect], Callable[..., None]] = {
             Write: self._write,
+            WriteAll: self.behind.add,
             Sync: self._in_order,
             Read: self._in_order,
             Truncate: self._in_order,
@@ -155,9 +157,6 @@ class Disk:
     # ---- one file's operations, in order --------------------------------------------------------
 
     def _write(self, effect: Write) -> None:
-        if effect.is_behind:
-            self.behind.add(effect)
-            return
         if self._queued:
             self._queued.append(effect)
             return

@@ -1,7 +1,7 @@
 """Collects the small appends to segments in memory, and writes them in larger pieces.
 
 A system call for each batch costs a busy broker several times as much as the same bytes in pieces of 64 KiB. The
-core marks the writes that may wait (`Write.is_behind`): the journal makes them durable, and puts them back after a
+core marks the writes that may wait (`WriteAll`): the journal makes them durable, and puts them back after a
 crash. Consumers at the end of a log are served from the same memory.
 
 A file's bytes are written out when they reach PIECE_BYTES or AGE_NS, when all files together exceed BUDGET_BYTES,
@@ -16,7 +16,7 @@ from itertools import islice
 from typing import Final
 
 from rafka.clocks import monotonic_ns
-from rafka.core.effects import Write
+from rafka.core.effects import Write, WriteAll
 from rafka.core.events import Entry
 from rafka.core.time_units import SECOND
 from rafka.core.types import NO_ANSWER, File, Token
@@ -40,21 +40,22 @@ class WriteBehind:
         self.due_at: int | None = None
         """The time from which `tick` may have a file to write; None if no bytes are unwritten."""
 
-    def add(self, write: Write) -> None:
-        """Take an append to an existing file. It must directly follow the file's unwritten bytes, if any."""
-        file = write.file
-        unwritten = self._unwritten.get(file)
-        # The newest bytes stay in memory, because consumers are about to ask for them.
-        if unwritten is None or (
-            unwritten.end - unwritten.position >= PIECE_BYTES and self._try_write_out(file)
-        ):
-            unwritten = self._begin(write)
-        assert write.position == unwritten.end
-        piece = b"".join(write.buffers)
-        unwritten.pieces.append(piece)
-        unwritten.starts.append(unwritten.end)
-        unwritten.end += len(piece)
-        self.size_bytes += len(piece)
+    def add(self, effect: WriteAll) -> None:
+        """Take appends to existing files. Each must directly follow its file's unwritten bytes, if any."""
+        for write in effect.writes:
+            unwritten = self._unwritten.get(write.file)
+            position = write.position
+            # The newest bytes stay in memory, because consumers are about to ask for them.
+            if unwritten is None or (
+                position - unwritten.position >= PIECE_BYTES and self._try_write_out(write.file)
+            ):
+                unwritten = self._begin(write)
+            assert position == unwritten.end
+            piece = b"".join(write.buffers)
+            unwritten.pieces.append(piece)
+            unwritten.starts.append(position)
+            unwritten.end = position + len(piece)
+            self.size_bytes += len(piece)
         if self.size_bytes > BUDGET_BYTES:
             self._write_oldest()
 

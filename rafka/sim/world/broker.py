@@ -8,7 +8,7 @@ from copy import copy
 
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
-from rafka.core.effects import Effect, Reply, Write
+from rafka.core.effects import Effect, Reply, Write, one_by_one
 from rafka.core.events import Connected, Disconnected, Done, Event, Failed, Synced, Written
 from rafka.core.log.log import Log
 from rafka.core.machine import Entropy
@@ -62,8 +62,8 @@ class CheckedBroker(Server[KafkaProtocol]):
         super().handle(event, now)
 
     def drain(self) -> list[Effect]:
-        """Return the turn's effects."""
-        effects = super().drain()
+        """Return the turn's effects. Write-behinds come one by one, so that a fault can strike between two."""
+        effects = one_by_one(super().drain())
         for effect in effects:
             if type(effect) is Write:
                 self._touched[effect.file.partition("/")[0]] = None

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rafka.core.effects import List, Read, ReadDirect, Rename, Sync, Truncate, Unlink, Write
+from rafka.core.effects import List, Read, ReadDirect, Rename, Sync, Truncate, Unlink, Write, WriteAll
 from rafka.core.events import Done, Failed, Loaded, Synced
 from rafka.core.types import FileSlice
 from rafka.io.drivers.sockets import SENT, SocketConnection
@@ -48,7 +48,7 @@ class Directory:
             (self.path / file).parent.mkdir(exist_ok=True)
             (self.path / file).touch()
         content = self.contents.setdefault(file, bytearray())
-        self.disk.perform[Write](Write(file, len(content), [data], is_behind=True))
+        self.disk.perform[WriteAll](WriteAll([Write(file, len(content), [data], is_behind=True)]))
         content += data
 
     def on_disk(self, file=SEGMENT):
