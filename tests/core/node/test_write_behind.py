@@ -151,3 +151,53 @@ def test_a_checkpoint_syncs_fewer_segments_at_once_if_each_has_much_data(partiti
                 if isinstance(effect, Sync) and effect.file.endswith(".log")
             ]
     assert len(segment_syncs) == syncs_at_once
+
+
+def checkpointing(fill_ms, **settings):
+    """A broker with 40 partitions whose journal has filled up in this time, and has just begun its checkpoint."""
+    world = Watched(40, log_journal_bytes="400000", **settings)
+    journal = world.node.partitions.journal
+    request = producing_to("t", [(index, batch(bytes(1000))) for index in range(40)])
+    first_file = journal.files[0]
+    world.wait(fill_ms - (world.now.mono - journal._rotated_at) // 1_000_000)
+    while first_file.size_bytes < journal.file_bytes:
+        world.effects.clear()
+        world.client.ask(request, 9)
+    return world
+
+
+def synced_segments(world):
+    return sum(isinstance(effect, Sync) and effect.file.endswith(".log") for effect in world.effects)
+
+
+@pytest.mark.parametrize(("fill_ms", "spread_ms"), [(4000, 3000), (20_000, 5000)])
+def test_a_busy_node_spreads_a_checkpoint_and_completes_it_without_further_requests(fill_ms, spread_ms):
+    world = checkpointing(fill_ms)
+    assert synced_segments(world) == 1
+    world.wait(spread_ms // 2)
+    assert synced_segments(world) == 21
+    world.wait(spread_ms // 2)
+    assert synced_segments(world) == 40
+    assert world.node.partitions.journal.queue.held == {}
+
+
+def test_a_quiet_node_does_not_spread_a_checkpoint():
+    assert synced_segments(checkpointing(4000, log_write_behind_min_rate="100000")) == 40
+
+
+def test_a_checkpoint_is_no_longer_spread_once_a_log_waits_for_it():
+    world = checkpointing(4000)
+    log = world.node.partitions.find("t", 0).log
+    assert not log.leave_journal()
+    world.run()
+    assert log.leave_journal()
+
+
+def test_a_checkpoint_is_no_longer_spread_once_the_next_file_is_full():
+    world = checkpointing(4000)
+    request = producing_to("t", [(0, batch(bytes(50_000)))])
+    for _ in range(7):
+        world.client.ask(request, 9)
+    assert synced_segments(world) == 1
+    world.client.ask(request, 9)
+    assert synced_segments(world) >= 40

@@ -53,6 +53,8 @@ The journal's own sync, and so every producer, waits while the device writes tho
 """
 SYNCS_MAX: Final = 64
 """The most segments that are synced at the same time: during shutdown, and while a checkpoint is behind schedule."""
+SPREAD_NS_MAX: Final = 5 * SECOND
+"""The longest time over which a busy node spreads the syncs of a checkpoint."""
 
 
 class JournalFile:
@@ -104,6 +106,11 @@ class Journal:
         """The logs whose sync the checkpoint is waiting for, each with the offset that must become synced."""
         self._failed: list[LogState] = []
         """The logs that went offline before their sync. Their segments are restored from the journal."""
+        self._rotated_at = 0
+        """When the open file was opened."""
+        self._sync_interval_ns = 0
+        """The time between two of the checkpoint's syncs, if they are spread; otherwise 0."""
+        self._next_sync_at = 0
         self._is_working = False
         """Whether a script is creating or removing a file."""
         self._purges_next_frame = False
@@ -155,9 +162,15 @@ class Journal:
             self._pause(now)
         if queue.writes and self._frame_file is None:
             self._write_frame(now)
-        is_steady = queue.is_open and self._spare is not None and not queue.is_checkpoint_due
-        if not is_steady and self.is_active and not self._is_working:
+        if (self._spare is None or self._is_pressed()) and self.is_active and not self._is_working:
             self._maintain(now)
+
+    def _is_pressed(self) -> bool:
+        """Return whether something waits for a checkpoint: a log, a purge, or frames that need a fresh file."""
+        file, queue = self._open, self.queue
+        return (
+            queue.is_checkpoint_due or not queue.is_open or file is None or file.size_bytes >= self.file_bytes
+        )
 
     # ---- frames --------------------------------------------------------------------------------------
 
@@ -189,9 +202,7 @@ class Journal:
         if self._expire not in out.alarms:
             out.alarms.set(self._expire, MonoNs(now.mono + AGE_NS))
         file.size_bytes += len(buffers[0]) + len(buffers[1])
-        if file.size_bytes >= self.file_bytes:
-            queue.is_checkpoint_due = True
-            queue.is_open = file.size_bytes < 2 * self.file_bytes
+        queue.is_open = file.size_bytes < 2 * self.file_bytes
 
     def _count_writes(self, count: int, now: Now) -> None:
         """Let the node count as busy until the end of the next second, if this one has had enough writes."""
@@ -265,7 +276,8 @@ class Journal:
     def _rotate(self, now: Now, *, is_wanted: bool) -> None:
         """Close the open file if its checkpoint is due, and open the spare."""
         queue, previous = self.queue, self._open
-        if previous is not None and not (previous.is_sealed or queue.is_checkpoint_due):
+        is_asked_for = previous is None or previous.is_sealed or queue.is_checkpoint_due
+        if previous is not None and not is_asked_for and previous.size_bytes < self.file_bytes:
             return
         self._closed, self._open = previous, None
         if is_wanted:
@@ -275,23 +287,39 @@ class Journal:
         queue.is_open = self._open is not None
         queue.is_checkpoint_due = self._open is not None and self._open.is_purged
         self._unsynced = [] if previous is None else list(previous.logs)
+        self._plan_syncs(now, may_spread=not is_asked_for and now.mono < queue.busy_until)
         self.out.alarms.clear(self._expire)
         if (previous is not None and previous.size_bytes) or (
             self._open is not None and self._open.is_reused
         ):
             self.out.alarms.set(self._expire, MonoNs(now.mono + AGE_NS))  # old records must not stay for ever
 
+    def _plan_syncs(self, now: Now, *, may_spread: bool) -> None:
+        """Spread the syncs of a checkpoint that nothing waits for over most of the time that its file took to fill.
+
+        Each sync costs the event loop and the device some time. In quick succession they would delay every request.
+        """
+        spread_ns = min((now.mono - self._rotated_at) * 3 // 4, SPREAD_NS_MAX) if may_spread else 0
+        self._sync_interval_ns = spread_ns // max(len(self._unsynced), 1)
+        self._rotated_at = self._next_sync_at = now.mono
+
     def _sync_logs(self, closed: JournalFile, now: Now) -> bool:
         """Have a few logs of the closed file sync their segments; return whether all have done so, or have failed."""
         for log, end_offset in list(self._syncing.items()):
             if self._is_done(log, end_offset, now):
                 del self._syncing[log]
-        limit = SYNCS_MAX if self._is_closing else self._syncs_at_once(closed)
-        while self._unsynced and len(self._syncing) < limit:
-            log = self._unsynced.pop()
-            if not self._is_done(log, log.written_offset, now):
-                self._syncing[log] = log.written_offset
-        return not self._syncing
+        if self._is_pressed():
+            self._sync_interval_ns = self._next_sync_at = 0
+        if now.mono >= self._next_sync_at:
+            limit = SYNCS_MAX if self._is_closing else self._syncs_at_once(closed)
+            while self._unsynced and len(self._syncing) < limit and now.mono >= self._next_sync_at:
+                log = self._unsynced.pop()
+                self._next_sync_at += self._sync_interval_ns
+                if not self._is_done(log, log.written_offset, now):
+                    self._syncing[log] = log.written_offset
+        if self._unsynced and now.mono < self._next_sync_at:
+            self.out.alarms.set(self._wake, MonoNs(self._next_sync_at))
+        return not (self._syncing or self._unsynced)
 
     def _syncs_at_once(self, closed: JournalFile) -> int:
         """Return how many segments the checkpoint may sync at the same time.
