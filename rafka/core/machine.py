@@ -292,21 +292,22 @@ class Outbox:
 
     def note_failure(self, level: str, name: str, cause: object, /, **fields: object) -> None:
         """Log a failed operation. If `cause` is a full disk, which fails every retry, do so only once in a period."""
-        is_full = isinstance(cause, StorageError | Failed) and cause.errno in DISK_FULL
-        is_limited = is_full and not self.note_limit.is_muted  # earlier releases logged every failure
-        if not is_limited or self.note_limit.admit_first(name):
+        if isinstance(cause, StorageError | Failed) and cause.errno in DISK_FULL:
+            self._note_once(Note(level, name, fields), content=())
+        else:
             self.note(level, name, **fields)
-        if is_limited:
-            self.alarms.set(self.report_suppressed, self.note_limit.period_end)
 
     def note_distinct(self, level: str, name: str, /, **fields: object) -> None:
         """Log a problem that clients can run into at any rate, but the same line only once in a period."""
-        if self.note_limit.is_muted:  # earlier releases logged every line
-            self.note(level, name, **fields)
-            return
-        if self.note_limit.admit_distinct(name, tuple(fields.values())):
-            self.note(level, name, **fields)
-        self.alarms.set(self.report_suppressed, self.note_limit.period_end)
+        self._note_once(Note(level, name, fields), content=tuple(fields.values()))
+
+    def _note_once(self, note: Note, content: Hashable) -> None:
+        """Log a line unless this period has had one of its kind with this content."""
+        limit = self.note_limit
+        if limit.is_muted or limit.admit_distinct(note.name, content):  # earlier releases logged every line
+            self.effects.append(note)
+        if not limit.is_muted:
+            self.alarms.set(self.report_suppressed, limit.period_end)
 
     def report_suppressed(self, now: Now) -> None:
         """Log how many lines `note_limited` has suppressed, and begin a new period."""

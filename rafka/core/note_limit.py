@@ -97,10 +97,6 @@ class NoteLimit:
         }
         return Note("info", note.name, fields)
 
-    def admit_first(self, name: str) -> bool:
-        """Count a line of a kind that is written only once in a period, and return whether it is the first."""
-        return self._kinds.setdefault(name, LineAllowance()).admit(1)
-
     def admit_distinct(self, name: str, content: Hashable) -> bool:
         """Count a line, and return whether to write it: not if one with this content was written in this period."""
         return self._kinds.setdefault(name, LineAllowance()).admit(KIND_LINES_MAX, content)

@@ -16,8 +16,8 @@ MODULES = {
     "core/node/receipts": "keeper prover",
     "core/node/replicas": "alter_partition fetcher manager",
     "core/node/requests": (
-        "delayed_fetch fetch fetch_fast_path fetch_results produce produce_fast_path produce_waiters repeated_fetches "
-        "replica_fetch_fast_path wide_fetches"
+        "delayed_fetch fetch fetch_fast_path fetch_results partition_reader produce produce_fast_path produce_waiters "
+        "repeated_fetches replica_fetch_fast_path wide_fetches"
     ),
     "core/node/routing": "produce_messages router",
     "core/node/transactions": "markers verifier writes",

@@ -19,7 +19,7 @@ from rafka.core.node.replicas import fetcher
 from rafka.core.node.replicas.alter_partition import AlterPartitionManager
 from rafka.core.node.replicas.fetcher import ReplicaFetcher, Truncation
 from rafka.core.node.replicas.manager import ReplicaManager
-from rafka.core.node.requests.fetch import FetchHandler
+from rafka.core.node.requests.partition_reader import PartitionReader
 from rafka.core.replication.follower import NO_EPOCH, FollowerState, RestartAt
 from rafka.core.replication.isr import Isr, IsrProposal
 from rafka.core.replication.leader import LeaderState
@@ -126,7 +126,7 @@ def _counts_the_past(plant: Plant) -> None:
             _count_fetch(plant, fetch, partition, wanted, rest[-1])
         return original(fetches, fetch, key, partition, wanted, *rest)
 
-    plant.patch(FetchHandler, "_copy", copy)
+    plant.patch(PartitionReader, "read_for_follower", copy)
 
 
 def _count_fetch(plant: Plant, fetch: Any, partition: Any, wanted: Any, now: Now | None) -> None:
@@ -292,7 +292,7 @@ def _counts_the_diverged(plant: Plant) -> None:
             _count_fetch(plant, fetch, partition, wanted, rest[-1])
         return original(fetches, fetch, key, partition, wanted, *rest)
 
-    plant.patch(FetchHandler, "_copy", copy)
+    plant.patch(PartitionReader, "read_for_follower", copy)
 
 
 @bug(

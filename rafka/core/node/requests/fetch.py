@@ -1,25 +1,12 @@
 """Serves Fetch (key 1): returns the available records, or waits for `min_bytes` or the client's timeout.
 
-This module is the general path. A consumer that follows the ends of its logs is served by `fetch_fast_path.py`, and
-a follower that keeps up by `replica_fetch_fast_path.py`. `wide_fetches.py` paces the consumers that name many
-partitions in every request.
-
-Records are never read here: a response holds slices, which are byte ranges of segment files. The positions of the
-newest batches are in memory. For older ones a lookup reads batch headers from the nearest index entry, and the
-fetch continues when all its lookups are done. Sessions of the native text protocol, and consumers of encrypted or
-erased logs, need the bytes in memory (`loaded_replies.py`). `remote_reads.py` serves the records that are only in
-the object store.
+This module decides when a fetch is answered. On the general path, `partition_reader.py` reads each partition. A
+consumer that follows the ends of its logs is served by `fetch_fast_path.py`, and a follower that keeps up by
+`replica_fetch_fast_path.py`. `wide_fetches.py` paces the consumers that name many partitions in every request.
 
 Limits apply in the request's order of partitions: `partition_max_bytes` each, and `max_bytes` (at most
 fetch.max.bytes) in total. The first partition with data returns at least one whole batch, so that no client is
-stuck.
-
-A follower's fetch (replica_id >= 0) reports its log end offset. The leader records that once, at the first attempt,
-and only if the follower's log is a prefix of its own. Followers read up to the written offset, and consumers up to
-the high watermark. With read_committed, consumers read up to the last stable offset, and are told which
-transactions to skip. From version 11 a consumer may read from a follower, up to that replica's high watermark; the
-leader recommends one (`replica_selector.py`). A broker that does not lead the partition names the leader (KIP-951).
-A throttled follower outside the ISR gets no records while its quota is spent (`replication/throttle.py`).
+stuck. A broker that does not lead a partition names the leader.
 
 A fetch that finds less than `min_bytes` and no error is parked: it waits on all its partitions. A partition that
 was already missing on arrival does not end the wait, or a consumer of a deleted topic would spin. When a partition
@@ -31,8 +18,7 @@ follower cannot add the partition to its fetch while that is parked. So for AWAI
 fetches of those followers wait at most SOON_NS. The idle followers of a large cluster wait longer instead, and
 interrupt their own fetches (`idle_followers.py`).
 
-Sources: KIP-73, KIP-74, KIP-227, KIP-320, KIP-392, KIP-516, KIP-595; Kafka's `ReplicaManager.readFromLog`,
-`DelayedFetch`.
+Sources: KIP-74, KIP-227, KIP-516, KIP-951; Kafka's `DelayedFetch`.
 """
 
 from collections import Counter
@@ -40,7 +26,7 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from rafka.core.api.fetch_request import FetchPartition, FetchRequest
+from rafka.core.api.fetch_request import FetchRequest
 from rafka.core.api.fetch_response import (
     FetchableTopicResponse,
     FetchResponse,
@@ -53,7 +39,7 @@ from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.segment import BatchLocation
-from rafka.core.machine import Outbox, bind
+from rafka.core.machine import Outbox
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.delayed_fetch import IDS_FROM, DelayedFetch, FetchAttempt
@@ -61,19 +47,15 @@ from rafka.core.node.requests.fetch_fast_path import read_for_consumer, response
 from rafka.core.node.requests.fetch_results import (
     READ_COMMITTED,
     PartitionRead,
-    aborted_transactions,
-    empty_partition,
     fetch_response,
-    offset_refusal,
-    records_size,
     refused_partition,
     show_earliest_offset,
     topic_entry,
-    with_diverging_epoch,
 )
 from rafka.core.node.requests.idle_followers import IdleFollowers
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, LoadedReplies
+from rafka.core.node.requests.partition_reader import PartitionReader
 from rafka.core.node.requests.repeated_fetches import RepeatedFetches
 from rafka.core.node.requests.replica_fetch_fast_path import (
     read_for_follower,
@@ -83,8 +65,6 @@ from rafka.core.node.requests.replica_fetch_fast_path import (
 from rafka.core.node.requests.wide_fetches import WideFetchQueue
 from rafka.core.replication.fetch_session import FetchSessions, SessionEntry, SessionKey
 from rafka.core.replication.partition import NO_NODE, Partition
-from rafka.core.replication.throttle import Throttle
-from rafka.core.script import run
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Ticket
 
@@ -92,8 +72,6 @@ if TYPE_CHECKING:
     from rafka.core.node.requests.replica_selector import RackAwareSelector
     from rafka.core.node.security.authorization.records import RecordAccess
 
-FOLLOWERS_FROM = 11
-"""The first version whose consumers may read from followers (KIP-392)."""
 HINTS_FROM = 16
 """The first version whose responses can name the current leader and its address (KIP-951)."""
 AWAITED_NS = 1_000_000_000
@@ -125,8 +103,8 @@ class FetchHandler:
     """Checks the right to read each topic; None if the node has no authorizer."""
     errors: Counter[int] = field(factory=Counter)
     """How often each error code was in an answer."""
-    throttle: Throttle = field(init=False)
     idle_followers: IdleFollowers = field(init=False)
+    _reader: PartitionReader = field(init=False)
     _loaded: LoadedReplies = field(init=False)
     _wide: WideFetchQueue = field(init=False)
     _marked: dict[Ticket, None] = field(factory=dict)
@@ -140,8 +118,16 @@ class FetchHandler:
     repeats: RepeatedFetches = field(factory=RepeatedFetches)
 
     def __attrs_post_init__(self) -> None:
-        self.throttle = Throttle(self.hints.image.node_id)
         self.idle_followers = IdleFollowers(self.out, self._mark)
+        self._reader = PartitionReader(
+            self.out,
+            self.hints.image,
+            self.partitions,
+            self.nearest,
+            self.idle_followers,
+            self._await_followers,
+            self._found,
+        )
         self._loaded = LoadedReplies(self.out)
         self._wide = WideFetchQueue(self.out, self._retry)
 
@@ -437,7 +423,7 @@ class FetchHandler:
                 if attempt.is_first and partition_or_error is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
                     missing[key] = None
             elif fetch.replica_id >= 0:
-                data = self._copy(
+                data = self._reader.read_for_follower(
                     fetch,
                     entry,
                     partition,
@@ -463,11 +449,13 @@ class FetchHandler:
                     and partition.log.may_have_fillers(requested.fetch_offset, fetch.version)
                 )
             ):
-                data = self._read_into_memory(
+                data = self._reader.read_into_memory(
                     fetch, entry, partition, min(limit_bytes, LOADED_BYTES_MAX), attempt
                 )
             else:
-                data = self._read(fetch, key, partition, requested, limit_bytes - attempt.size_bytes, attempt)
+                data = self._reader.read(
+                    fetch, key, partition, requested, limit_bytes - attempt.size_bytes, attempt
+                )
             needs_response = data.error_code != 0 or data.diverging_epoch.epoch != -1
             attempt.is_urgent = attempt.is_urgent or (needs_response and key not in missing)
             row = PartitionRead(entry, partition, data)
@@ -481,166 +469,6 @@ class FetchHandler:
         topic_partitions = self.partitions.by_name_or_id(topic)
         partition = None if topic_partitions is None else topic_partitions.get(index)
         return self.hints.refusal(topic, index) if partition is None else partition
-
-    def _read(
-        self,
-        fetch: DelayedFetch,
-        key: SessionKey,
-        partition: Partition,
-        requested: FetchPartition,
-        room_bytes: int,
-        attempt: FetchAttempt,
-        end: int = -1,
-    ) -> PartitionData:
-        """Return one partition's part of the response, with at most `room_bytes` of the records below `end`.
-
-        A consumer's fetch passes -1 for `end`, which then follows from the isolation level.
-        """
-        log = partition.log
-        # Only a follower's fetch comes with an end, and `_copy` has already checked its offset.
-        refusal = offset_refusal(partition, requested) if end < 0 else None
-        if end < 0 and log.config.is_restoring:
-            refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
-        if refusal is None and partition.following is not None and not _may_read(fetch, partition):
-            refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
-        if refusal is not None:
-            if refusal is ErrorCode.OFFSET_OUT_OF_RANGE and requested.fetch_offset > log.log_end_offset:
-                if partition.leading is not None:
-                    self.idle_followers.demand_proof(partition.leading, attempt.at)
-                data = fetch.beyond_end(partition, requested, attempt)
-                if attempt.is_doubtful:
-                    self._await_followers(partition, attempt.at)
-                return data
-            return refused_partition(requested.partition, refusal)
-        data = empty_partition(partition, requested)
-        if fetch.request.isolation_level == READ_COMMITTED:
-            data.aborted_transactions = []
-        if end < 0 and requested.last_fetched_epoch >= 0:
-            diverging_epoch = partition.consumer_diverging_epoch(
-                requested.last_fetched_epoch, requested.fetch_offset
-            )
-            if diverging_epoch is not None:
-                return with_diverging_epoch(data, diverging_epoch)
-        if end < 0:
-            end = data.high_watermark if data.aborted_transactions is None else data.last_stable_offset
-            if self.nearest is not None:
-                rack = fetch.request.rack_id
-                data.preferred_read_replica = self.nearest.replica(partition, rack, requested.fetch_offset)
-                if data.preferred_read_replica != NO_NODE:
-                    attempt.is_urgent = True
-                    return data
-        if requested.fetch_offset >= end:
-            return data
-        log.review_trust(attempt.at)
-        # A follower that has received corrupt batches sets `verify`. Only a lookup on disk checks them.
-        location_in_memory = None if requested.verify else log.find(requested.fetch_offset)
-        location = location_in_memory or self._locate(fetch, key, partition, requested)
-        if isinstance(location, ErrorCode):
-            return refused_partition(requested.partition, partition.read_refusal(location))
-        if location is None:
-            attempt.is_complete = False
-        else:
-            is_first = attempt.size_bytes == 0
-            bytes_max = min(requested.partition_max_bytes, room_bytes)
-            # A later partition returns no partial first batch, which the client could not use.
-            if is_first or bytes_max >= location.size_bytes:
-                pieces = log.slices(location, max(bytes_max, 0), end, at_least_one=is_first)
-                data.records = pieces or b""
-                if log.transactions is not None and pieces and data.aborted_transactions is not None:
-                    data.aborted_transactions = aborted_transactions(
-                        log, requested.fetch_offset, pieces[0], end
-                    )
-                enough_bytes = min(bytes_max, fetch.request.min_bytes)
-                if pieces and pieces[0].length < enough_bytes and not log.reaches(pieces[0], end):
-                    attempt.is_urgent = True  # the remaining records need another fetch
-            else:
-                attempt.is_urgent = True  # the batch will never fit into this response
-        return data
-
-    def _read_into_memory(
-        self,
-        fetch: DelayedFetch,
-        entry: SessionEntry,
-        partition: Partition,
-        limit: int,
-        attempt: FetchAttempt,
-    ) -> PartitionData:
-        """Like `_read`, and have the records loaded into memory before the response is sent."""
-        data = self._read(fetch, entry.key, partition, entry.wanted, limit - attempt.size_bytes, attempt)
-        if size_bytes := records_size(data):
-            offset = entry.wanted.fetch_offset
-            if fetch.hides_fillers and partition.log.may_have_fillers(offset, fetch.version):
-                attempt.load_without_fillers(partition, data, offset, fetch.version)
-            else:
-                attempt.load(partition, data)
-            attempt.is_urgent = attempt.is_urgent or attempt.size_bytes + size_bytes >= limit
-        return data
-
-    def _copy(
-        self,
-        fetch: DelayedFetch,
-        entry: SessionEntry,
-        partition: Partition,
-        requested: FetchPartition,
-        room: int,
-        attempt: FetchAttempt,
-        now: Now | None,
-    ) -> PartitionData:
-        """Serve one partition of a follower's fetch, with the records that are written, whether committed or not.
-
-        If `now` is given, the fetch offset is recorded as the follower's progress. It is None in later attempts.
-        """
-        leading = partition.leading
-        if leading is None:
-            return refused_partition(requested.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        epoch = requested.current_leader_epoch
-        state = fetch.request.replica_state
-        refusal = partition.epoch_refusal(epoch) or leading.refusal(
-            fetch.replica_id, state.replica_epoch, names_epoch=epoch >= 0
-        )
-        if refusal is None and requested.last_fetched_epoch >= 0:
-            diverging_epoch = partition.diverging_epoch(requested.last_fetched_epoch, requested.fetch_offset)
-            if diverging_epoch is not None:
-                return with_diverging_epoch(empty_partition(partition, requested), diverging_epoch)
-            if partition.is_unproven(requested.last_fetched_epoch, requested.fetch_offset):
-                refusal = ErrorCode.OFFSET_OUT_OF_RANGE
-        refusal = refusal or offset_refusal(partition, requested)
-        if refusal is not None:
-            return refused_partition(requested.partition, refusal)
-        # Compaction may have removed tombstones or markers that a follower so far behind has never seen.
-        if requested.fetch_offset < max(leading.high_watermark, partition.log.removals.offset):
-            from rafka.core.node.requests.outdated_logs import outdated_refusal
-
-            if outdated_result := outdated_refusal(fetch, partition, requested, self.hints.image, attempt.at):
-                return outdated_result
-        if now is not None:
-            record_progress(fetch, partition, leading, requested, self.partitions.history, now)
-        quota = partition.log.config.leader_quota
-        if self.throttle.spent_until(quota, partition.index, attempt.at) and leading.can_spare(
-            fetch.replica_id
-        ):
-            return empty_partition(partition, requested)
-        data = self._read(fetch, entry.key, partition, requested, room, attempt, partition.log.written_offset)
-        if partition.log.is_damaged and data.records:
-            attempt.load(partition, data)
-        if self.nearest is not None and not fetch.context.is_told(entry, data.high_watermark):
-            attempt.is_urgent = True  # the follower's own consumers wait for the new high watermark
-        return data
-
-    def _locate(
-        self, fetch: DelayedFetch, key: SessionKey, partition: Partition, requested: FetchPartition
-    ) -> BatchLocation | ErrorCode | None:
-        """Return the result of an earlier lookup of the fetch offset on disk, or start one and return None."""
-        location = fetch.places.get(key)
-        if isinstance(location, BatchLocation) and not partition.log.is_current(location):
-            del fetch.places[key]  # the log was cleaned or truncated since
-            location = None
-        if location is None:
-            script = partition.lookup(
-                requested.fetch_offset, fetch.replica_id if requested.verify else NO_NODE
-            )
-            fetch.lookups[key] = run(script, self.out, bind(self._found, (fetch, key)))
-        return location
 
     # ---- answering and waiting ---------------------------------------------------------------------
 
@@ -710,7 +538,7 @@ class FetchHandler:
         if fetch.replica_id < 0:
             log.traffic.fetched_bytes += row.size_bytes
         else:
-            self.throttle.record(row.size_bytes, log.config.leader_quota, row.partition.index, now)
+            self._reader.throttle.record(row.size_bytes, log.config.leader_quota, row.partition.index, now)
 
     def _hint(self, key: SessionKey, data: PartitionData, leader_endpoints: dict[int, NodeEndpoint]) -> None:
         """Add the current leader and its address to the response."""
@@ -763,12 +591,3 @@ class FetchHandler:
             fetches.pop(fetch, None)
             if not fetches:
                 del self._of_conn[fetch.conn]
-
-
-def _may_read(fetch: DelayedFetch, partition: Partition) -> bool:
-    """Whether a consumer may read here though another broker leads."""
-    # The follower has encrypted batches, but its metadata does not show the topic as encrypted.
-    if partition.log.has_copied_encrypted and not partition.log.config.encryption_key_ids:
-        return False
-    following = partition.following
-    return fetch.version >= FOLLOWERS_FROM and following is not None and following.leader_id >= 0
