@@ -68,6 +68,8 @@ USUAL_PACKED_BYTES = 64 << 10
 """`check_usual` unpacks no larger batch: it would probably exceed PIECE_BYTES, and be unpacked again."""
 TWIN_BATCH_NS, TWIN_ITEM_NS = 500, 10
 """The estimated cost of `check_usual` with the C module, per batch and per record or header."""
+SCAN_BATCH_NS = 3_000
+"""The estimated cost of `scan_usual` without the C module, per batch. The general path costs PIECE_NS instead."""
 
 _length = Struct(">i")
 _attributes = Struct(">h")
@@ -187,11 +189,21 @@ def check_usual(batch: Batch, config: LogConfig, codecs: Codecs, now: WallMs, to
         or not header.base_timestamp <= header.max_timestamp <= now + config.message_timestamp_after_max_ms
     ):
         return 0
-    return scan_usual(view, header, config, codecs, topic)
+    return scan_usual(view, header, config, codecs, topic, PIECE_NS)
 
 
-def scan_usual(view: memoryview, header: Header, config: LogConfig, codecs: Codecs, topic: str) -> int:
-    """The part of `check_usual` that reads the records, for a caller that has made its checks of the header."""
+def scan_usual(
+    view: memoryview,
+    header: Header,
+    config: LogConfig,
+    codecs: Codecs,
+    topic: str,
+    batch_ns: int = SCAN_BATCH_NS,
+) -> int:
+    """The part of `check_usual` that reads the records, for a caller that has made its checks of the header.
+
+    `batch_ns` is the fixed part of the cost without the C module.
+    """
     base_timestamp, codec, is_cheap = (
         header.base_timestamp,
         header.attributes & CODEC_MASK,
@@ -212,7 +224,7 @@ def scan_usual(view: memoryview, header: Header, config: LogConfig, codecs: Code
     items = count_items(data, start, header.count, latest, items_max, config.cleanup_compact)
     if items < 0:
         return 0
-    return cost + (TWIN_BATCH_NS + items * TWIN_ITEM_NS if is_cheap else PIECE_NS + items * ITEM_NS)
+    return cost + (TWIN_BATCH_NS + items * TWIN_ITEM_NS if is_cheap else batch_ns + items * ITEM_NS)
 
 
 def _unpacked(body: memoryview, codec: int, config: LogConfig, codecs: Codecs, topic: str) -> bytes | None:

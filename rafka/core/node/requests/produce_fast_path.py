@@ -145,8 +145,11 @@ class ProduceFastPath:
         head = produce.head
         if (head.options is not None and not head.options.allows_plain()) or not _may_take_at_once(targets):
             return None
-        # Validation may take only so much of a turn for each connection.
-        spent_ns = self.backlog.spent.get(produce.conn, 0)
+        # Validation may take only so much of a turn for each connection. A request that begins within that share may
+        # take as much again, because giving up halfway would waste the work so far.
+        earlier_ns = self.backlog.spent.get(produce.conn, 0)
+        allowed_ns = TURN_NS if earlier_ns <= TURN_NS else 0
+        spent_ns = 0
         checked: list[CheckedBatch] = []
         size_bytes = 0
         may_change = False
@@ -186,7 +189,7 @@ class ProduceFastPath:
                 return None
             if items == UNREAD:
                 batch, cost_ns = self._read_records(
-                    produce, partition, (view, header), TURN_NS - spent_ns, now
+                    produce, partition, (view, header), allowed_ns - spent_ns, now
                 )
                 if batch is None:
                     return None
@@ -194,14 +197,14 @@ class ProduceFastPath:
             else:
                 cost_ns = TWIN_BATCH_NS + items * TWIN_ITEM_NS
             spent_ns += cost_ns
-            if spent_ns > TURN_NS and cost_ns:
+            if spent_ns > allowed_ns:
                 return None
             checked.append((partition, view, header))
             size_bytes += len(view)
         if not self.partitions.space.has_plenty(len(checked), size_bytes):
             return None
         if spent_ns:
-            self.backlog.spent[produce.conn] = spent_ns
+            self.backlog.spent[produce.conn] = earlier_ns + spent_ns
         return [_with_time(batch, now) for batch in checked] if may_change else checked
 
     def _read_records(

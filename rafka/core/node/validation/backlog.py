@@ -80,6 +80,11 @@ class Backlog:
         if event.conn in self.queues:
             self.queues[event.conn].requests.append(event)
             return None
+        if event.body.acks and self.spent.get(event.conn, 0) > TURN_NS:
+            # Its validation does not begin, so that the fast path can take the request in the next turn.
+            self.queues[event.conn] = _Queue(deque([event]), None, [])
+            self._schedule()
+            return None
         results: list[Validated] = []
         steps = self.validator.validate(event, now, results)
         if self._advance(event.conn, steps):

@@ -10,9 +10,11 @@ from rafka.core.errors import ErrorCode
 from rafka.core.node.requests.produce_fast_path import ProduceFastPath
 from rafka.core.node.validation import backlog, division
 from rafka.core.node.validation.validator import Validator
+from rafka.core.plain_produce import PLAIN_PARTITIONS_MAX
+from rafka.core.record.stream import ITEM_NS, TURN_NS
 from rafka.core.types import ConnId
 from tests.core.node.requests.test_multi_topic_produce import TOPICS, parts, producing_to_topics, results
-from tests.core.node.test_plain import made, twins
+from tests.core.node.test_plain import made, producing_to, twins
 from tests.core.node.world import World
 
 pytestmark = pytest.mark.pure
@@ -114,3 +116,38 @@ def test_a_request_for_several_topics_does_not_overtake_the_queue():
     world.run()
     (result,) = client.answers()[behind].responses[0].partition_responses
     assert result.base_offset == division.PART_PARTITIONS + 1
+
+
+def compacted_world(partitions):
+    """A broker without the C module, and a topic whose records must all be read. Each log has one record."""
+    world = World()
+    world.create("t", partitions, cleanup_policy="compact")
+    client = world.connect()
+    client.ask(producing_to("t", [(index, made([b"v"], key=b"k")) for index in range(partitions)]), 9)
+    return world, client
+
+
+def test_the_widest_plain_produce_of_single_records_is_read_on_the_fast_path_in_one_turn(monkeypatch):
+    world, client = compacted_world(PLAIN_PARTITIONS_MAX)
+    monkeypatch.setattr(Validator, "validate", None)
+    batches = [(index, made([bytes(1000)], key=b"k")) for index in range(PLAIN_PARTITIONS_MAX)]
+    client.send(producing_to("t", batches), 9)
+    world.turn()
+    assert ends(world) == [2] * PLAIN_PARTITIONS_MAX
+
+
+def test_requests_beyond_the_share_of_a_turn_wait_for_the_fast_path(monkeypatch):
+    world, client = compacted_world(2)
+    monkeypatch.setattr(Validator, "validate", None)
+    count = TURN_NS // ITEM_NS // 3  # so that a request costs two thirds of the share
+    for _ in range(5):
+        client.send(producing_to("t", [(index, made([b"v"] * count, key=b"k")) for index in (0, 1)]), 9)
+    appended = []
+    for _ in range(3):
+        world.turn()
+        appended.append(ends(world)[0] // count)
+    assert appended == [2, 4, 5]
+    world.run()
+    answers = client.answers().values()
+    offsets = [answer.responses[0].partition_responses[1].base_offset for answer in answers]
+    assert offsets == [1 + number * count for number in range(5)]
