@@ -201,3 +201,22 @@ def test_a_checkpoint_is_no_longer_spread_once_the_next_file_is_full():
     assert synced_segments(world) == 1
     world.client.ask(request, 9)
     assert synced_segments(world) >= 40
+
+
+@pytest.mark.parametrize("is_busy", [True, False])
+def test_the_recovery_points_of_a_busy_node_do_not_come_all_at_once(is_busy):
+    world = Watched(40, log_write_behind_min_rate="0" if is_busy else "100000")
+    logs = [partition.log for partition in world.node.partitions.by_name("t").values()]
+    saved = []
+    for _ in range(4):
+        world.client.ask(world.request, 9)
+        logs[0].leave_journal()  # causes a checkpoint, at whose syncs the points are taken
+        world.run()
+        saved.append(sum(log.active.saved is not None for log in logs))
+        world.wait(10_000)
+    if is_busy:
+        assert saved[:2] == [0, 0]
+        assert 10 <= saved[2] <= 30
+        assert saved[3] == 40
+    else:
+        assert saved == [0, 40, 40, 40]

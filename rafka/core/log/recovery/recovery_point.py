@@ -41,6 +41,11 @@ SAVE_BYTES = 4 << 20
 """The bytes between two recovery points, and so the amount that recovery reads after a crash."""
 SAVE_NS = 10_000_000_000
 """The time between two recovery points of a log that is appended to."""
+BUSY_DELAY_NS_MAX = 2 * SAVE_NS
+"""On a busy node, each log waits longer by its own share of this time.
+
+A point takes several file operations. The points of a thousand logs, all due at once, would hold up the clients.
+"""
 
 
 def is_due(log: LogState, segment: Segment, now: Now) -> bool:
@@ -49,7 +54,10 @@ def is_due(log: LogState, segment: Segment, now: Now) -> bool:
         log.points.due_at = now.mono + SAVE_NS
     if log.points.is_saving:
         return False  # `saved_position` is behind, and points would be taken faster than they are saved
-    return segment.size_bytes - segment.saved_position >= SAVE_BYTES or now.mono >= log.points.due_at
+    due_at = log.points.due_at
+    if due_at and log.journal is not None and now.mono < log.journal.busy_until:  # 0 means at once
+        due_at += log.seed % BUSY_DELAY_NS_MAX
+    return segment.size_bytes - segment.saved_position >= SAVE_BYTES or now.mono >= due_at
 
 
 def take(
