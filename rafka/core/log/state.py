@@ -544,7 +544,7 @@ class LogState:
     def segment_synced_offset(self) -> int:
         """Return the offset up to which both the batches and the names of their files are synced."""
         # A Sync may complete before a Write that it was to cover, and that Write may still fail.
-        synced = min(self.written_offset, self.synced_offset)
+        synced = min(self.synced_offset, self.written_offset)
         return synced if self.unnamed is None else min(synced, self.unnamed.base_offset)
 
     def segment_of(self, offset: int) -> Segment:

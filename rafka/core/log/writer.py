@@ -49,7 +49,7 @@ def flush_all(
     logs: Iterable[LogState], journal: JournalQueue[LogState, PendingWrite] | None, out: Outbox, now: Now
 ) -> None:
     """Flush the logs that were appended to in this turn, with write-behinds where the journal allows them."""
-    if journal is not None and journal.is_open and journal.writes_behind and now.mono < journal.busy_until:
+    if journal is not None and journal.is_busy(now):
         logs = _write_behind(logs, out, now)
     for log in logs:
         flush(log, now)
@@ -78,7 +78,7 @@ def _write_behind(logs: Iterable[LogState], out: Outbox, now: Now) -> list[LogSt
         writes.append(Write(write.segment.file, write.position, write.buffers, NO_ANSWER, True))
         write.is_journalled = True
         _mark_written(log, write)
-        if _needs_point(log):
+        if _awaits_own_sync(log):
             unfinished.append(log)
     if writes:
         out.effects.append(WriteAll(writes))
@@ -157,7 +157,7 @@ def _sync(log: LogState, now: Now) -> None:
     # Writes that are still queued here wait at a barrier, usually for the Sync of the previous segment.
     if log.sync_token or not (log.config.flush_fsync or log.queue):
         return
-    if log.journal is None or log.queue or log.direct_offset > log.syncing_offset or _needs_point(log):
+    if log.journal is None or log.queue or _awaits_own_sync(log):
         sync_segment(log, now)
 
 
@@ -168,8 +168,10 @@ def end_write_behind(log: LogState) -> None:
         log.out.effects.append(Read(log.segment_before(log.written_offset).file, 0, 1))
 
 
-def _needs_point(log: LogState) -> bool:
-    """Whether the active segment has grown enough for a recovery point, which only its own Sync allows."""
+def _awaits_own_sync(log: LogState) -> bool:
+    """Whether a direct write waits for a Sync of the segment, or the segment has grown enough for a recovery point."""
+    if log.direct_offset > log.syncing_offset:
+        return True
     active = log.active
     if active is None or active.size_bytes - active.saved_position < recovery_point.SAVE_BYTES:
         return False
@@ -239,7 +241,7 @@ def _advance_durable_offset(log: LogState) -> None:
         log.journalled_offset = log.framed_offset
     offset = log.written_offset
     if log.config.flush_fsync:
-        offset = max(log.journalled_offset, synced_offset)
+        offset = max(synced_offset, log.journalled_offset)
     if offset > log.durable_offset and not log.is_offline:
         log.durable_offset = offset
         log.out.moved.append(log)

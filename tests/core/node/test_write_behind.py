@@ -220,3 +220,16 @@ def test_the_recovery_points_of_a_busy_node_do_not_come_all_at_once(is_busy):
         assert saved[3] == 40
     else:
         assert saved == [0, 40, 40, 40]
+
+
+def test_the_first_write_behind_after_a_change_to_fsync_has_the_earlier_writes_synced():
+    world = Watched()
+    for flush in ("os", "fsync"):
+        change = AlterConfigsResource(
+            resource_type=TOPIC, resource_name="t", configs=[AlterableConfig(name="flush", value=flush)]
+        )
+        world.connect().ask(IncrementalAlterConfigsRequest(resources=[change]))
+        world.client.send(world.request, 9)
+        world.run()
+        assert len(world.client.answers()) == 1, flush
+    assert world.segment_writes()[-1].is_behind

@@ -287,7 +287,7 @@ class Journal:
         queue.is_open = self._open is not None
         queue.is_checkpoint_due = self._open is not None and self._open.is_purged
         self._unsynced = [] if previous is None else list(previous.logs)
-        self._plan_syncs(now, may_spread=not is_asked_for and now.mono < queue.busy_until)
+        self._plan_syncs(now, may_spread=not is_asked_for and queue.is_busy(now))
         self.out.alarms.clear(self._expire)
         if (previous is not None and previous.size_bytes) or (
             self._open is not None and self._open.is_reused

@@ -5,7 +5,7 @@
 
 from typing import Final, Generic, TypeVar
 
-from rafka.core.types import File
+from rafka.core.types import File, Now
 
 WRITE_BYTES_MAX: Final = 64 << 10
 """A larger write is synced in its segment: a second copy would cost more than that sync."""
@@ -51,6 +51,10 @@ class JournalQueue(Generic[L, W]):
         self.is_checkpoint_due = False
         self.is_disk_full = False
         """Whether a log needs the journal's space."""
+
+    def is_busy(self, now: Now) -> bool:
+        """Return whether logs write behind at present. Checkpoints and recovery points are then spread over time."""
+        return self.is_open and self.writes_behind and now.mono < self.busy_until
 
     def release(self, directory: File) -> bool:
         """Return whether the journal has no entries for a directory. If it has, ask for a checkpoint."""

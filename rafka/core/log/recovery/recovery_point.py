@@ -55,7 +55,7 @@ def is_due(log: LogState, segment: Segment, now: Now) -> bool:
     if log.points.is_saving:
         return False  # `saved_position` is behind, and points would be taken faster than they are saved
     due_at = log.points.due_at
-    if due_at and log.journal is not None and now.mono < log.journal.busy_until:  # 0 means at once
+    if due_at and log.journal is not None and log.journal.is_busy(now):  # 0 means at once
         due_at += log.seed % BUSY_DELAY_NS_MAX
     return segment.size_bytes - segment.saved_position >= SAVE_BYTES or now.mono >= due_at
 
