@@ -60,7 +60,8 @@ class Write:
 
     It has no token, and the file must exist and have no other write pending. All later operations and slices see its
     bytes at once. Until a Sync they may be lost even if only the process dies. If they cannot be written, that may
-    be reported as `Failed`, and the file's later Writes, Truncates and Syncs fail. The core issues it in a `WriteAll`.
+    be reported as `Failed`, and the file's later Writes, Truncates and Syncs fail.
+    A write-behind must be inside a `WriteAll`.
     """
     precedes_sync: bool = False
     """Whether a Sync of the file follows, and nothing depends on the Written until that has been answered too.
@@ -71,7 +72,7 @@ class Write:
 
 @value
 class WriteAll:
-    """Perform the write-behinds of one turn, in order. As one effect, they pass the layers around the core together."""
+    """Perform the write-behinds of one turn, in order. One effect is cheaper to dispatch than one for each write."""
 
     writes: Sequence[Write]
 

@@ -129,7 +129,7 @@ def _write(log: LogState, now: Now) -> None:
 
 
 def _is_direct(log: LogState, write: PendingWrite) -> bool:
-    """Return whether even an open journal does not take a write."""
+    """Return whether a write must bypass the journal, even if that is open."""
     # A replay of the journal creates no files, so it cannot have the first write of a segment.
     return not write.position or write.size_bytes > WRITE_BYTES_MAX or not log.config.flush_fsync
 

@@ -201,7 +201,7 @@ class Partitions:
         return offset
 
     def append_each(self, batches: list[CheckedBatch], now: Now) -> list[PlainResult]:
-        """Like `append`, for a producer's request with one batch for each partition. It also spends the disk space."""
+        """Like `append`, for a request with one batch for each partition. Also deduct the bytes from the free space."""
         results: list[PlainResult] = []
         space_bytes = 0
         for partition, view, header in batches:

@@ -115,12 +115,12 @@ class SessionEntry:
             self.rest(partition, leading.copies[node_id])
 
     def wake(self) -> None:
-        """Cease to be idle, if the entry is."""
+        """Wake the entry if it is idle."""
         if self.idle_in is not None:
             self.idle_in.unwatch(self)
-            self.woken()
+            self.on_partition_changed()
 
-    def woken(self) -> None:
+    def on_partition_changed(self) -> None:
         """See `PartitionWatcher`. A parked fetch of the session now waits in the partition, as if it had read it."""
         partition, session = self.idle_in, self.session
         assert partition is not None

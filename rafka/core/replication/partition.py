@@ -53,7 +53,7 @@ class LostRecords:
 class PartitionWatcher(Protocol):
     """An entry of a fetch session that is skipped until its partition changes."""
 
-    def woken(self) -> None:
+    def on_partition_changed(self) -> None:
         """Handle a change of the partition, which has forgotten this watcher."""
 
 
@@ -275,7 +275,7 @@ class Partition:
         """Wake all watchers, and forget them."""
         watchers, self.watchers = self.watchers, None
         for watcher in watchers or ():
-            watcher.woken()
+            watcher.on_partition_changed()
 
     # ---- fencing -----------------------------------------------------------------------------------
 

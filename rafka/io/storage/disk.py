@@ -157,6 +157,7 @@ class Disk:
     # ---- one file's operations, in order --------------------------------------------------------
 
     def _write(self, effect: Write) -> None:
+        assert not effect.is_behind, "a write-behind comes in a WriteAll"
         if self._queued:
             self._queued.append(effect)
             return

@@ -68,10 +68,10 @@ def decode_partitions(
 def encode_partitions(
     partitions: list[PartitionData], is_flexible: bool, blank: PartitionData
 ) -> list[Piece] | None:
-    """Encode partitions for version 11 or later, as bytes that alternate with slices, and begin and end the list.
+    """Encode partitions for version 11 or later, as a list of the form [bytes, slice, bytes, …, bytes].
 
-    The result is None unless each partition has one slice or no records, no aborted transactions, the blank's own
-    objects as its tagged fields, and numbers that fit their fields.
+    The result is None unless each partition has one slice or no records, no aborted transactions, default tagged
+    fields (compared with those of `blank` by identity), and numbers that fit their fields.
     """
     pieces: list[Piece] = []
     out = bytearray()

@@ -162,10 +162,10 @@ class Journal:
             self._pause(now)
         if queue.writes and self._frame_file is None:
             self._write_frame(now)
-        if (self._spare is None or self._is_pressed()) and self.is_active and not self._is_working:
+        if (self._spare is None or self._needs_checkpoint_now()) and self.is_active and not self._is_working:
             self._maintain(now)
 
-    def _is_pressed(self) -> bool:
+    def _needs_checkpoint_now(self) -> bool:
         """Return whether something waits for a checkpoint: a log, a purge, or frames that need a fresh file."""
         file, queue = self._open, self.queue
         return (
@@ -308,7 +308,7 @@ class Journal:
         for log, end_offset in list(self._syncing.items()):
             if self._is_done(log, end_offset, now):
                 del self._syncing[log]
-        if self._is_pressed():
+        if self._needs_checkpoint_now():
             self._sync_interval_ns = self._next_sync_at = 0
         if now.mono >= self._next_sync_at:
             limit = SYNCS_MAX if self._is_closing else self._syncs_at_once(closed)

@@ -8,8 +8,8 @@ then trusts: the producer snapshot, the checkpoints and the entries of both inde
 
 A point is taken when a Sync is issued, because memory then matches the data that the Sync covers. It waits in
 `log.points.unsynced`, moves to `log.points.to_save` when the Sync completes, and is saved from there. A point is
-due at every roll, and after SAVE_BYTES, SAVE_NS or a new leader epoch. The files of a rolled segment are synced
-too. If a save fails, the log continues and retries; until then a recovery reads more.
+due at every roll, and after SAVE_BYTES, SAVE_NS (longer on a busy node) or a new leader epoch. The files of a rolled
+segment are synced too. If a save fails, the log continues and retries; until then a recovery reads more.
 """
 
 from errno import ENOENT
@@ -42,7 +42,7 @@ SAVE_BYTES = 4 << 20
 SAVE_NS = 10_000_000_000
 """The time between two recovery points of a log that is appended to."""
 BUSY_DELAY_NS_MAX = 2 * SAVE_NS
-"""On a busy node, each log waits longer by its own share of this time.
+"""On a busy node, each log waits longer by a fixed pseudo-random fraction of this time, taken from its checksum seed.
 
 A point takes several file operations. The points of a thousand logs, all due at once, would hold up the clients.
 """

@@ -81,7 +81,8 @@ class Backlog:
             self.queues[event.conn].requests.append(event)
             return None
         if event.body.acks and self.spent.get(event.conn, 0) > TURN_NS:
-            # Its validation does not begin, so that the fast path can take the request in the next turn.
+            # Its validation does not begin, so that the fast path can take the request in the next turn. A request
+            # with acks=0 is not postponed without need, because a queue may be dropped with its connection.
             self.queues[event.conn] = _Queue(deque([event]), None, [])
             self._schedule()
             return None
