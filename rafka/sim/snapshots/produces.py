@@ -17,6 +17,8 @@ def renew_produces(converter: Converter, node: Node) -> None:
     """Translate all that the converter has met."""
     waiters = ProduceWaiters(node.out, node.purgatory, node.partitions.history, node.produces.reply_in_full)
     node.produces.fast_path.waiters = waiters
+    # Earlier releases listed the partitions that were to be flushed, and not their logs.
+    node.partitions._unflushed = {partition.log: None for partition in node.partitions if partition.log.queue}
     cohorts = []
     for old, new in list(converter.objects.items()):
         match new:
