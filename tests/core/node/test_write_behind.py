@@ -174,6 +174,9 @@ def synced_segments(world):
 def test_a_busy_node_spreads_a_checkpoint_and_completes_it_without_further_requests(fill_ms, spread_ms):
     world = checkpointing(fill_ms)
     assert synced_segments(world) == 1
+    assert world.node.deadline() <= world.now.mono + spread_ms * 1_000_000 // 40, (
+        "the next sync causes a turn"
+    )
     world.wait(spread_ms // 2)
     assert synced_segments(world) == 21
     world.wait(spread_ms // 2)
@@ -183,6 +186,15 @@ def test_a_busy_node_spreads_a_checkpoint_and_completes_it_without_further_reque
 
 def test_a_quiet_node_does_not_spread_a_checkpoint():
     assert synced_segments(checkpointing(4000, log_write_behind_min_rate="100000")) == 40
+
+
+def test_a_checkpoint_that_a_log_has_asked_for_is_not_spread():
+    world = Watched(40)
+    world.wait(4000)
+    world.client.ask(world.request, 9)
+    assert not world.node.partitions.find("t", 0).log.leave_journal()
+    world.run()
+    assert synced_segments(world) == 40
 
 
 def test_a_checkpoint_is_no_longer_spread_once_a_log_waits_for_it():
