@@ -52,7 +52,8 @@ UNLIMITED: Final = 1 << 61
 class FreeSpaceGuard:
     """The account of the disk space that producers may still use on one node.
 
-    Before it appends a producer's batch, the caller asks `has_room`, and then calls `spend` or `refused`.
+    Before it appends a producer's batch, the caller asks `has_room`, and calls `refused` if there is none.
+    `Partitions.append_each` accounts for the batches that it appends, and followers and mirrors call `spend`.
     """
 
     out: Outbox

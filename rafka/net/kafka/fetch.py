@@ -237,6 +237,7 @@ def _pieces(version: int, response: FetchResponse) -> list[Piece]:
             for partition in topic.partitions:
                 _put_partition(pieces, out, version, partition)
         else:
+            # The bytes before the first slice complete `out`, and those after the last slice begin the next `out`.
             out.append(cast("bytes", usual[0]))
             if len(usual) > 1:
                 usual[0] = b"".join(out)

@@ -4,7 +4,8 @@ A validation is a generator that yields the estimated CPU time of each step, or 
 is called, for example because schema ids are being read. Each connection may spend TURN_NS per turn on validation.
 A request that needs more continues in later turns, and the connection's further Produce requests queue behind it,
 which keeps their order. Other connections are served meanwhile. A request for many partitions is queued in parts
-(`division.py`), one for each turn.
+(`division.py`), one for each turn. The fast path cannot stop halfway, so a request that begins there within its
+connection's share may take up to TURN_NS more.
 
 Whatever reaches the front of a queue is first offered to the fast path. Otherwise a client that always has several
 requests in flight would stay on the slower general path after a single wide or costly request.
