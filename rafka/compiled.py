@@ -51,7 +51,7 @@ class CompiledFinder:
                 modules, *sources = file.read().splitlines()
             if switches := [name for name in SWITCHES if os.environ.get(name, "") not in ("", "0")]:
                 self.reason = f"{switches[0]} is set"
-            elif changed := _first_changed(sources):
+            elif changed := first_changed(sources):
                 self.reason = f"{changed} has changed since the build"
             else:
                 self.modules = frozenset(modules.split())
@@ -84,7 +84,7 @@ def checksum(content: bytes) -> str:
     return f"{crc32(content):08x}"
 
 
-def _first_changed(sources: list[str]) -> str | None:
+def first_changed(sources: list[str]) -> str | None:
     """Return the path of the first source that has changed since the build, given the manifest's lines about
     sources.
 

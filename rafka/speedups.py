@@ -1,42 +1,40 @@
-"""Replaces a few loops over bytes with their twins in the optional C module, `_speedups.c`.
+"""Puts the compiled versions of the classes and functions that are marked `@hot` in place of the Python ones.
 
-The C module is built when Rafka is installed on a machine with a C compiler. Its functions make no decisions, and
-return exactly what the Python functions of the same names return, so a broker gives the same answers without it.
-See docs/decisions/0131.
+The *C module* is generated from that same Python source when Rafka is installed on a machine with a C compiler
+(`tools/speedups`). A broker gives the same answers without it. CONTRIBUTING.md says what hot code must avoid, and
+docs/decisions/0131 why it is built this way.
 """
 
 import os
 import sys
 from collections.abc import Callable
 from importlib import import_module
-from types import ModuleType
-from typing import Any, Final, TypeVar, cast
+from types import GenericAlias, ModuleType
+from typing import Any, Final, Generic, TypeVar, cast
 
-F = TypeVar("F", bound=Callable[..., Any])
+from rafka.compiled import ROOT, SUFFIX, PureBuildRequired, first_changed
 
-VERSION: Final = 4
-"""Rises when a function changes, here and in `_speedups.c`, so that a module from an earlier checkout is not used."""
-PYTHON_TWINS: Final[dict[str, Callable[..., Any]]] = {}
-"""The Python functions that have a twin in C, by name."""
+T = TypeVar("T", bound=Callable[..., Any])
+
+MANIFEST: Final = f"_speedups{SUFFIX.rpartition('.')[0]}.txt"
+"""The file beside the library that lists its sources, in the form that `first_changed` takes."""
 
 
 def _load() -> tuple[ModuleType | None, str]:
     """Return the C module, or None and the reason why this process does not use it."""
     if os.environ.get("RAFKA_PURE", "") not in ("", "0"):
         return None, "RAFKA_PURE is set"
-    if "t" in getattr(
-        sys, "abiflags", ""
-    ):  # it would load a library that another Python has built, and crash
+    if "t" in getattr(sys, "abiflags", ""):
         return None, "this Python is free-threaded"
     try:
-        module = import_module("rafka._speedups")
-    except ModuleNotFoundError:
+        with open(os.path.join(ROOT, "rafka", MANIFEST), encoding="utf-8") as manifest:
+            if changed := first_changed(manifest.read().splitlines()):
+                return None, f"{changed} has changed since the build"
+        return import_module("rafka._speedups"), ""
+    except (FileNotFoundError, NotADirectoryError, ModuleNotFoundError):
         return None, "it was not built; that needs a C compiler and Python's headers"
-    except ImportError as error:
+    except (ImportError, OSError, ValueError) as error:
         return None, f"it cannot be loaded: {error}"
-    if module.VERSION != VERSION:
-        return None, "it was built from another version of Rafka"
-    return module, ""
 
 
 MODULE, REASON = _load()
@@ -48,7 +46,60 @@ def status() -> str:
     return f"C module: not in use ({REASON})" if MODULE is None else "C module: in use"
 
 
-def has_c_twin(function: F) -> F:
-    """Replace a function with its twin, if the C module is in use."""
-    PYTHON_TWINS[function.__name__] = function
-    return function if MODULE is None else cast("F", getattr(MODULE, function.__name__))
+def hot(definition: T) -> T:
+    """Mark a function that is compiled, or a class whose fields are kept in a C struct."""
+    if MODULE is None:
+        return definition
+    module_name = definition.__module__
+    c_name = f"{module_name.replace('.', '_')}__{definition.__qualname__.replace('.', '__')}"
+    MODULE.link_module(module_name.encode(), vars(sys.modules[module_name]))
+    try:
+        if isinstance(definition, type):
+            field_names = MODULE.link_class(c_name.encode())
+            return cast("T", _completed(getattr(MODULE, c_name), definition, field_names))
+        return cast("T", MODULE.link_function(c_name.encode(), definition))
+    except LookupError:  # its module had no hot code at the time of the build
+        return definition
+
+
+def interpret(*, is_wanted: bool) -> bool:
+    """Run all hot functions as Python from now on, or compiled again. Return the previous choice.
+
+    Compiled functions call each other directly and have their constants built in, so they do not see patches.
+    """
+    return MODULE is not None and bool(MODULE.interpret(is_wanted))
+
+
+def require_python_classes(purpose: str) -> None:
+    """Raise PureBuildRequired if the C module is in use. The command line then restarts without it."""
+    if MODULE is not None:
+        raise PureBuildRequired(f"{purpose} does not work with the C module: set RAFKA_PURE=1")
+
+
+def _completed(compiled: Any, source: type, field_names: list[str]) -> Any:
+    """Give a compiled class, which has only fields, the name and all other attributes of its Python source."""
+    compiled.__name__, compiled.__qualname__ = source.__name__, source.__qualname__
+    compiled.__field_names__ = (*getattr(compiled.__base__, "__field_names__", ()), *field_names)
+    compiled.__getstate__, compiled.__setstate__ = _state_of, _set_state
+    if Generic in source.__bases__:
+        compiled.__class_getitem__ = classmethod(GenericAlias)
+    for name, attribute in vars(source).items():
+        if name not in (*field_names, "__dict__", "__weakref__"):
+            setattr(compiled, name, attribute)
+            if hasattr(attribute, "__set_name__"):
+                attribute.__set_name__(compiled, name)
+    return compiled
+
+
+def _state_of(instance: Any) -> tuple[None, dict[str, object]]:
+    """Return an object's fields in the form that `pickle` uses for slots, so that the Python class can load them."""
+    names = [*instance.__field_names__, *getattr(instance, "__dict__", ())]
+    for cls in type(instance).__mro__:  # a subclass may be interpreted
+        names += [name for name in vars(cls).get("__slots__", ()) if name != "__weakref__"]
+    return None, {name: getattr(instance, name) for name in names if hasattr(instance, name)}
+
+
+def _set_state(instance: object, state: Any) -> None:
+    for fields in state if isinstance(state, tuple) else [state]:
+        for name, content in (fields or {}).items():
+            setattr(instance, name, content)

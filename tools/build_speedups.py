@@ -1,12 +1,13 @@
-"""Builds the optional C module: `python tools/build_speedups.py [FOLDER]`.
+"""Builds the optional C module from the code that is marked `@hot`: `python -m tools.build_speedups [FOLDER]`.
 
-The library goes beside its source in the package, or to FOLDER for a wheel. Where it cannot be built, the script says
-why in one line and succeeds all the same, because Rafka works without the module. CC and CFLAGS have their usual
-meaning. The script needs only the standard library, so it runs before anything is installed.
+The library goes into the package, or to FOLDER for a wheel. Where it cannot be built, the script says why in one line
+and succeeds all the same, because Rafka works without the module. CC and CFLAGS have their usual meaning. The script
+needs only Cython, so it runs before Rafka's dependencies are installed.
 """
 
 import argparse
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -14,12 +15,31 @@ import sys
 import sysconfig
 import tempfile
 from collections.abc import Sequence
-from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
-from types import ModuleType
 
-SOURCE = Path(__file__).resolve().parents[1] / "rafka" / "_speedups.c"
-LIBRARY_NAME = "_speedups.abi3.so"
+from rafka.compiled import SUFFIX, checksum, first_changed
+from tools.speedups.library import Translation, translate
+
+ROOT = Path(__file__).resolve().parents[1]
+TRANSLATOR = ROOT / "tools" / "speedups"
+LIBRARY_NAME = f"_speedups{SUFFIX}"
+C_FLAGS = (
+    "-O1",
+    "-DNDEBUG",
+    "-DCYTHON_USE_TYPE_SPECS=1",
+    "-shared",
+    "-fPIC",
+    "-fwrapv",
+    "-fvisibility=hidden",
+    "-w",
+)
+"""They come after CFLAGS, which may be meant for other packages. Only types that are made from specs can be changed."""
+REDIRECTED = {
+    "__Pyx_PyLong_From_wide": "box",
+    "__Pyx_PyLong_As_wide": "unbox",
+    "__Pyx_AddTraceback": "add_frame",
+}
+"""The functions of Cython's runtime in whose place those of `support.h` are called."""
 
 
 class BuildError(Exception):
@@ -50,45 +70,72 @@ def find_headers() -> Path:
     return folder
 
 
-def compile_library(source: Path, library: Path, extra_flags: Sequence[str] = ()) -> None:
-    """Compile and link in one step. Raises BuildError."""
-    headers = find_headers()
-    # -O2 comes after CFLAGS, which may be meant for other packages of the same installation.
-    flags = [*shlex.split(os.environ.get("CFLAGS", "")), "-O2", "-DNDEBUG", "-shared", "-fPIC", *extra_flags]
+def _run(name: str, command: Sequence[str], folder: Path) -> None:
+    process = subprocess.run(
+        command, cwd=folder, capture_output=True, text=True, errors="replace", check=False
+    )
+    if process.returncode:
+        lines = process.stderr.splitlines() or [f"exit code {process.returncode}"]
+        first_error = next((line for line in lines if re.search(r"error|^\S+\.pyx:", line)), lines[-1])
+        raise BuildError(f"{name} failed: {first_error}")
+
+
+def compile_library(translation: Translation, folder: Path, extra_flags: Sequence[str] = ()) -> Path:
+    """Run Cython and the C compiler in a folder, and return the path of the library. Raises BuildError."""
+    compiler, headers = find_compiler(), find_headers()
+    (folder / "_speedups.pyx").write_text(translation.cython, "utf-8")
+    _run(
+        "Cython",
+        [sys.executable, "-m", "cython", "--module-name", "rafka._speedups", "_speedups.pyx"],
+        folder,
+    )
+    c_file = folder / "_speedups.c"
+    c_file.write_text(_redirected(c_file.read_text("utf-8")) + translation.tables, "utf-8")
+    flags = [
+        *shlex.split(os.environ.get("CFLAGS", "")),
+        *C_FLAGS,
+        *extra_flags,
+        f"-I{headers}",
+        f"-I{TRANSLATOR}",
+    ]
     if sys.platform == "darwin":
         flags += ["-undefined", "dynamic_lookup"]
-    command = [*find_compiler(), *flags, f"-I{headers}", str(source), "-o", str(library)]
-    compiler = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
-    if compiler.returncode:
-        lines = compiler.stderr.splitlines() or [f"exit code {compiler.returncode}"]
-        first_error = next((line for line in lines if "error" in line), lines[0])
-        raise BuildError(f"{command[0]} failed: {first_error}")
+    _run(compiler[0], [*compiler, *flags, c_file.name, "-o", LIBRARY_NAME], folder)
+    return folder / LIBRARY_NAME
 
 
-def load_library(library: Path) -> ModuleType:
-    """Load a library without adding it to `sys.modules`. Raises ImportError."""
-    spec = spec_from_file_location("rafka._speedups", library)
-    assert spec is not None
-    assert spec.loader is not None
-    module = module_from_spec(spec)
-    spec.loader.exec_module(module)
-    return module
+def _redirected(c_code: str) -> str:
+    """Rename the calls of the REDIRECTED functions. Their declarations and definitions begin with `static`."""
+    names = re.compile("|".join(REDIRECTED))
+    return "".join(
+        line if line.startswith("static") else names.sub(lambda name: REDIRECTED[name[0]], line)
+        for line in c_code.splitlines(keepends=True)
+    )
 
 
-def build(folder: Path = SOURCE.parent) -> bool:
+def manifest_of(translation: Translation, *, has_times: bool) -> str:
+    """List the library's sources. Installers do not keep the times of files, so a wheel has only checksums."""
+    return "".join(
+        f"{path} {(ROOT / path).stat().st_mtime_ns if has_times else -1} {checksum(source)}\n"
+        for path, source in sorted(translation.sources.items())
+    )
+
+
+def build(folder: Path = ROOT / "rafka") -> bool:
     """Bring the library in `folder` up to date, and return whether there is one."""
     library = folder / LIBRARY_NAME
-    if library.exists() and library.stat().st_mtime_ns >= SOURCE.stat().st_mtime_ns:
+    manifest = library.with_suffix(".txt")
+    if library.exists() and manifest.exists() and not first_changed(manifest.read_text("utf-8").splitlines()):
         return True
     try:
-        library.unlink(missing_ok=True)  # a failed build must not leave an outdated library in use
+        manifest.unlink(missing_ok=True)  # a failed build must not leave an outdated library in use
+        translation = translate(ROOT)
+        sources = manifest_of(translation, has_times=folder == ROOT / "rafka")
         # The library gets its name only when it is complete, and is a new file: a running broker keeps the old one.
         with tempfile.TemporaryDirectory(dir=folder) as draft_folder:
-            draft = Path(draft_folder, LIBRARY_NAME)
-            compile_library(SOURCE, draft)
-            load_library(draft)  # CC may be a compiler for another platform
-            draft.replace(library)
-    except (BuildError, ImportError, OSError) as error:
+            compile_library(translation, Path(draft_folder)).replace(library)
+        manifest.write_text(sources, "utf-8")
+    except (BuildError, OSError) as error:
         print(f"Rafka will run without its C module, and use more CPU time: {error}", file=sys.stderr)
         return False
     return True
@@ -96,7 +143,7 @@ def build(folder: Path = SOURCE.parent) -> bool:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("folder", nargs="?", type=Path, default=SOURCE.parent, metavar="FOLDER")
+    parser.add_argument("folder", nargs="?", type=Path, default=ROOT / "rafka", metavar="FOLDER")
     build(parser.parse_args().folder)
 
 

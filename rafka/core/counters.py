@@ -2,7 +2,10 @@
 
 from collections import Counter
 
+from rafka.speedups import hot
 
+
+@hot
 class Histogram:
     """Counts of integers in buckets by powers of two, and their sum."""
 
@@ -17,6 +20,7 @@ class Histogram:
         """The buckets that are not empty, by bit length: bucket i holds 2^(i-1) to 2^i - 1, and bucket 0 holds 0."""
         return {bucket: count for bucket, count in enumerate(self._buckets) if count}
 
+    @hot
     def add(self, number: int, times: int = 1) -> None:
         """Count a non-negative number `times` times."""
         try:

@@ -35,6 +35,7 @@ from rafka.core.message import Message
 from rafka.core.plain_produce import Acknowledge
 from rafka.core.shape import value
 from rafka.core.types import NO_ANSWER, Buffer, ConnId, File, Piece, Token
+from rafka.speedups import hot
 
 OBJECTS_MAX = 1000
 """The most names in one `DeleteObjects`, or in the answer to one `ListObjects`."""
@@ -44,6 +45,7 @@ SECRET_FILE = File("receipts.key")
 # ---- files -------------------------------------------------------------------------------------
 
 
+@hot
 @value
 class Write:
     """Write `buffers`, one after the other, at `position`; the file is created if it is not there.
@@ -70,6 +72,7 @@ class Write:
     """
 
 
+@hot
 @value
 class WriteAll:
     """Perform the write-behinds of one turn, in order. One effect is cheaper to dispatch than one for each write."""
@@ -77,6 +80,7 @@ class WriteAll:
     writes: Sequence[Write]
 
 
+@hot
 @value
 class Sync:
     """Make every earlier Write and Truncate of `file` durable. Answered by Synced."""
@@ -290,6 +294,7 @@ class Listen:
     """Whether the end of a client's input is an empty Received, after which the machine answers and closes."""
 
 
+@hot
 @value
 class Send:
     """Send the pieces, in order, after all that was sent on `conn` before. A closed conn drops them."""
@@ -388,6 +393,7 @@ class Upgrade:
 # ---- the node, its sessions and its peers --------------------------------------------------------
 
 
+@hot
 @value
 class Reply:
     """The answer to a Requested. The session of `conn` encodes it, and sends it in the order of the requests."""

@@ -7,8 +7,10 @@ from rafka.core.message import Message
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.shape import value
 from rafka.core.types import ConnId, File, Token
+from rafka.speedups import hot
 
 
+@hot
 @value
 class Written:
     """A Write is in its file (visible to every later Read and slice), not yet durable."""
@@ -17,6 +19,7 @@ class Written:
     token: Token
 
 
+@hot
 @value
 class Synced:
     """Every Write and Truncate of `file` issued before that Sync is durable."""
@@ -120,6 +123,7 @@ class Dialled:
     conn: ConnId
 
 
+@hot
 @value
 class Received:
     """Bytes arrived. The receiver owns `data`, which is writable where the driver can make it so."""
@@ -143,6 +147,7 @@ class Disconnected:
     reason: str
 
 
+@hot
 @value
 class Requested:
     """A session has decoded a client's request. The node answers with a `Reply` of the same correlation."""

@@ -31,6 +31,7 @@ from rafka.core.message import Message
 from rafka.core.note_limit import LimitedNote, NoteLimit
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import MonoNs, Now, Ticket, Token
+from rafka.speedups import hot
 
 NOTES_MAX = 10
 """Up to this many simultaneous events of one kind get a log line each."""
@@ -115,6 +116,7 @@ def bind(method: Callable[Concatenate[K, P], None], first: K) -> Callable[P, Non
     return cast("Callable[P, None]", _new_tuple(_BoundCall, (method, first)))
 
 
+@hot
 @mutable
 class Alarms(Generic[K]):
     """A set of deadlines with one for each key, such as the end of a session or the next roll of a segment.
@@ -166,6 +168,7 @@ class Alarms(Generic[K]):
         self.not_before = self._heap[0][0] if self._heap else NEVER
         return due
 
+    @hot
     def next(self) -> MonoNs | None:
         """Return the earliest deadline."""
         heap = self._heap
@@ -181,6 +184,7 @@ class Alarms(Generic[K]):
         self._heap[:] = sorted(live)
 
 
+@hot
 @mutable
 class Outbox:
     """Collects a node's effects and alarms, and remembers who waits for the result of each operation.
@@ -211,6 +215,7 @@ class Outbox:
     expiry_clock: ExpiryClock = field(factory=ExpiryClock)
     """The time by which all parts of the node decide what is old enough to delete."""
 
+    @hot
     def token(self, owner: Owner) -> Token:
         """Return a new token whose completion goes to `owner`."""
         self.last_token += 1
@@ -218,6 +223,7 @@ class Outbox:
         self.owners[token] = owner
         return token
 
+    @hot
     def route(self, event: DiskEvent, now: Now) -> bool:
         """Hand a completion to its owner; False if it has none (a failure of an unanswered operation)."""
         owner = self.owners.pop(event.token, None)
@@ -314,6 +320,7 @@ class Outbox:
         self.alarms.clear(self.report_suppressed)
         self.effects += self.note_limit.begin_period(now.mono)
 
+    @hot
     def drain(self) -> list[Effect]:
         """Remove and return all effects."""
         effects = self.effects
@@ -321,6 +328,7 @@ class Outbox:
         return effects
 
 
+@hot
 @mutable
 class Timeouts:
     """The deadlines of many requests, each identified by a ticket.
@@ -335,6 +343,7 @@ class Timeouts:
     earliest: MonoNs = NEVER
     """The first deadline of all queues. It is kept, so that waiting requests cost a turn nothing."""
 
+    @hot
     def start(self, ticket: Ticket, now: MonoNs, timeout_ms: int) -> None:
         """Start the timeout of a ticket."""
         queue = self._queues.get(timeout_ms)
@@ -345,6 +354,7 @@ class Timeouts:
         self.earliest = min(self.earliest, due_at)
         self._live[ticket] = timeout_ms
 
+    @hot
     def finish(self, ticket: Ticket) -> None:
         """Forget `ticket`; its entry leaves the queue when it reaches the front."""
         timeout_ms = self._live.pop(ticket, None)
@@ -374,6 +384,7 @@ class Timeouts:
     def _find_earliest(self) -> None:
         self.earliest = min([queue[0][0] for queue in self._queues.values()]) if self._queues else NEVER
 
+    @hot
     def _prune(self, timeout_ms: int) -> None:
         """Drop the first entry of a queue, which has finished, and the finished ones behind it."""
         queue = self._queues[timeout_ms]
@@ -389,6 +400,7 @@ class Timeouts:
 W = TypeVar("W")
 
 
+@hot
 @mutable
 class OffsetWaiters(Generic[W]):
     """Waiters for offsets of one log. A FIFO is enough, because offsets are assigned in order."""
@@ -396,9 +408,11 @@ class OffsetWaiters(Generic[W]):
     _queue: list[tuple[int, W]] = field(factory=list)
     """Not a deque, which takes 760 bytes when empty: every partition has several queues."""
 
+    @hot
     def __len__(self) -> int:
         return len(self._queue)
 
+    @hot
     def wait(self, reached: int, waiter: W) -> None:
         """Add a waiter. `reached` is the end offset of its records."""
         assert not self._queue or self._queue[-1][0] <= reached
@@ -412,6 +426,7 @@ class OffsetWaiters(Generic[W]):
         queue = self._queue
         queue.append((max(reached, queue[-1][0]) if queue else reached, waiter))
 
+    @hot
     def extend(self, reached: int, waiter: W) -> bool:
         """Move a waiter's offset up to `reached` if it is the last in the queue; return whether it is."""
         queue = self._queue
@@ -420,6 +435,7 @@ class OffsetWaiters(Generic[W]):
         queue[-1] = (reached, waiter)
         return True
 
+    @hot
     def reach(self, offset: int) -> list[W]:
         """Release every waiter for `offset` or less."""
         released: list[W] = []

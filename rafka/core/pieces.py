@@ -3,10 +3,10 @@
 from collections.abc import Iterable
 
 from rafka.core.types import FileSlice, Piece
-from rafka.speedups import has_c_twin
+from rafka.speedups import hot
 
 
-@has_c_twin
+@hot
 def sizes_of(pieces: Iterable[Piece]) -> list[int]:
     """Return the size of each piece in bytes."""
     return [piece.length if isinstance(piece, FileSlice) else len(piece) for piece in pieces]

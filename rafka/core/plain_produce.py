@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from rafka.core.shape import value
 from rafka.core.types import ConnId, Uuid
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.append import AppendOptions
@@ -28,6 +29,7 @@ PlainResult = tuple[int, int, int, int]
 """A partition's index, the batch's base offset, its log append time or -1, and the log start offset."""
 
 
+@hot
 @value
 class PlainHead:
     """The fields of a Produce besides its partitions."""
@@ -48,6 +50,7 @@ class PlainHead:
     """None for a Kafka client."""
 
 
+@hot
 class PlainProduce:
     """A Produce on the fast path, the counterpart of `Requested`. The node fills in the last two fields."""
 
@@ -71,6 +74,7 @@ class PlainProduce:
         return sum([len(records) for _, records in self.batches])
 
 
+@hot
 @value
 class Acknowledge:
     """Tell the sessions that the batches of these produces are committed. They are in the order of their arrival."""

@@ -9,6 +9,7 @@ from binascii import b2a_base64
 from typing import Final, NewType
 
 from rafka.core.shape import value
+from rafka.speedups import hot
 
 NodeId = NewType("NodeId", int)
 ReplicaIds = tuple[int, ...]
@@ -51,6 +52,7 @@ def uuid_text(uuid: Uuid) -> str:
     return digits.replace(b"+", b"-").replace(b"/", b"_").decode()
 
 
+@hot
 @value
 class Now:
     """The time of one turn of the event loop: the same for every event handled in it."""
@@ -69,6 +71,7 @@ SLICE_FAILED = "a file to be sent is"
 """How the reason of a `Disconnected` begins if a `FileSlice` could not be sent."""
 
 
+@hot
 class FileSlice:
     """A range of a file that is to be sent. The driver moves it into a socket (sendfile) without the core seeing
     it.
@@ -78,6 +81,7 @@ class FileSlice:
 
     __slots__ = ("file", "length", "position")
 
+    @hot
     def __init__(self, file: File, position: int, length: int) -> None:
         self.file = file
         self.position = position

@@ -2,8 +2,10 @@
 
 from rafka.clocks import monotonic_ns, wall_ns
 from rafka.core.types import MonoNs, Now, WallMs
+from rafka.speedups import hot
 
 
+@hot
 def now() -> Now:
     """Read the monotonic clock and the wall clock."""
     return Now(MonoNs(monotonic_ns()), WallMs(wall_ns() // 1_000_000))

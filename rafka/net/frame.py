@@ -15,6 +15,7 @@ from struct import Struct
 
 from rafka.core.errors import RemoteProtocolError
 from rafka.net.protocol_detection import foreign
+from rafka.speedups import hot
 
 SIZE = Struct(">i")
 START_BYTES = 64 << 10
@@ -27,6 +28,7 @@ FILL_BYTES_MAX = 1 << 20
 """The largest Fill, so that the progress of a large frame is visible. A driver receives no more in one turn."""
 
 
+@hot
 class Frames:
     """The receiving side of one connection, which turns bytes into frames.
 
@@ -86,6 +88,7 @@ class Frames:
             return None
         return memoryview(self._body or b"")[self._have : self._have + self._lent]
 
+    @hot
     def receive(self, data: memoryview, frames_max: int = MANY) -> list[memoryview]:
         """Cut received data into at most `frames_max` frames, but at least one if one is complete."""
         end = len(data)

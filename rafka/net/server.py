@@ -38,6 +38,7 @@ from rafka.core.types import ConnId, MonoNs, Now, WallMs
 from rafka.net.client_warnings import ClientWarnings
 from rafka.net.memory_pool import STALLED_MS, MemoryPool
 from rafka.net.session import ClientRequest, Session, WireProtocol
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.net.peers import Peers
@@ -77,6 +78,7 @@ class PeersFactory:
         return Peers(self.name, self.entropy, PeerLimits(idle_ms_max=self.idle_ms_max))
 
 
+@hot
 @mutable
 class _Connection:
     """The server's state of one client connection."""
@@ -92,6 +94,7 @@ class _Connection:
     is_muted: bool = False
 
 
+@hot
 @mutable
 class Server(Generic[W]):
     """The machine that connects clients to `node`, which takes Requested events and emits Reply effects."""
@@ -128,6 +131,7 @@ class Server(Generic[W]):
     def __attrs_post_init__(self) -> None:
         self.room = MemoryPool(self.limits.queued_bytes_max)
 
+    @hot
     def handle(self, event: Event, now: Now) -> None:
         """Handle a connection event, and pass any other to the node."""
         kind = type(event)
@@ -144,6 +148,7 @@ class Server(Generic[W]):
         else:
             self.node.handle(event, now)
 
+    @hot
     def tick(self, now: Now) -> None:
         """Tick the protocols, the peers and the node, and close idle connections."""
         self.protocol.tick(now.mono)
@@ -160,6 +165,7 @@ class Server(Generic[W]):
         if self._sweep_at is not None and self._sweep_at <= now.mono:
             self._tick_connections(now)
 
+    @hot
     def drain(self) -> list[Effect]:
         """Return the turn's effects: the node's own, then one Send per connection with responses."""
         for effect in self.node.drain():
@@ -196,6 +202,7 @@ class Server(Generic[W]):
         effects, self._effects = self._effects, []
         return effects
 
+    @hot
     def deadline(self) -> MonoNs | None:
         """Return the earliest deadline of the node, the peers and the idle check."""
         if self._released:
@@ -302,6 +309,7 @@ class Server(Generic[W]):
         """Return how many of a connection's requests count against `unanswered_max`."""
         return session.unanswered - min(session.open_produces, self.limits.produces_max)
 
+    @hot
     def _received(self, event: Received, now: Now) -> None:
         connection = self._connections.get(event.conn)
         if connection is None or connection.is_closing:
@@ -313,6 +321,7 @@ class Server(Generic[W]):
             session.frames.rest = None
             self._take(event.conn, connection, rest, self.limits.unanswered_max - self._counted(session), now)
 
+    @hot
     def _take(self, conn: ConnId, connection: _Connection, data: memoryview, free: int, now: Now) -> None:
         """Give received bytes to a session, and start its requests. `free` is how many more it may have unanswered."""
         session = connection.session
@@ -345,6 +354,7 @@ class Server(Generic[W]):
             self._gathered(event.conn, connection, requests)
         self._pass_on(event.conn, connection, requests, now)
 
+    @hot
     def _pass_on(
         self, conn: ConnId, connection: _Connection, requests: Iterable[ClientRequest], now: Now
     ) -> None:
@@ -415,6 +425,7 @@ class Server(Generic[W]):
             if connection is not None and not connection.is_closing:
                 self.node.handle(request, now)
 
+    @hot
     def _answer(self, reply: Reply) -> None:
         connection = self._connections.get(reply.conn)
         if connection is None:
@@ -434,6 +445,7 @@ class Server(Generic[W]):
             self._released += released
         self._sendable[reply.conn] = connection
 
+    @hot
     def _acknowledge(self, produces: Sequence[PlainProduce]) -> None:
         """Answer committed produces of the fast path (`core/plain_produce.py`)."""
         connections = self._connections

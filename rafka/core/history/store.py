@@ -18,6 +18,7 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.history.kinds import HistoryKind
 from rafka.core.log.log import Log
 from rafka.core.types import ConnId, Now
+from rafka.speedups import hot
 
 ACTORS_MAX: Final = 2048
 NAME_CHARS_MAX: Final = 255
@@ -72,6 +73,7 @@ class DeliveryChange(NamedTuple):
     member_id: str
 
 
+@hot
 class HistoryStore:
     """The history of one node. `clients` is the router's table of connections."""
 
@@ -97,6 +99,7 @@ class HistoryStore:
         """Note that a client has written the records from an offset on."""
         self.appended_to([(log, epoch, offset)], conn, client_id, acks, now)
 
+    @hot
     def appended_to(
         self, starts: list[AppendStart], conn: ConnId, client_id: str | None, acks: int, now: Now
     ) -> None:
@@ -113,6 +116,7 @@ class HistoryStore:
         if self._room < 0:
             self._trim()
 
+    @hot
     def advanced(self, log: Log, epoch: int, high_watermark: int, now: Now) -> None:
         """Note a leader's durable offset and high watermark."""
         entries = self._entries.get(log)

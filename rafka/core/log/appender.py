@@ -16,6 +16,7 @@ from rafka.core.log.state import LogState, PendingWrite
 from rafka.core.record.batch import CODEC_MASK, ENCRYPTED, TRANSACTIONAL, Batch, Header, place
 from rafka.core.record.compression import ZSTD
 from rafka.core.types import Now
+from rafka.speedups import hot
 
 
 def lead(log: LogState, epoch: int) -> None:
@@ -52,6 +53,7 @@ def append(log: LogState, batches: Sequence[Batch], leader_epoch: int, now: Now)
     return first_offset
 
 
+@hot
 def append_plain(log: LogState, view: memoryview, header: Header, leader_epoch: int, now: Now) -> bool:
     """Append one batch on the fast path. Its bytes already have the log end offset and the leader epoch.
 
@@ -121,6 +123,7 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_
             log.track_transactions().update(view, header, offset)
 
 
+@hot
 def _enqueue(
     log: LogState, segment: Segment, view: memoryview, header: Header, offset: int, now: Now
 ) -> None:

@@ -38,6 +38,7 @@ from rafka.core.log.recovery import loader
 from rafka.core.log.state import LogState
 from rafka.core.log.tiered import reads as tiered
 from rafka.core.log.writer import flush_all
+from rafka.speedups import hot
 
 __all__ = [
     "ON_LOOP_BYTES",
@@ -50,6 +51,7 @@ __all__ = [
 ]
 
 
+@hot
 class Log(LogState):
     """One partition's log. Open it with `recover`."""
 

@@ -17,6 +17,7 @@ from collections.abc import Iterable
 from rafka.core.errors import ErrorCode
 from rafka.core.record.batch import Header
 from rafka.core.shape import value
+from rafka.speedups import hot
 
 BATCHES_KEPT = 5
 SEQUENCES = 1 << 31
@@ -41,6 +42,7 @@ _NONE_AWAITED: dict[int, tuple[int, int, int]] = {}
 """The empty dict that all partitions share until they await a batch. It is never changed."""
 
 
+@hot
 class Producers:
     """The state of the idempotent producers of one partition."""
 
@@ -62,6 +64,7 @@ class Producers:
     def __len__(self) -> int:
         return len(self._states)
 
+    @hot
     def check(self, header: Header) -> ErrorCode | Duplicate | None:
         """Return None if a batch may be appended, or else the reason. The state does not change."""
         state = self._states.get(header.producer_id)
@@ -115,6 +118,7 @@ class Producers:
         # If no remembered batch is durable, a crash may lose them all, and older batches then decide the state.
         return not durable_offsets or header.base_offset in durable_offsets
 
+    @hot
     def update(self, header: Header, base_offset: int, wall_ms: int) -> None:
         """Note a batch that passed `check` and now has its offset."""
         producer = header.producer_id
@@ -145,6 +149,7 @@ class Producers:
         if awaited is None or awaited[0] < epoch or (awaited[0] == epoch and _follows(awaited[1], sequence)):
             self._awaited[producer] = (epoch, sequence, wall_ms)
 
+    @hot
     def mark_written(self, offset: int) -> None:
         """Drop the undo entries below `offset`: those batches are written and will not be rolled back."""
         undo = self._undo

@@ -21,6 +21,7 @@ from rafka.core.log.formats.producer_snapshot import SNAPSHOT
 from rafka.core.record.batch import Header
 from rafka.core.shape import value
 from rafka.core.types import Buffer, File
+from rafka.speedups import hot
 
 SUFFIX = ".log"
 DERIVED_SUFFIXES = (INDEX, TIME_INDEX, CHAIN)
@@ -52,6 +53,7 @@ class BatchLocation:
     """The position up to which the file has been checked."""
 
 
+@hot
 class Segment:
     """One file of consecutive batches, with its indexes and links."""
 
@@ -163,6 +165,7 @@ class Segment:
         return TIME_ENTRY_BYTES * (self.first_time + len(self.times))
 
     @property
+    @hot
     def saved_position(self) -> int:
         """The position of the last saved link; all batches before it are durable."""
         return self.saved.position if self.saved is not None else 0
@@ -183,6 +186,7 @@ class Segment:
 
     # ---- appends and truncation --------------------------------------------------------------------
 
+    @hot
     def add(self, last_offset: int, size_bytes: int, max_timestamp: int, interval_bytes: int) -> int:
         """Account for one batch at the end and return its position."""
         position = self.size_bytes
@@ -223,12 +227,14 @@ class Segment:
         return self.add(header.last_offset, header.size_bytes, header.max_timestamp, interval_bytes)
 
     @property
+    @hot
     def latest_time(self) -> int:
         """The timestamp of the last entry of the time index; -1 when there is none."""
         if self.times:
             return self.times[-1]
         return self.saved.latest_time if self.first_time and self.saved is not None else -1
 
+    @hot
     def mark_time(self) -> None:
         """Enter the largest timestamp so far into the time index, if it has grown."""
         if self.max_timestamp > self.latest_time:

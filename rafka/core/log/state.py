@@ -47,6 +47,7 @@ from rafka.core.record.encryption import NO_KEYS
 from rafka.core.script import StartedScript
 from rafka.core.shape import mutable, value
 from rafka.core.types import NO_ANSWER, Buffer, File, Now, Token, Uuid
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.log.tiered.chunk import RemoteLog
@@ -56,6 +57,7 @@ NEVER = 1 << 63
 _BASE_OFFSET = attrgetter("base_offset")
 
 
+@hot
 class PendingWrite:
     """Consecutive batches of one segment that wait for their Write or for its completion."""
 
@@ -70,6 +72,7 @@ class PendingWrite:
         "token",
     )
 
+    @hot
     def __init__(
         self,
         segment: Segment,
@@ -103,6 +106,7 @@ class KeptWrite:
     data: bytes
 
 
+@hot
 @value
 class RollLimits:
     """The bounds within which `segment` takes a batch without a check of the rules in `roll.py`.
@@ -206,6 +210,7 @@ class FileDeletions:
         """Files that get their deadline at the next tick."""
 
 
+@hot
 class LogState:
     """The fields of a log. `Log` adds the operations."""
 
@@ -522,6 +527,7 @@ class LogState:
         topic_id, index = self.identity
         return self.keyring.encrypt(batch, self.config.encryption_key_ids[0], topic_id + index.to_bytes(4))
 
+    @hot
     def refuses(self, now: Now) -> ErrorCode | None:
         """Return an error if appends must be refused: the log is offline, `hold_appends` is on, or the disk was
         full.
@@ -541,6 +547,7 @@ class LogState:
         """Return the offset up to which the batches survive any crash."""
         return max(self.segment_synced_offset(), self.journalled_offset)
 
+    @hot
     def segment_synced_offset(self) -> int:
         """Return the offset up to which both the batches and the names of their files are synced."""
         # A Sync may complete before a Write that it was to cover, and that Write may still fail.

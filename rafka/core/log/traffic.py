@@ -12,6 +12,7 @@ from struct import Struct
 
 from rafka.core.counters import Histogram
 from rafka.core.types import Buffer
+from rafka.speedups import hot
 
 SAMPLES = 4
 COLLECTED_MAX = 64
@@ -33,6 +34,7 @@ class TenantTraffic:
         """The appended bytes that a failed write or a truncation has removed again."""
 
 
+@hot
 class Traffic:
     """The traffic counters of one topic, which all its logs on this node share."""
 
@@ -71,6 +73,7 @@ class Traffic:
         self._count_collected()
         return self._batch_records
 
+    @hot
     def appended(self, batches: Sequence[Buffer], size_bytes: int, end_offset: int) -> None:
         """Count consecutive batches that have their offsets, given their total size and end offset."""
         if self.tenant is not None:

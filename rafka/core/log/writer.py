@@ -31,6 +31,7 @@ from rafka.core.log.state import KeptWrite, LogState, PendingWrite
 from rafka.core.machine import Outbox
 from rafka.core.script import run_inline
 from rafka.core.types import NO_ANSWER, Now, Token
+from rafka.speedups import hot
 
 KEPT_BYTES_MAX = 8 << 10
 """The largest write of which a copy stays in memory for a waiting reader."""
@@ -45,6 +46,7 @@ def flush(log: LogState, now: Now) -> None:
         _sync(log, now)
 
 
+@hot
 def flush_all(
     logs: Iterable[LogState], journal: JournalQueue[LogState, PendingWrite] | None, out: Outbox, now: Now
 ) -> None:
@@ -55,6 +57,7 @@ def flush_all(
         flush(log, now)
 
 
+@hot
 def _write_behind(logs: Iterable[LogState], out: Outbox, now: Now) -> list[LogState]:
     """Issue the writes that may be write-behinds. Return the logs that still need a Write or a Sync."""
     writes: list[Write] = []
@@ -107,6 +110,7 @@ def completed(log: LogState, event: DiskEvent, now: Now) -> None:
     flush(log, now)
 
 
+@hot
 def on_journalled(log: LogState, end_offset: int) -> None:
     """Handle the journal's sync of the write that ends at `end_offset`."""
     log.framed_offset = end_offset
@@ -128,6 +132,7 @@ def _write(log: LogState, now: Now) -> None:
         log.out.effects.append(Write(write.segment.file, write.position, write.buffers, write.token))
 
 
+@hot
 def _is_direct(log: LogState, write: PendingWrite) -> bool:
     """Return whether a write must bypass the journal, even if that is open."""
     # A replay of the journal creates no files, so it cannot have the first write of a segment.
@@ -168,6 +173,7 @@ def end_write_behind(log: LogState) -> None:
         log.out.effects.append(Read(log.segment_before(log.written_offset).file, 0, 1))
 
 
+@hot
 def _awaits_own_sync(log: LogState) -> bool:
     """Whether a direct write waits for a Sync of the segment, or the segment has grown enough for a recovery point."""
     if log.direct_offset > log.syncing_offset:
@@ -203,6 +209,7 @@ def _on_written(log: LogState, token: Token) -> None:
         _mark_written(log, log.in_flight.pop(0))
 
 
+@hot
 def _mark_written(log: LogState, write: PendingWrite) -> None:
     """Advance the written offset over a write, and hand the write to the journal if that is to sync it."""
     log.written_offset = write.end_offset
@@ -234,6 +241,7 @@ def _on_directory(log: LogState, failed: Failed | None, now: Now) -> None:
     flush(log, now)
 
 
+@hot
 def _advance_durable_offset(log: LogState) -> None:
     # A write that the journal has synced counts only when the direct writes are synced too.
     synced_offset = log.segment_synced_offset()

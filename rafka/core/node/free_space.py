@@ -27,6 +27,7 @@ from rafka.core.script import run
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import SECOND
 from rafka.core.types import MonoNs, Now, TopicIdPartition
+from rafka.speedups import hot
 
 NEARLY_FULL: Final = (
     f"the broker's disk is nearly full, and the rest is kept free ({MIN_FREE_BYTES}): "
@@ -178,6 +179,7 @@ class FreeSpaceGuard:
             self.out.note("info", "producers accepted again")
 
 
+@hot
 def space_for(log: Log, size_bytes: int) -> int:
     """Estimate the disk space that an append takes: the journal keeps a second copy of small writes."""
     if log.journal is not None and log.journal.is_open and size_bytes <= WRITE_BYTES_MAX:

@@ -16,11 +16,13 @@ from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.restart.end_recorder import EndRecorder
 from rafka.core.types import Now
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
 
 
+@hot
 class LogEvents:
     """Passes the progress of logs to the parts of a node that wait for it.
 
@@ -50,6 +52,7 @@ class LogEvents:
         self._member = member
         self.reopener: LogReopener | None = None
 
+    @hot
     def moved(self, log: Log, now: Now) -> None:
         """Raise the partition's high watermark, complete the appends below it, and wake the fetches that wait."""
         if self._ends.awaits_move:

@@ -90,6 +90,7 @@ from rafka.core.script import StartedScript
 from rafka.core.shape import value
 from rafka.core.time_units import MS
 from rafka.core.types import SLICE_FAILED, ConnId, MonoNs, NodeId, Now, Uuid
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
@@ -121,13 +122,12 @@ class NodeIdentity:
     """
 
 
+@hot
 class Node:
     """The state machine of a broker or controller. Start-up begins with its first turn.
 
     If `quorum_config` is None, the metadata quorum is derived from the settings.
     """
-
-    _is_starting = True
 
     def __init__(
         self,
@@ -140,6 +140,7 @@ class Node:
         self.settings = settings
         self.identity = identity
         self.entropy = entropy
+        self._is_starting = True
         self._signal = ""
         """The signal that asked the node to stop."""
         self.out = out = Outbox()
@@ -296,6 +297,7 @@ class Node:
 
     # ---- the turn ----------------------------------------------------------------------------------
 
+    @hot
     def handle(self, event: Event, now: Now) -> None:
         """Pass one event to the part that handles it. Requests are dropped once the shutdown has begun."""
         now = now if self.member is None else self.member.clock.take(now)
@@ -373,6 +375,7 @@ class Node:
             self.router.handle(request, client, now)
         return True
 
+    @hot
     def tick(self, now: Now) -> None:
         """Deliver results, fire timeouts and alarms, and flush the logs.
 
@@ -410,6 +413,7 @@ class Node:
         self.partitions.flush(now)
         self.produces.end_turn()
 
+    @hot
     def drain(self) -> list[Effect]:
         """Return the turn's effects."""
         if self.brokers.is_busy:
@@ -426,6 +430,7 @@ class Node:
                 effects = stages.amended(effects)
         return effects
 
+    @hot
     def deadline(self) -> MonoNs | None:
         """Return the time of the next turn."""
         if self.out.moved:
@@ -491,6 +496,7 @@ class Node:
             epoch = member.broker_epoch if member.broker_epoch >= 0 else self.startup.last_epoch
         self.shutdown.begin(self._signal, epoch, now)
 
+    @hot
     def _settle(self, now: Now) -> None:
         """Deliver commits, log failures and script results until none is left; then publish metadata changes."""
         out = self.out

@@ -28,6 +28,7 @@ from rafka.core.script import run
 from rafka.core.shape import field, mutable
 from rafka.core.tenant.names import prefix_of
 from rafka.core.types import ConnId, File, Now, Uuid
+from rafka.speedups import hot
 
 CheckedBatch = tuple[Partition, memoryview, Header]
 """A partition, and a batch that may be appended to it, with the batch's header."""
@@ -38,6 +39,7 @@ def directory_of(topic: str, index: int) -> File:
     return File(f"{topic}-{index}")
 
 
+@hot
 @mutable(repr=False)
 class Partitions:
     """The table of a node's local partitions. It also collects those whose logs must be flushed at the end of a
@@ -94,6 +96,7 @@ class Partitions:
         """Return a topic's partitions by index."""
         return self._by_id.get(topic_id)
 
+    @hot
     def by_name_or_id(self, topic: str | bytes) -> dict[int, Partition] | None:
         """Return a topic's partitions by index."""
         return self._by_name.get(topic) if isinstance(topic, str) else self._by_id.get(Uuid(topic))
@@ -103,6 +106,7 @@ class Partitions:
         partitions = self._by_name.get(topic)
         return None if partitions is None else partitions.get(index)
 
+    @hot
     def of_log(self, log: Log) -> Partition | None:
         """Return the partition of a log; None once it is closed."""
         return self._by_log.get(log)
@@ -200,6 +204,7 @@ class Partitions:
             self.history.appended(partition.log, partition.leader_epoch, offset, ConnId(0), None, -1, now)
         return offset
 
+    @hot
     def append_each(self, batches: list[CheckedBatch], now: Now) -> list[PlainResult]:
         """Like `append`, for a request with one batch for each partition. Also deduct the bytes from the free space."""
         results: list[PlainResult] = []
@@ -227,6 +232,7 @@ class Partitions:
         """Schedule the flush of a follower's append for the end of the turn."""
         self._unflushed[partition.log] = None
 
+    @hot
     def flush(self, now: Now) -> None:
         """Flush every log that was appended to in this turn: their batches share one write and one sync."""
         journal = self.journal

@@ -9,6 +9,7 @@ from typing import Any, Protocol, TypeVar
 from rafka.core.machine import Timeouts
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Ticket
+from rafka.speedups import hot
 
 RECHECK_MS = 1000
 """The interval at which a produce past its timeout is checked while it waits only for the local disk."""
@@ -23,6 +24,7 @@ class ParkedRequest(Protocol):
 R = TypeVar("R", bound=ParkedRequest)
 
 
+@hot
 @mutable
 class Purgatory:
     """Every parked request of a node that has a deadline, by ticket."""
@@ -35,6 +37,7 @@ class Purgatory:
     def __len__(self) -> int:
         return len(self._parked)
 
+    @hot
     def park(self, request: R, on_timeout: Callable[[R, Now], None], now: Now, timeout_ms: int) -> Ticket:
         """Keep a request until `finish`, or until `tick` hands it to `on_timeout`."""
         self._last += 1
@@ -43,11 +46,13 @@ class Purgatory:
         self._timeouts.start(ticket, now.mono, timeout_ms)
         return ticket
 
+    @hot
     def find(self, ticket: Ticket) -> ParkedRequest | None:
         """Return a request that is still parked."""
         entry = self._parked.get(ticket)
         return None if entry is None else entry[0]
 
+    @hot
     def finish(self, ticket: Ticket) -> bool:
         """Remove a request that is answered or abandoned; False if it is no longer parked."""
         if self._parked.pop(ticket, None) is None:
@@ -55,6 +60,7 @@ class Purgatory:
         self._timeouts.finish(ticket)
         return True
 
+    @hot
     def tick(self, now: Now) -> None:
         """Hand every request whose timeout has passed back to its owner."""
         if now.mono >= self._timeouts.earliest:
@@ -63,6 +69,7 @@ class Purgatory:
             ]:
                 on_timeout(request, now)
 
+    @hot
     def deadline(self) -> MonoNs | None:
         """Return the earliest timeout."""
         return self._timeouts.earliest if self._parked else None

@@ -25,6 +25,7 @@ from rafka.core.errors import CorruptRecord
 from rafka.core.record.crc32c import summed
 from rafka.core.record.varint import write_field, write_varint
 from rafka.core.types import Buffer
+from rafka.speedups import hot
 
 HEADER_BYTES = 61
 LENGTH_OVERHEAD = 12
@@ -57,6 +58,7 @@ assert _header.size == HEADER_BYTES
 _NO_HEADER = bytes(HEADER_BYTES)
 
 
+@hot
 class Header:
     """The fixed fields at the start of one batch.
 
@@ -93,6 +95,7 @@ class Header:
     base_sequence: int
     count: int
 
+    @hot
     def __init__(self, data: Buffer, position: int = 0) -> None:
         (
             self.base_offset,
@@ -211,6 +214,7 @@ def patch(view: memoryview | bytearray, base_offset: int, epoch: int) -> None:
     _epoch.pack_into(view, 12, epoch)
 
 
+@hot
 def place(view: memoryview, base_offset: int, epoch: int) -> None:
     """Like `patch`, in one struct call: the length field in between is rewritten from the view's length."""
     _place.pack_into(view, 0, base_offset, len(view) - LENGTH_OVERHEAD, epoch)

@@ -6,7 +6,7 @@
 from rafka.core.record.batch import HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, fields
 from rafka.core.record.compression import ZSTD
 from rafka.core.types import Buffer
-from rafka.speedups import has_c_twin
+from rafka.speedups import hot
 
 UNUSUAL = -1
 """The result for a batch that this pass cannot confirm to be valid."""
@@ -16,7 +16,7 @@ NULL = 1
 """The varint of -1, the length of a null field."""
 
 
-@has_c_twin
+@hot
 def scan_batch(data: Buffer, size_max: int, timestamp_max: int, items_max: int, needs_keys: bool) -> int:
     """Check a producer's batch, except for its CRC, and return the number of its records and record headers.
 
@@ -44,7 +44,7 @@ def scan_batch(data: Buffer, size_max: int, timestamp_max: int, items_max: int, 
     return max(count_items(data, HEADER_BYTES, count, max_time - base_time, items_max, needs_keys), UNREAD)
 
 
-@has_c_twin
+@hot
 def count_items(data: Buffer, start: int, count: int, latest: int, items_max: int, needs_keys: bool) -> int:
     """Return the number of records and record headers from `start` to the end of `data`.
 
@@ -103,6 +103,7 @@ def count_items(data: Buffer, start: int, count: int, latest: int, items_max: in
     return items if has_latest and at == len(data) else UNUSUAL
 
 
+@hot
 def _skip_headers(data: Buffer, at: int, count_max: int) -> tuple[int, int]:
     """Return the number of a record's headers, and their end."""
     raw, at = _raw(data, at)
@@ -117,6 +118,7 @@ def _skip_headers(data: Buffer, at: int, count_max: int) -> tuple[int, int]:
     return raw >> 1, at
 
 
+@hot
 def _raw(data: Buffer, at: int) -> tuple[int, int]:
     """Read a varint without undoing its zigzag: the lowest bit is the sign."""
     raw = 0

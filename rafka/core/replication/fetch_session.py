@@ -37,6 +37,7 @@ from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
 from rafka.core.types import ZERO_UUID, MonoNs, Now, Ticket
+from rafka.speedups import hot
 
 INT32_MAX = (1 << 31) - 1
 INITIAL_EPOCH = 0
@@ -52,6 +53,7 @@ SessionKey = tuple[str | bytes, int]
 """The topic name (or id, if the request version uses ids) and the partition index."""
 
 
+@hot
 @mutable(repr=False)
 class SessionEntry:
     """One partition of a fetch or of a session."""
@@ -87,6 +89,7 @@ class SessionEntry:
             and partition.epoch_refusal(wanted.current_leader_epoch) is None
         )
 
+    @hot
     def served(self, high_watermark: int, log_start_offset: int) -> None:
         """Record a result with records, which moves the entry to the end of its session."""
         session = self.session
@@ -100,6 +103,7 @@ class SessionEntry:
         self.high_watermark, self.log_start_offset = high_watermark, log_start_offset
         return is_new
 
+    @hot
     def rest(self, partition: Partition, copy: RemoteReplica | None) -> None:
         """Become idle, and have the partition wake this entry when it changes."""
         assert self.session is not None
@@ -120,6 +124,7 @@ class SessionEntry:
             self.idle_in.unwatch(self)
             self.on_partition_changed()
 
+    @hot
     def on_partition_changed(self) -> None:
         """See `PartitionWatcher`. A parked fetch of the session now waits in the partition, as if it had read it."""
         partition, session = self.idle_in, self.session
@@ -156,6 +161,7 @@ class SessionEntry:
             copy.fetched_again(now)
 
 
+@hot
 @mutable(repr=False)
 class _Session:
     """One cached fetch session."""
@@ -205,6 +211,7 @@ class _Session:
             self.add(SessionEntry(old.key, old.wanted, old.high_watermark, old.log_start_offset))
 
 
+@hot
 @mutable(repr=False)
 class FetchContext:
     """One fetch: the partitions to read, those in which it waits, and the filter for the response."""
@@ -224,12 +231,14 @@ class FetchContext:
     retried_soon: Container[Ticket] = ()
     """The tickets of the node's parked fetches that are due for another attempt, and so need no further wake-up."""
 
+    @hot
     def _shared(self) -> _Session | None:
         """Return the session if this is its current fetch, which uses the session's entries in place of its own."""
         session = self._session
         return session if session is not None and session.current is self else None
 
     @property
+    @hot
     def is_current_increment(self) -> bool:
         """Whether this is an incremental fetch, and no later one of its session has overtaken it."""
         return self._is_incremental and self._session is not None and self._session.current is self
@@ -249,6 +258,7 @@ class FetchContext:
         session = self._shared()
         return self.own if session is None else session.partitions.values()
 
+    @hot
     def awake(self) -> list[SessionEntry]:
         """Return the entries to read, in order."""
         session = self._shared()
@@ -256,6 +266,7 @@ class FetchContext:
             return self.own
         return sorted(session.awake, key=_RANK) if len(session.awake) > 1 else list(session.awake)
 
+    @hot
     def poll(self, cuts: int, broker_epoch: int, now: Now | None) -> None:
         """Poll the idle entries if a log has been truncated, which `cuts` counts.
 
@@ -268,6 +279,7 @@ class FetchContext:
                 for entry in session.partitions.values():
                     entry.poll(broker_epoch, now)
 
+    @hot
     def wait_in(self, partition: Partition, seen: tuple[int, ...] | None) -> None:
         """Wait for a change in a partition. `seen` is the visible offsets so far; with None, any change wakes the
         fetch.
@@ -275,6 +287,7 @@ class FetchContext:
         self._waits_in.append(partition)
         (partition.copiers if self.is_follower else partition.readers)[self.ticket] = seen
 
+    @hot
     def stop_waiting(self) -> None:
         """Take the ticket out of every partition."""
         for partition in self._waits_in:
@@ -283,6 +296,7 @@ class FetchContext:
         self.on_change = None
         self.ticket = Ticket(0)
 
+    @hot
     def end(self) -> None:
         """Leave the session to the next fetch: this one is answered or abandoned."""
         session = self._shared()
@@ -335,6 +349,7 @@ class FetchContext:
         return is_new or not self._is_incremental
 
 
+@hot
 @mutable
 class FetchSessions:
     """The fetch session cache of a broker."""
@@ -352,6 +367,7 @@ class FetchSessions:
     def __len__(self) -> int:
         return len(self._sessions)
 
+    @hot
     def open(
         self, request: FetchRequest, now: Now, *, uses_topic_ids: bool, tenant: str = "", hosted: int = 0
     ) -> FetchContext | ErrorCode:
@@ -445,6 +461,7 @@ class FetchSessions:
         if not self._parties[session.party]:
             del self._parties[session.party]
 
+    @hot
     def _update(
         self, session: _Session, request: FetchRequest, hosted: int, now: Now
     ) -> FetchContext | ErrorCode:
@@ -477,6 +494,7 @@ class FetchSessions:
         return context
 
 
+@hot
 def _is_too_large(request: FetchRequest, unknown: int) -> bool:
     """Return whether a session would take too much memory. `unknown` is its partitions minus the broker's."""
     for topic in request.topics:

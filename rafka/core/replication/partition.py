@@ -26,6 +26,7 @@ from rafka.core.replication.policy import ORDINARY, PartitionPolicy
 from rafka.core.script import Script
 from rafka.core.shape import value
 from rafka.core.types import Now, Ticket, Uuid
+from rafka.speedups import hot
 
 NO_NODE = -1
 
@@ -57,6 +58,7 @@ class PartitionWatcher(Protocol):
         """Handle a change of the partition, which has forgotten this watcher."""
 
 
+@hot
 class Partition:
     """A partition of which this node has a replica.
 
@@ -143,6 +145,7 @@ class Partition:
         """The commits of a diskless partition to the object store; None unless this node may lead such a partition."""
 
     @property
+    @hot
     def high_watermark(self) -> int:
         """The offset after the last committed record."""
         role = self.role
@@ -254,6 +257,7 @@ class Partition:
 
     # ---- watchers ----------------------------------------------------------------------------------
 
+    @hot
     def watch(self, watcher: PartitionWatcher) -> None:
         """Wake a watcher at the next change."""
         if self.watchers is None:
@@ -265,12 +269,14 @@ class Partition:
         assert self.watchers is not None
         del self.watchers[watcher]
 
+    @hot
     def changed(self) -> None:
         """Note that a fetch may get another response now."""
         self.version += 1
         if self.watchers:
             self.wake_watchers()
 
+    @hot
     def wake_watchers(self) -> None:
         """Wake all watchers, and forget them."""
         watchers, self.watchers = self.watchers, None
@@ -285,6 +291,7 @@ class Partition:
             return None
         return ErrorCode.FENCED_LEADER_EPOCH if epoch < self.leader_epoch else ErrorCode.UNKNOWN_LEADER_EPOCH
 
+    @hot
     def append_refusal(self, acks: int, now: Now) -> ErrorCode | None:
         """Return the error for an append; None: the append is allowed."""
         if self.following is not None:
@@ -371,6 +378,7 @@ class Partition:
         is_alone = leading is None or (self.replicas == 1 and leading.has_enough)
         return (acks == 1 or is_alone) and log.durable_offset < log.log_end_offset and self.stored is None
 
+    @hot
     def advance(self) -> list[CommitWaiter]:
         """Advance the high watermark, and return the waiters whose offsets have been reached."""
         self.changed()

@@ -69,6 +69,7 @@ from rafka.io.storage.disk import Disk
 from rafka.io.storage.files import OpenFiles
 from rafka.io.storage.reclaimer import Reclaimer
 from rafka.observe.tally import Tally
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.io.storage.batch_hasher import BatchHasher
@@ -92,6 +93,7 @@ UNSENT_ALL_MAX = 256 << 20
 """The same limit for all blocked connections together. Each gets an equal share, if that is below `UNSENT_MAX`."""
 
 
+@hot
 class Engine:
     """Runs the turns of one machine.
 
@@ -172,6 +174,7 @@ class Engine:
 
     # ---- notifications from the poller --------------------------------------------------------------
 
+    @hot
     def readable(self, conn: SocketConnection) -> None:
         """Queue `conn` for a receive: it has data or has reached the end of its stream."""
         if conn.is_handshaking:
@@ -203,6 +206,7 @@ class Engine:
 
     # ---- the turn -----------------------------------------------------------------------------------
 
+    @hot
     def turns(self) -> int | None:
         """Run a turn, and a second one at once if the first left events, such as completed writes.
 
@@ -213,6 +217,7 @@ class Engine:
         has_events = len(self.events) > self.disk.deferrable_answers
         return self.turn() if code is None and has_events and self._last_turn_ns < SHORT_TURN_NS else code
 
+    @hot
     def turn(self) -> int | None:
         """Run one turn; return the exit code after shutdown, otherwise None."""
         now = read_clock()
@@ -256,17 +261,20 @@ class Engine:
         return None
 
     @property
+    @hot
     def is_busy(self) -> bool:
         """Whether the next turn must follow at once."""
         if len(self.events) > self.disk.deferrable_answers or self._ready or self._unflushed:
             return True
         return bool(self._acceptable) and not self._acceptor.paused_until
 
+    @hot
     def wait_ns(self, now: int) -> int | None:
         """Return how long the driver may wait, or None for no limit. `now` is the monotonic time in ns."""
         wait = self._idle_ns(now)
         return wait if self._ucx is None else self._ucx.poll(now, wait)
 
+    @hot
     def _idle_ns(self, now: int) -> int | None:
         if self.is_busy:
             return 0
@@ -286,6 +294,7 @@ class Engine:
 
     # ---- receiving ----------------------------------------------------------------------------------
 
+    @hot
     def _receive_all(self) -> None:
         """Receive once from each readable connection, until the turn's byte budget is used up."""
         ready, self._ready = self._ready, []
@@ -368,6 +377,7 @@ class Engine:
 
     # ---- sending ------------------------------------------------------------------------------------
 
+    @hot
     def _send(self, effect: Send) -> None:
         conn = self.connections.get(effect.conn)
         if conn is None or conn.closing is not None:

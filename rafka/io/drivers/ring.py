@@ -31,6 +31,7 @@ from typing import Protocol
 
 from rafka.compiled import FINDER
 from rafka.core.time_units import SECOND
+from rafka.speedups import hot
 
 SETUP, ENTER = 425, 426
 """The numbers of the two system calls."""
@@ -118,6 +119,7 @@ def _syscall_function() -> Callable[..., int]:
     return function
 
 
+@hot
 class Ring:
     """One io_uring: a submission queue and a completion queue, owned by the thread that created it.
 
@@ -178,6 +180,7 @@ class Ring:
             self._words[sq[6] // 4 + index] = index
         self._tail = self._words[self._sq_tail]
 
+    @hot
     def push(
         self,
         opcode: int,
@@ -201,6 +204,7 @@ class Ring:
         )
         self._tail = words[self._sq_tail] = (self._tail + 1) & 0xFFFFFFFF
 
+    @hot
     def enter(self, wait_ns: int | None) -> None:
         """Submit the queued entries and wait up to `wait_ns` for a completion; None: indefinitely."""
         words = self._words
@@ -221,6 +225,7 @@ class Ring:
             if number not in (errno.EINTR, errno.ETIME, errno.EBUSY, errno.EAGAIN):
                 raise _error("io_uring_enter")
 
+    @hot
     def completions(self) -> list[Completion]:
         """Remove and return all completions, oldest first.
 
@@ -238,6 +243,7 @@ class Ring:
             completions, self._early = self._early + completions, []
         return completions
 
+    @hot
     def _take(self) -> list[Completion]:
         words = self._words
         head, tail = words[self._cq_head], words[self._cq_tail]

@@ -21,6 +21,7 @@ from rafka.core.pieces import sizes_of
 from rafka.core.types import Buffer, ConnId, FileSlice, Piece
 from rafka.io.storage.files import OpenFile, OpenFiles, after
 from rafka.observe.tally import Tally
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.io.tls.stream import TlsStream
@@ -59,6 +60,7 @@ class SliceError(Exception):
     """A slice of a file cannot be sent, or not all of it. The text ends a sentence: "a file to be sent is …"."""
 
 
+@hot
 class Slab:
     """The receive buffer that a driver's connections share."""
 
@@ -72,6 +74,7 @@ class Slab:
         self.is_full = False
         """Whether the last receive used all the space, so that its socket may have more data."""
 
+    @hot
     def receive(self, sock: "socket.socket | TlsStream | UcxStream") -> memoryview:
         """Receive once; an empty view is the end of the stream. Raises OSError, BlockingIOError among them."""
         start = self._end
@@ -110,6 +113,7 @@ def _read(opened: OpenFile, count: int, position: int) -> bytes:
     return data
 
 
+@hot
 def _loaded(pieces: Sequence[Piece], size_bytes: int, files: OpenFiles) -> list[Buffer]:
     """Return the pieces, which have this total size, with their slices read. Raises SliceError."""
     try:
@@ -136,6 +140,7 @@ class Slice:
         self.length = length
 
 
+@hot
 class SocketConnection:
     """The state of one accepted or outgoing socket."""
 
@@ -216,6 +221,7 @@ class SocketConnection:
             self.outgoing.append(files.read(piece.file, end - written_end, written_end))
         self.unsent += piece.length
 
+    @hot
     def send_short(self, pieces: Sequence[Piece], files: OpenFiles, tally: Tally) -> Sequence[Piece]:
         """Send a response whose slices are all short instead of queuing it; return the pieces that are left.
 
@@ -239,6 +245,7 @@ class SocketConnection:
         tally.sent_bytes += sent
         return () if sent == size else after(buffers, sent)
 
+    @hot
     def _send(self, buffers: list[Buffer]) -> int:
         """Send what precedes the queue in one call; return the number of bytes."""
         if not HAS_SENDMSG or self.stream is not self.sock:

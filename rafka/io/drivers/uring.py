@@ -46,6 +46,7 @@ from rafka.io.signals import TERMINATING, handled_signals
 from rafka.io.storage.disk import DiskOperation, PendingRead
 from rafka.io.storage.positional_io import read_into
 from rafka.observe.tally import Tally
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.io.tls.listeners import TlsListeners
@@ -70,6 +71,7 @@ creates a file.
 """
 
 
+@hot
 class UringDriver:
     """Runs a machine over an io_uring. It is also the `Poller` of its own engine."""
 
@@ -131,6 +133,7 @@ class UringDriver:
                     del self._operations[user_data // KINDS]
         self._dirs.clear()
 
+    @hot
     def _dispatch(self, completions: list[tuple[int, int, int]]) -> None:
         engine = self._engine
         connections = engine.connections

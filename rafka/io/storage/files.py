@@ -29,6 +29,7 @@ from rafka.core.types import Buffer
 from rafka.io.limits import is_kept_for_imports
 from rafka.io.storage.metadata_reserve import first_room_at
 from rafka.io.storage.positional_io import pread, pwrite
+from rafka.speedups import hot
 
 IOV_MAX = 1024
 """Buffers that one pwritev takes (POSIX: at least 16; Linux, macOS and the BSDs: 1024)."""
@@ -97,6 +98,7 @@ class OpenFile:
         return read_some(self.fd, length, position)
 
 
+@hot
 class UnwrittenBytes:
     """The end of a file, from `position` on, which is only in memory so far; see `write_behind.py`."""
 
@@ -114,6 +116,7 @@ class UnwrittenBytes:
         self.due_at = due_at
         """The monotonic time at which they are to be written."""
 
+    @hot
     def read(self, start: int, end: int) -> bytes:
         """Return the bytes between two file positions, of which the first is not below `position`."""
         starts = self.starts
@@ -124,6 +127,7 @@ class UnwrittenBytes:
         return data[start - starts[first] : end - starts[first]]
 
 
+@hot
 class OpenFiles:
     """The files of one data directory. All methods raise OSError."""
 
@@ -223,6 +227,7 @@ class OpenFiles:
             opened.tail = tail + b"".join(buffers)
             self._with_tails.append(opened)
 
+    @hot
     def read(self, file: str, length: int, position: int) -> Buffer:
         """Read up to `length` bytes of a file, including its unwritten ones. This may wait for the device."""
         unwritten = self.unwritten.get(file)

@@ -21,6 +21,7 @@ from rafka.core.events import Entry
 from rafka.core.time_units import SECOND
 from rafka.core.types import NO_ANSWER, File, Token
 from rafka.io.storage.files import OpenFiles, UnwrittenBytes
+from rafka.speedups import hot
 
 PIECE_BYTES: Final = 64 << 10
 BUDGET_BYTES: Final = 16 << 20
@@ -29,6 +30,7 @@ FILES_A_TURN: Final = 16
 """The most files that are written out in one turn of the event loop because of their age."""
 
 
+@hot
 class WriteBehind:
     """The policy for the unwritten bytes of one data directory, which `OpenFiles.unwritten` holds."""
 
@@ -40,6 +42,7 @@ class WriteBehind:
         self.due_at: int | None = None
         """The time from which `tick` may have a file to write; None if no bytes are unwritten."""
 
+    @hot
     def add(self, effect: WriteAll) -> None:
         """Take appends to existing files. Each must directly follow its file's unwritten bytes, if any."""
         for write in effect.writes:

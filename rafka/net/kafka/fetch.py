@@ -45,6 +45,7 @@ from rafka.net.kafka.fetch_partitions import (
     decode_partitions,
     encode_partitions,
 )
+from rafka.speedups import hot
 
 _VERSIONS = frozenset(FetchRequest.VERSIONS)
 _SESSIONS_FROM = 7
@@ -78,6 +79,7 @@ _BLANK_WANTED = FetchPartition()
 _BLANK_RESULT = served_partition(0, 0, 0, 0)
 
 
+@hot
 def decode_request(version: int, body: memoryview) -> FetchRequest:
     """Return the request that body begins with.
 
@@ -96,6 +98,7 @@ def decode_request(version: int, body: memoryview) -> FetchRequest:
     return request
 
 
+@hot
 def _by_id(body: memoryview) -> FetchRequest | None:
     """Read a usual request of versions 15 to 18; None if it is any other."""
     request = _blank_request()
@@ -127,6 +130,7 @@ def _by_id(body: memoryview) -> FetchRequest | None:
     return request if _read_ending(request, body, position) else None
 
 
+@hot
 def _read_ending(request: FetchRequest, body: memoryview, position: int) -> bool:
     """Read the flexible fields after the topics; return whether they are the usual ones."""
     rack_length = body[position + 1]
@@ -185,6 +189,7 @@ def _by_name(version: int, body: memoryview) -> FetchRequest | None:
     return request
 
 
+@hot
 def _blank_request() -> FetchRequest:
     """Return a request in which only the defaults are set; the caller sets the fields that it reads.
 
@@ -202,6 +207,7 @@ def _blank_request() -> FetchRequest:
     return request
 
 
+@hot
 def _add_topic(request: FetchRequest, name: str, topic_id: Uuid, partitions: list[FetchPartition]) -> None:
     topic = object.__new__(FetchTopic)
     topic.topic = name
@@ -223,6 +229,7 @@ def encode_response(version: int, response: FetchResponse) -> list[Piece]:
         raise LocalProtocolError(f"FetchResponse v{version}: {error}") from error
 
 
+@hot
 def _pieces(version: int, response: FetchResponse) -> list[Piece]:
     """Collect the fields between two partitions' records in `out`, and join them to one piece."""
     flexible = version >= _FLEXIBLE_FROM
@@ -279,6 +286,7 @@ def _head(version: int, response: FetchResponse) -> bytes:
     return _INT32.pack(response.throttle_time_ms)
 
 
+@hot
 def _put_topic(out: list[bytes], version: int, topic: FetchableTopicResponse) -> None:
     """Write a topic up to its first partition."""
     flexible = version >= _FLEXIBLE_FROM
@@ -376,11 +384,13 @@ def _endpoint_tags(version: int, endpoints: list[NodeEndpoint]) -> bytes:
     return b"\x01\x00" + _uvarint(len(body)) + bytes(body)
 
 
+@hot
 def length_bytes(count: int, *, flexible: bool) -> bytes:
     """Encode the length of an array or of bytes; -1 is null."""
     return _uvarint(count + 1) if flexible else _INT32.pack(count)
 
 
+@hot
 def _uvarint(number: int) -> bytes:
     if number < 0x80:
         return _BYTE.pack(number)

@@ -11,7 +11,7 @@ from rafka.core.api.fetch_request import FetchPartition
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.message.wire import put_uvarint
 from rafka.core.types import FileSlice, Piece
-from rafka.speedups import has_c_twin
+from rafka.speedups import hot
 
 ID_PARTITION = Struct(">iiqiqiB")
 """A partition of a flexible request, with the size of its tagged section."""
@@ -23,7 +23,7 @@ _FIXED_RESULT = Struct(">ihqqqiii")
 """The same in version 11, with the length of the records."""
 
 
-@has_c_twin
+@hot
 def decode_partitions(
     body: memoryview, at: int, count: int, is_flexible: bool, blank: FetchPartition
 ) -> list[FetchPartition] | None:
@@ -64,7 +64,7 @@ def decode_partitions(
     return partitions
 
 
-@has_c_twin
+@hot
 def encode_partitions(
     partitions: list[PartitionData], is_flexible: bool, blank: PartitionData
 ) -> list[Piece] | None:

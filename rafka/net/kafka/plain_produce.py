@@ -27,6 +27,7 @@ from rafka.core.plain_produce import (
 )
 from rafka.net.kafka.produce import ERRORS_FROM, FLEXIBLE_FROM, IDS_FROM, array_length, name_or_id
 from rafka.net.kafka.produce_partitions import split_partitions
+from rafka.speedups import hot
 
 CLIENT_ID_AT = 8
 """The position after the correlation id in a request header."""
@@ -43,6 +44,7 @@ _numbers = Struct(">ihqqq").pack
 """A partition's index, error code, base offset, log append time and log start offset."""
 
 
+@hot
 class ProduceTemplate:
     """The decoded fields and the response template of one prefix."""
 
@@ -66,6 +68,7 @@ class ProduceTemplate:
         """All that precedes the numbers of a single partition; `_after_one` is all that follows the last numbers."""
         self._after_one = self._after_numbers + ending
 
+    @hot
     def answer(self, correlation_id: int, produce: PlainProduce) -> bytes:
         """Return the response frame for a request whose batches are all committed."""
         if len(produce.results) == 1:

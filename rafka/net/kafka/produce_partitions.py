@@ -4,13 +4,13 @@ from struct import Struct
 from struct import error as StructError  # noqa: N812  # an exception by its usual spelling
 
 from rafka.core.plain_produce import PlainBatch
-from rafka.speedups import has_c_twin
+from rafka.speedups import hot
 
 _int = Struct(">i").unpack_from
 _two_ints = Struct(">ii").unpack_from
 
 
-@has_c_twin
+@hot
 def split_partitions(
     frame: memoryview, at: int, is_flexible: bool, count_max: int
 ) -> list[PlainBatch] | None:
@@ -24,7 +24,8 @@ def split_partitions(
         if is_flexible:
             count, at = _compact_length(frame, at)
         else:
-            (count,), at = _int(frame, at), at + 4
+            (count,) = _int(frame, at)
+            at += 4
         if not 0 < count <= count_max:
             return None
         for _ in range(count):
@@ -48,6 +49,7 @@ def split_partitions(
     return batches if at == len(frame) else None
 
 
+@hot
 def _compact_length(frame: memoryview, at: int) -> tuple[int, int]:
     """Return a length and the position after it. The length is -1 for null, and if it has more than five bytes."""
     number = 0

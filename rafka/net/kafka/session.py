@@ -32,6 +32,7 @@ from rafka.net.kafka.meter import Meter
 from rafka.net.kafka.plain_produce import PrefixCache, ProduceTemplate
 from rafka.net.kafka.request_order import RequestOrder
 from rafka.net.session import ClientRequest
+from rafka.speedups import hot
 
 FETCH = API_KEYS["Fetch"]
 API_VERSIONS = API_KEYS["ApiVersions"]
@@ -57,6 +58,7 @@ class Authenticator(Protocol):
         """Handle a frame and return True, or return False if it is a request for the node."""
 
 
+@hot
 class _Dialect:
     """The codecs of one version of one API: looked up once, and used for every request of that version.
 
@@ -87,6 +89,7 @@ class _Dialect:
         """The cached prefixes of plain produces; None if this version has no fast path."""
 
 
+@hot
 class KafkaProtocol:
     """Kafka's `WireProtocol`: what all Kafka sessions of a broker share."""
 
@@ -119,11 +122,13 @@ class KafkaProtocol:
         """Return the session for a new connection."""
         return KafkaSession(conn, self, frame_bytes_max)
 
+    @hot
     def tick(self, now: MonoNs) -> None:
         """Record the durations of the last turn's responses, unless `settle` was told when that turn ended."""
         if self.left:
             self.settle(now)
 
+    @hot
     def dialect(self, api_key: int, version: int) -> _Dialect | None:
         """Return the cached codecs of an API version; None if it is not served."""
         dialect = self._dialects.get((api_key, version))
@@ -143,6 +148,7 @@ class KafkaProtocol:
             dialect.plains = PrefixCache(version)
         return dialect
 
+    @hot
     def settle(self, ended: MonoNs) -> None:
         """Count how long the answers that left since the last call have taken, up to `ended`."""
         begun, dialect, same_count = MonoNs(0), None, 0
@@ -158,11 +164,13 @@ class KafkaProtocol:
         self.left.clear()
 
 
+@hot
 class _Slot:
     """The place of one request in the queue of responses."""
 
     __slots__ = ("begun", "correlation_id", "dialect", "pieces")
 
+    @hot
     def __init__(self, dialect: _Dialect, correlation_id: int, begun: MonoNs) -> None:
         self.dialect = dialect
         self.correlation_id = correlation_id
@@ -172,6 +180,7 @@ class _Slot:
         """The whole answer, framed; empty for a request that wants none; None until it is known."""
 
 
+@hot
 class _PlainSlot(PlainProduce):
     """A plain produce that is also its own response slot. It has no `__init__`, which saves a call."""
 
@@ -184,6 +193,7 @@ class _PlainSlot(PlainProduce):
     pieces: Sequence[Piece] | None
 
 
+@hot
 class KafkaSession:
     """The protocol state of one client connection.
 
@@ -232,10 +242,12 @@ class KafkaSession:
         return self.admission.produces
 
     @property
+    @hot
     def unanswered(self) -> int:
         """How many requests wait for their answer, or for the answers before theirs."""
         return len(self._order)
 
+    @hot
     def receive(self, data: memoryview, requests_max: int = MANY) -> list[ClientRequest]:
         """Take bytes and return the requests that became whole; bytes past `requests_max` stay in `frames.rest`.
 
@@ -261,6 +273,7 @@ class KafkaSession:
         """Queue the response slot of an undecoded frame, and return its correlation. Its answer is bare bytes."""
         return self._queue(self._protocol.speak(api_key, 0), 0)
 
+    @hot
     def answer(self, correlation: int, body: object) -> Sequence[ClientRequest]:
         """Take a response (None for acks=0), and return the held requests that it releases.
 
@@ -291,6 +304,7 @@ class KafkaSession:
         answer.error_code = ErrorCode.UNKNOWN_SERVER_ERROR  # type: ignore[attr-defined]  # it has the field
         return answer
 
+    @hot
     def acknowledge(self, produce: PlainProduce) -> Sequence[ClientRequest]:
         """Answer a committed plain produce, and return the held requests that it releases."""
         assert isinstance(produce, _PlainSlot)
@@ -310,6 +324,7 @@ class KafkaSession:
                 return slot
         raise AssertionError(f"no open request has the correlation {correlation}")
 
+    @hot
     def drain(self) -> Sequence[Piece]:
         """Return the pieces that may leave: answers whose requests have no unanswered one before them."""
         if not self.has_answers:
@@ -339,6 +354,7 @@ class KafkaSession:
         """Return the requests that a disconnect implies. In Kafka's protocol there are none."""
         return ()
 
+    @hot
     def _requests(self, frames: Sequence[memoryview]) -> list[ClientRequest]:
         """Decode frames into requests, except those that the session answers itself."""
         requests: list[ClientRequest] = []
@@ -361,6 +377,7 @@ class KafkaSession:
                 requests.append(self._any(dialect, correlation_id, frame, id_length))
         return requests
 
+    @hot
     def _any(
         self, dialect: _Dialect, correlation_id: int, frame: memoryview, id_length: int
     ) -> ClientRequest:
@@ -383,6 +400,7 @@ class KafkaSession:
             self._conn, self._queue(dialect, correlation_id), dialect.key, version, client_id, body
         )
 
+    @hot
     def _queue(self, dialect: _Dialect, correlation_id: int) -> int:
         self._count = count = self._count + 1
         slot = _Slot(dialect, correlation_id, self.now)
@@ -390,6 +408,7 @@ class KafkaSession:
         self._slots[count] = slot
         return count
 
+    @hot
     def _plain(
         self, dialect: _Dialect, correlation_id: int, cached: tuple[ProduceTemplate, list[PlainBatch]]
     ) -> PlainProduce:
@@ -420,6 +439,7 @@ class KafkaSession:
         self.has_answers = True
 
 
+@hot
 def _framed(slot: _Slot | _PlainSlot, body: object) -> list[Piece]:
     """Encode a response with its size and header. The first piece is a buffer."""
     if not isinstance(body, Message):
@@ -451,6 +471,7 @@ def _join(pieces: list[Piece], small: int) -> None:
         pieces[-small:] = [joined]
 
 
+@hot
 def _client_id(frame: memoryview, length: int) -> tuple[str | None, int]:
     """Read the client id, a string with a two-byte length in every header version; return its end, too."""
     if length < 0:

@@ -42,7 +42,7 @@ from rafka.core.record.crc32c import crc32c
 from rafka.core.record.crc64 import crc64_from, summed
 from rafka.core.shape import value
 from rafka.core.types import Buffer, Uuid
-from rafka.speedups import has_c_twin
+from rafka.speedups import hot
 
 CHAIN = ".chain"
 LINK_BYTES = 112
@@ -112,7 +112,7 @@ def seed(topic_id: Uuid, partition: int) -> int:
     return crc64_from(0, topic_id + partition.to_bytes(4, "big"))
 
 
-@has_c_twin
+@hot
 def chained(chain: int, batch: Buffer) -> int:
     """Return the chain after a batch, patched as it is in the file."""
     return summed(batch[:PREFIX_BYTES], chain)

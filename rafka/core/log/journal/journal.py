@@ -34,6 +34,7 @@ from rafka.core.machine import Entropy, Outbox
 from rafka.core.script import Script, run
 from rafka.core.time_units import SECOND
 from rafka.core.types import Buffer, MonoNs, Now
+from rafka.speedups import hot
 
 AGE_NS: Final = 30_000_000_000
 """The longest time between two checkpoints."""
@@ -76,6 +77,7 @@ class JournalFile:
         """The logs that have entries here, each with the base offset of the first segment concerned."""
 
 
+@hot
 class Journal:
     """A node's journal.
 
@@ -154,6 +156,7 @@ class Journal:
         self._is_closing = True
         self._seal()
 
+    @hot
     def flush(self, now: Now) -> None:
         """Issue the Write and Sync of a frame unless one is in flight, and continue a checkpoint; once a turn."""
         queue = self.queue
@@ -165,6 +168,7 @@ class Journal:
         if (self._spare is None or self._needs_checkpoint_now()) and self.is_active and not self._is_working:
             self._maintain(now)
 
+    @hot
     def _needs_checkpoint_now(self) -> bool:
         """Return whether something waits for a checkpoint: a log, a purge, or frames that need a fresh file."""
         file, queue = self._open, self.queue
@@ -174,6 +178,7 @@ class Journal:
 
     # ---- frames --------------------------------------------------------------------------------------
 
+    @hot
     def _write_frame(self, now: Now) -> None:
         queue, file, out = self.queue, self._open, self.out
         writes, queue.writes = queue.writes, []
@@ -212,6 +217,7 @@ class Journal:
         if 0 < self._busy_rate <= self._writes_in_second:
             self.queue.busy_until = self._second_end + SECOND
 
+    @hot
     def completed(self, event: DiskEvent, now: Now) -> None:
         """Handle the answer to a frame's Write or Sync. The frame is durable if both have succeeded."""
         self._unanswered -= 1

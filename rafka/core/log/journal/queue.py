@@ -6,6 +6,7 @@
 from typing import Final, Generic, TypeVar
 
 from rafka.core.types import File, Now
+from rafka.speedups import hot
 
 WRITE_BYTES_MAX: Final = 64 << 10
 """A larger write is synced in its segment: a second copy would cost more than that sync."""
@@ -14,6 +15,7 @@ L = TypeVar("L")
 W = TypeVar("W")
 
 
+@hot
 class JournalQueue(Generic[L, W]):
     """The writes that wait for the journal's next sync, and the logs' requests.
 
@@ -52,6 +54,7 @@ class JournalQueue(Generic[L, W]):
         self.is_disk_full = False
         """Whether a log needs the journal's space."""
 
+    @hot
     def is_busy(self, now: Now) -> bool:
         """Return whether logs write behind at present. Checkpoints and recovery points are then spread over time."""
         return self.is_open and self.writes_behind and now.mono < self.busy_until

@@ -18,6 +18,7 @@ from rafka.core.log.segment import BatchLocation
 from rafka.core.log.state import LogState
 from rafka.core.script import Script
 from rafka.core.types import FileSlice, Now
+from rafka.speedups import hot
 
 READS_FILLERS_FROM = 12
 """The first version of Fetch whose known clients can all skip transaction markers and empty batches."""
@@ -96,6 +97,7 @@ def slices(
     return [FileSlice(location.file, location.position, length)] if length > 0 else []
 
 
+@hot
 def newest_slice(log: LogState, offset: int, end_offset: int, now: Now) -> FileSlice | None:
     """Return all batches from the one that begins at `offset` up to `end_offset`, as `find` and `slices` would.
 

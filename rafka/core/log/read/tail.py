@@ -3,10 +3,13 @@
 from array import array
 from bisect import bisect_left, bisect_right
 
+from rafka.speedups import hot
+
 TAIL_BATCHES = 1024
 """A filled tail has between this many batches and twice as many."""
 
 
+@hot
 class Tail:
     """Base offsets and positions of the last batches, in order."""
 
@@ -16,6 +19,7 @@ class Tail:
         self.offsets = array("q")
         self.positions = array("q")
 
+    @hot
     def add(self, base_offset: int, position: int) -> None:
         """Add a batch, and drop the older half if the tail is full."""
         self.offsets.append(base_offset)
@@ -30,6 +34,7 @@ class Tail:
             return last
         return bisect_right(self.offsets, offset) - 1
 
+    @hot
     def position_of(self, base_offset: int) -> int | None:
         """Return the position of the batch that begins exactly at `base_offset`."""
         if self.offsets and self.offsets[-1] == base_offset:  # as in `find`

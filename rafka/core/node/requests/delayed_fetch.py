@@ -28,6 +28,7 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, Now, Ticket
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.log.tiered.chunk import ReadWindow
@@ -40,6 +41,7 @@ REPLICA_STATE_FROM = 15
 _KEY = attrgetter("key")
 
 
+@hot
 class DelayedFetch:
     """A Fetch request that has not been answered yet."""
 
@@ -61,6 +63,7 @@ class DelayedFetch:
         "version",
     )
 
+    @hot
     def __init__(self, event: Requested, request: FetchRequest, context: FetchContext, until_ns: int) -> None:
         self.conn: ConnId = event.conn
         self.correlation = event.correlation
@@ -93,6 +96,7 @@ class DelayedFetch:
         self.ticket = Ticket(0)
         """Non-zero while the fetch is parked."""
 
+    @hot
     def identify(self, client: ClientIdentity) -> None:
         """Note in which form the client needs its batches.
 
@@ -104,6 +108,7 @@ class DelayedFetch:
         is_rafka = self.is_native or (self.uses_ids and client.software[0] in ("unknown", "rafka"))
         self.hides_fillers = self.replica_id < 0 and not is_rafka
 
+    @hot
     def poll(self, cuts: int, now: Now | None) -> None:
         """Wake the session's idle partitions that have changed without a notification.
 

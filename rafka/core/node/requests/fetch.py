@@ -67,6 +67,7 @@ from rafka.core.replication.fetch_session import FetchSessions, SessionEntry, Se
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Ticket
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.node.requests.replica_selector import RackAwareSelector
@@ -86,6 +87,7 @@ STORAGE_ERROR_FROM = 6
 """The first version that knows KAFKA_STORAGE_ERROR. Older clients are told to look for another leader instead."""
 
 
+@hot
 @mutable(repr=False)
 class FetchHandler:
     """Serves Fetch requests from the node's partitions."""
@@ -131,6 +133,7 @@ class FetchHandler:
         self._loaded = LoadedReplies(self.out)
         self._wide = WideFetchQueue(self.out, self._retry)
 
+    @hot
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Begin a fetch, and answer it if it need not wait."""
         request = event.body
@@ -162,6 +165,7 @@ class FetchHandler:
                     if waiting[ticket] != visible:
                         self._marked[ticket] = None
 
+    @hot
     def wake(self, partition: Partition) -> None:
         """Mark all fetches that wait in a partition, oldest first."""
         if partition.watchers:
@@ -199,6 +203,7 @@ class FetchHandler:
         """Return whether a parked fetch has been woken, and waits for its retry."""
         return ticket in self._marked
 
+    @hot
     def tick(self, now: Now) -> None:
         """Retry the marked fetches, oldest mark first. Those beyond RETRIES_MAX follow in the next turns."""
         retries_left = RETRIES_MAX
@@ -210,6 +215,7 @@ class FetchHandler:
         if self._marked:
             self.out.alarms.set(self.tick, MonoNs(0))
 
+    @hot
     def _retry(self, ticket: Ticket, now: Now) -> None:
         fetch = self.purgatory.find(ticket)
         if isinstance(fetch, DelayedFetch):
@@ -263,6 +269,7 @@ class FetchHandler:
 
     # ---- reading -----------------------------------------------------------------------------------
 
+    @hot
     def _try_complete(self, fetch: DelayedFetch, now: Now) -> None:
         """Begin an attempt to read the partitions."""
         denied = None if self.access is None else fetch.denied_topics(self.access, now)
@@ -280,6 +287,7 @@ class FetchHandler:
         self._divided[fetch] = attempt
         self.out.alarms.set(self._continue, MonoNs(0))
 
+    @hot
     def _try_fast_path(self, fetch: DelayedFetch, now: Now) -> bool:
         """Answer or park a usual fetch; return False if it needs the general path."""
         context = fetch.context
@@ -311,6 +319,7 @@ class FetchHandler:
         self._wide.add(fetch.ticket)
         return True
 
+    @hot
     def _try_consumer(
         self, fetch: DelayedFetch, entries: list[SessionEntry], now: Now, *, may_wait: bool = True
     ) -> bool:
@@ -353,10 +362,12 @@ class FetchHandler:
             fetch.context.wait_in(partition, partition.visible_offsets(to_follower=True))
         return True
 
+    @hot
     def _fills_response(self, fetch: DelayedFetch, size_bytes: int) -> bool:
         """Return whether records of this size reach the limit of a response, which only the general path applies."""
         return size_bytes > 0 and size_bytes >= min(fetch.request.max_bytes, self.bytes_max)
 
+    @hot
     def _reply(self, fetch: DelayedFetch, response: FetchResponse) -> None:
         self._forget(fetch)
         fetch.context.end()
@@ -571,12 +582,14 @@ class FetchHandler:
         if is_awaited and not self.idle_followers.will_interrupt(fetch, now):
             fetch.until_ns = min(fetch.until_ns, now.mono + SOON_NS)
 
+    @hot
     def _park(self, fetch: DelayedFetch, wait_ns: int, now: Now) -> None:
         wait_ms = -(-wait_ns // 1_000_000)  # rounded up
         fetch.context.ticket = self.purgatory.park(fetch, self._timed_out, now, wait_ms)
         fetch.context.retried_soon = self._marked
         self._of_conn.setdefault(fetch.conn, {})[fetch] = None
 
+    @hot
     def _unpark(self, fetch: DelayedFetch) -> None:
         self.purgatory.finish(fetch.ticket)
         self._wide.remove(fetch.ticket)
@@ -585,6 +598,7 @@ class FetchHandler:
         fetch.context.stop_waiting()
         fetch.ticket = Ticket(0)
 
+    @hot
     def _forget(self, fetch: DelayedFetch) -> None:
         fetches = self._of_conn.get(fetch.conn)
         if fetches is not None:

@@ -23,11 +23,13 @@ from rafka.core.node.requests.repeated_fetches import RepeatedFetches
 from rafka.core.replication.fetch_session import SessionEntry
 from rafka.core.replication.partition import Partition
 from rafka.core.types import FileSlice, Now
+from rafka.speedups import hot
 
 ConsumerRead = tuple[SessionEntry, Partition, int, int, FileSlice | None]
 """An entry, its partition, the high watermark, the last stable offset, and the new batches, if there are any."""
 
 
+@hot
 def read_for_consumer(
     fetch: DelayedFetch, entries: list[SessionEntry], partitions: Partitions, slices_max: int, now: Now
 ) -> tuple[list[ConsumerRead], int] | None:
@@ -87,6 +89,7 @@ def _has_diverged(partition: Partition, wanted: FetchPartition) -> bool:
     return partition.consumer_diverging_epoch(wanted.last_fetched_epoch, wanted.fetch_offset) is not None
 
 
+@hot
 def response_for_consumer(
     fetch: DelayedFetch, reads: list[ConsumerRead], repeats: RepeatedFetches, now: Now
 ) -> FetchResponse:

@@ -20,6 +20,7 @@ from rafka.core.log.log import Log
 from rafka.core.replication.fetch_session import SessionEntry, SessionKey
 from rafka.core.replication.partition import Partition
 from rafka.core.types import ZERO_UUID, FileSlice, Uuid
+from rafka.speedups import hot
 
 READ_COMMITTED = 1
 NO_DIVERGING_EPOCH = EpochEndOffset()
@@ -60,6 +61,7 @@ def empty_partition(partition: Partition, requested: FetchPartition) -> Partitio
     )
 
 
+@hot
 def served_partition(
     index: int, high_watermark: int, last_stable_offset: int, log_start_offset: int
 ) -> PartitionData:
@@ -143,6 +145,7 @@ def records_size(data: PartitionData) -> int:
     return size_bytes
 
 
+@hot
 def topic_entry(topics: list[FetchableTopicResponse], key: SessionKey) -> FetchableTopicResponse:
     """Return the entry of a partition's topic; partitions of one topic that follow each other share it."""
     topic = key[0]
@@ -157,6 +160,7 @@ def topic_entry(topics: list[FetchableTopicResponse], key: SessionKey) -> Fetcha
     return entry
 
 
+@hot
 def fetch_response(
     session_id: int, topics: list[FetchableTopicResponse], endpoints: list[NodeEndpoint]
 ) -> FetchResponse:

@@ -45,11 +45,13 @@ from rafka.core.record.validate import (
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import mutable
 from rafka.core.types import ZERO_UUID, Now
+from rafka.speedups import hot
 
 Target = tuple[Partition, memoryview]
 """A partition, and the records that a request has for it."""
 
 
+@hot
 @mutable(repr=False)
 class ProduceFastPath:
     """Checks and appends plain produces."""
@@ -60,6 +62,7 @@ class ProduceFastPath:
     is_verified: Callable[[str, Partition, Header], bool]
     """Whether a transactional batch needs no coordinator."""
 
+    @hot
     def try_plain(self, produce: PlainProduce, now: Now) -> bool:
         """Append a plain produce. Return False if nothing was done, so that it needs the general path."""
         if produce.conn in self.backlog.queues:
@@ -112,6 +115,7 @@ class ProduceFastPath:
 
     # ---- checking ----------------------------------------------------------------------------------
 
+    @hot
     def _targets(self, topic: str | bytes, batches: list[PlainBatch]) -> list[Target] | None:
         """Find the partition of each of a topic's batches; None if there is no batch, or one may not be written."""
         hosted = self.partitions.by_name_or_id(topic)
@@ -136,6 +140,7 @@ class ProduceFastPath:
             targets += topic_targets
         return targets or None
 
+    @hot
     def _check(self, produce: PlainProduce, targets: list[Target], now: Now) -> list[CheckedBatch] | None:
         """Return the batches to append, or None if the request needs the general path.
 

@@ -21,6 +21,7 @@ from rafka.core.plain_produce import Acknowledge, PlainProduce
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import Now, Ticket
+from rafka.speedups import hot
 
 Failures = dict[Partition, ErrorCode]
 """The errors of a produce."""
@@ -40,11 +41,13 @@ class DecodedProduce(PlainProduce):
     """Each topic's entry in the response, which is filled at the end, and the topic's number of `results`."""
 
 
+@hot
 class Arrivals:
     """The plain produces that have arrived in one turn with the same timeout."""
 
     __slots__ = ("cohorts", "failures", "owner", "produces", "ticket", "unanswered")
 
+    @hot
     def __init__(self, owner: "ProduceWaiters") -> None:
         self.owner = owner
         self.produces: list[PlainProduce] = []
@@ -55,11 +58,13 @@ class Arrivals:
         self.ticket = Ticket(0)
 
 
+@hot
 class Cohort:
     """Consecutive batches of plain produces, which wait for their commit as one."""
 
     __slots__ = ("arrivals", "end_offset", "is_done", "members", "partition", "write")
 
+    @hot
     def __init__(
         self, arrivals: Arrivals, partition: Partition, first: PlainProduce, write: PendingWrite
     ) -> None:
@@ -71,6 +76,7 @@ class Cohort:
         self.end_offset = write.end_offset
         self.is_done = False
 
+    @hot
     def committed(self, _now: Now, /) -> None:
         """See `CommitWaiter`."""
         self.is_done = True
@@ -90,6 +96,7 @@ class Cohort:
         self.committed(now)
 
 
+@hot
 @mutable(repr=False)
 class ProduceWaiters:
     """The plain produces of one node that are appended and not answered."""
@@ -104,6 +111,7 @@ class ProduceWaiters:
     _cohorts: dict[Partition, Cohort] = field(factory=dict)
     """The cohorts that may still grow in this turn."""
 
+    @hot
     def wait(self, produce: PlainProduce, batches: list[CheckedBatch], now: Now) -> None:
         """Make a produce wait for its batches, each of which has just become the last one in its log."""
         arrivals = self._admit(produce, now)
@@ -135,6 +143,7 @@ class ProduceWaiters:
         if starts:
             self.history.appended_to(starts, produce.conn, head.client_id, head.acks, now)
 
+    @hot
     def _admit(self, produce: PlainProduce, now: Now) -> Arrivals:
         """Start the timeout of a produce."""
         timeout_ms = produce.head.timeout_ms
@@ -160,12 +169,14 @@ class ProduceWaiters:
             partition.log, partition.leader_epoch, offset, produce.conn, head.client_id, head.acks, now
         )
 
+    @hot
     def end_turn(self) -> None:
         """Close the groups of this turn, since later batches go into other writes."""
         if self._arrivals:
             self._arrivals.clear()
             self._cohorts.clear()
 
+    @hot
     def answer(self, arrivals: Arrivals, produces: list[PlainProduce]) -> None:
         """Answer produces that wait for nothing more."""
         if arrivals.failures:

@@ -5,11 +5,13 @@ from typing import Final
 from rafka.core.replication.fetch_session import SessionKey
 from rafka.core.shape import field, mutable
 from rafka.core.types import SLICE_FAILED, ConnId
+from rafka.speedups import hot
 
 UNSENT_MAX: Final = 10_000
 """The most entries of `RepeatedFetches.unsent`."""
 
 
+@hot
 @mutable
 class RepeatedFetches:
     """Remembers the offset from which each consumer and follower was last served records."""
@@ -22,6 +24,7 @@ class RepeatedFetches:
     The consumer asks for them again on a new connection, which must count as a repeat too.
     """
 
+    @hot
     def is_repeat(self, conn: ConnId, replica_id: int, key: SessionKey, offset: int) -> bool:
         """Note that a reader is served the records at an offset, and return whether it has asked for them before."""
         # Followers are tracked by id, because corrupt data may have closed their connection.

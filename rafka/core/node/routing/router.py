@@ -25,6 +25,7 @@ from rafka.core.node.routing.stages import RequestStages
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.shape import evolve
 from rafka.core.types import ConnId, Now
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.node.routing.bulk import BulkRequests
@@ -38,6 +39,7 @@ CheckChain = Sequence[tuple[RequestCheck, Callable[[ApiRule], bool]]]
 """Checks in the order in which they run, each with the test for the APIs that need it."""
 
 
+@hot
 class Router:
     """Routes the requests of one node. `try_plain` serves a plain produce on the fast path, or returns False."""
 
@@ -105,6 +107,7 @@ class Router:
             )
         return False
 
+    @hot
     def route(self, request: Requested, now: Now) -> None:
         """Serve a request, or hold it until `open`."""
         client = self.clients.get(request.conn)
@@ -129,6 +132,7 @@ class Router:
             self.bulk = BulkRequests(self.stages, self.settings, self.serve, self.route)
         return self.bulk.take(request, client, now)
 
+    @hot
     def dispatch(self, request: Requested, client: ClientIdentity, now: Now) -> None:
         """Pass an identified client's request through the stages and checks to its handler."""
         if self.stages.ordered:
@@ -138,6 +142,7 @@ class Router:
             request = admitted
         self.serve(request, client, now)
 
+    @hot
     def serve(self, request: Requested, client: ClientIdentity, now: Now) -> None:
         """Pass a request that the stages have admitted through the checks to its handler."""
         checks, handler = self.routes[request.api_key]

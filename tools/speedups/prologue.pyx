@@ -1,0 +1,60 @@
+# cython: language_level=3, nonecheck=True, boundscheck=True, infer_types=False, auto_pickle=False, binding=False
+# cython: optimize.use_switch=False, optimize.unpack_method_calls=True, emit_code_comments=False, autotestdict=False
+#
+# The start of the generated module: the declarations of `support.h`, and what `rafka/speedups.py` calls.
+
+from cpython.object cimport PyObject
+
+cdef extern from "support.h":
+    ctypedef long long wide  # Cython needs only the kind of an external type, and not its size
+    ctypedef struct SlotCache:
+        pass
+
+    wide multiply(wide, wide) except? -1
+    wide shift_left(wide, wide) except? -1
+    wide shift_right(wide, wide) except? -1
+    wide minimum(wide, wide)
+    wide maximum(wide, wide)
+    wide bit_length(wide)
+
+    int pin(object, Py_buffer *) except -1
+    void unpin "PyBuffer_Release"(Py_buffer *)
+    int pinned_byte(Py_buffer *, wide) except -1
+    wide number_at(object, wide) except? -1
+    int copy_from(object, wide, unsigned char *, int) except -1
+    int copy_into(object, wide, unsigned char *, int) except -1
+    wide load_number(unsigned char *, int, bint, bint)
+    int store_number(unsigned char *, int, bint, bint, wide) except -1
+
+    object global_of(int, object)
+    object blank_instance(object)
+    object get_slot(object, object, SlotCache *)
+    int set_slot(object, object, object, SlotCache *) except -1
+
+    bint is_interpreted
+    int register_globals(const char *, dict) except -1
+    object new_entry(const char *, object)
+    list expose_fields(const char *, dict)
+
+# The names under which `expose_fields` finds the built-in types of fields.
+globals().update(list=list, dict=dict, object=object)
+
+
+def link_module(bytes name, dict names):
+    register_globals(name, names)
+
+
+def link_function(bytes name, function):
+    return new_entry(name, function)
+
+
+def link_class(bytes name):
+    return expose_fields(name, globals())
+
+
+def interpret(bint is_wanted):
+    global is_interpreted
+    cdef bint was_interpreted = is_interpreted
+    is_interpreted = is_wanted
+    return was_interpreted
+

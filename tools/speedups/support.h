@@ -1,0 +1,352 @@
+/* What the generated module needs besides Cython's own runtime. Nothing here knows Kafka or makes a decision. */
+
+#include <Python.h>
+#include <frameobject.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <string.h>
+#include <structmember.h>
+
+#define INLINE static inline __attribute__((always_inline))
+#define OUTLINE static __attribute__((noinline))
+
+/* ---- integers ---------------------------------------------------------------------------------------------------- */
+
+/* The C type of `int`. Any 64-bit number from the wire or from a setting fits, even in nanoseconds, so that compiled
+ * code computes what Python does. Conversions, products and shifts are limited to WIDE_BITS. A sum could therefore
+ * overflow only after billions of additions of numbers that large, and needs no check. */
+typedef __int128 wide;
+#define WIDE_BITS 94
+
+OUTLINE int fail(PyObject *type, const char *message) {
+    PyErr_SetString(type, message);
+    return -1;
+}
+
+INLINE int fits(wide number) { return number >> WIDE_BITS == number >> 127; }
+INLINE wide overflow(void) { return fail(PyExc_OverflowError, "an integer is too large for compiled code"); }
+INLINE wide minimum(wide first, wide second) { return second < first ? second : first; }
+INLINE wide maximum(wide first, wide second) { return second > first ? second : first; }
+
+INLINE wide bit_length(wide number) {
+    unsigned __int128 size = number < 0 ? -number : number;
+    return size >> 64 ? 128 - __builtin_clzll(size >> 64) : size ? 64 - __builtin_clzll(size) : 0;
+}
+
+OUTLINE wide multiply(wide first, wide second) {
+    return bit_length(first) + bit_length(second) > WIDE_BITS ? overflow() : first * second;
+}
+
+INLINE wide shift_right(wide number, wide count) {
+    return count < 0 ? fail(PyExc_ValueError, "negative shift count") : number >> (int)minimum(count, 127);
+}
+
+INLINE wide shift_left(wide number, wide count) {
+    if (count < 0) return fail(PyExc_ValueError, "negative shift count");
+    if (count > WIDE_BITS || number >> (WIDE_BITS - (int)count) != number >> 127) return overflow();
+    return (wide)((unsigned __int128)number << (int)count);
+}
+
+OUTLINE PyObject *box_huge(wide number) {
+    unsigned __int128 size = number < 0 ? -number : number;
+    char digits[40];
+    snprintf(digits, sizeof digits, "%s%llx%016llx", number < 0 ? "-" : "", (unsigned long long)(size >> 64),
+             (unsigned long long)size);
+    return PyLong_FromString(digits, NULL, 16);
+}
+
+OUTLINE PyObject *box(wide number) {
+    if (number == (long long)number) return PyLong_FromLongLong(number);
+    return number >> 64 ? box_huge(number) : PyLong_FromUnsignedLongLong(number);
+}
+
+OUTLINE wide unbox_huge(PyObject *number) {
+    PyObject *count = PyLong_FromLong(64), *high_half = count ? PyNumber_Rshift(number, count) : NULL;
+    long long high = high_half ? PyLong_AsLongLong(high_half) : -1;
+    Py_XDECREF(count);
+    Py_XDECREF(high_half);
+    if (high == -1 && PyErr_Occurred()) return -1;
+    wide result = (wide)((unsigned __int128)high << 64 | PyLong_AsUnsignedLongLongMask(number));
+    return fits(result) ? result : overflow();
+}
+
+OUTLINE wide unbox(PyObject *number) {
+#if PY_VERSION_HEX < 0x030C0000
+    if (PyLong_CheckExact(number) && (size_t)(Py_SIZE(number) + 1) <= 2)
+        return Py_SIZE(number) ? Py_SIZE(number) * (long)((PyLongObject *)number)->ob_digit[0] : 0;
+#else
+    if (PyLong_CheckExact(number) && PyUnstable_Long_IsCompact((PyLongObject *)number))
+        return PyUnstable_Long_CompactValue((PyLongObject *)number);
+#endif
+    int is_huge;
+    long long result = PyLong_AsLongLongAndOverflow(number, &is_huge);
+    return is_huge ? unbox_huge(number) : result;
+}
+
+/* ---- buffers ----------------------------------------------------------------------------------------------------- */
+
+INLINE int pin(PyObject *data, Py_buffer *view) { return PyObject_GetBuffer(data, view, PyBUF_SIMPLE); }
+
+INLINE int pinned_byte(Py_buffer *view, wide index) {
+    if (__builtin_expect((unsigned __int128)index >= (size_t)view->len, 0)) {
+        if (index >= 0 || index < -view->len) return fail(PyExc_IndexError, "index out of range");
+        index += view->len;
+    }
+    return ((unsigned char *)view->buf)[(size_t)index];
+}
+
+/* An item of a buffer or an array. */
+OUTLINE wide number_at(PyObject *numbers, wide index) {
+    if (index != (Py_ssize_t)index) return fail(PyExc_IndexError, "index out of range");
+    PyObject *item = PySequence_GetItem(numbers, index);
+    if (!item) return -1;
+    wide number = unbox(item);
+    Py_DECREF(item);
+    return number;
+}
+
+OUTLINE int struct_error(const char *message) {
+    PyObject *module = PyImport_ImportModule("struct");
+    PyObject *error = module ? PyObject_GetAttrString(module, "error") : NULL;
+    if (error) PyErr_SetString(error, message);
+    Py_XDECREF(module);
+    Py_XDECREF(error);
+    return -1;
+}
+
+OUTLINE int copy(PyObject *data, wide position, unsigned char *raw, int size, int flags) {
+    Py_buffer view;
+    if (PyObject_GetBuffer(data, &view, flags) < 0) return -1;
+    if (position < 0) position += view.len;
+    int is_inside = position >= 0 && position <= view.len - size;
+    if (is_inside && flags == PyBUF_WRITABLE) memcpy((char *)view.buf + (size_t)position, raw, size);
+    else if (is_inside) memcpy(raw, (char *)view.buf + (size_t)position, size);
+    PyBuffer_Release(&view);
+    return is_inside ? 0 : struct_error("the buffer is too short");
+}
+
+#define copy_from(data, position, raw, size) copy(data, position, raw, size, PyBUF_SIMPLE)
+#define copy_into(data, position, raw, size) copy(data, position, raw, size, PyBUF_WRITABLE)
+
+#if __BYTE_ORDER__ != __ORDER_LITTLE_ENDIAN__
+#error "the C module needs a little-endian processor"
+#endif
+
+INLINE wide load_number(unsigned char *raw, int size, int is_signed, int is_big_endian) {
+    uint64_t bits = 0;
+    int unused = 64 - 8 * size;
+    memcpy(&bits, raw, size);
+    bits = is_big_endian ? __builtin_bswap64(bits) : bits << unused;
+    return is_signed ? (wide)((int64_t)bits >> unused) : (wide)(bits >> unused);
+}
+
+INLINE int store_number(unsigned char *raw, int size, int is_signed, int is_big_endian, wide number) {
+    wide lowest = is_signed ? -((wide)1 << (8 * size - 1)) : 0;
+    if ((number - lowest) >> 8 * size) return struct_error("a number is out of range");
+    uint64_t bits = is_big_endian ? __builtin_bswap64((uint64_t)number << (64 - 8 * size)) : (uint64_t)number;
+    memcpy(raw, &bits, size);
+    return 0;
+}
+
+/* ---- objects of classes that are not hot ------------------------------------------------------------------------- */
+
+/* Where the last class that was met keeps a field. The offset is 0 if the field is not a plain slot. */
+typedef struct { PyTypeObject *type; Py_ssize_t offset; } SlotCache;
+
+OUTLINE void fill_cache(PyTypeObject *type, PyObject *name, SlotCache *cache) {
+    PyObject *descriptor = _PyType_Lookup(type, name);
+    cache->offset = 0;
+    if (descriptor && Py_IS_TYPE(descriptor, &PyMemberDescr_Type) && type->tp_getattro == PyObject_GenericGetAttr &&
+        type->tp_setattro == PyObject_GenericSetAttr) {
+        PyMemberDef *member = ((PyMemberDescrObject *)descriptor)->d_member;
+        if (member->type == T_OBJECT_EX && !member->flags) cache->offset = member->offset;
+    }
+    Py_INCREF(type);
+    Py_XSETREF(cache->type, type);
+}
+
+INLINE PyObject **slot_of(PyObject *object, PyObject *name, SlotCache *cache) {
+    if (Py_TYPE(object) != cache->type) fill_cache(Py_TYPE(object), name, cache);
+    return cache->offset ? (PyObject **)((char *)object + cache->offset) : NULL;
+}
+
+OUTLINE PyObject *get_slot(PyObject *object, PyObject *name, SlotCache *cache) {
+    PyObject **slot = slot_of(object, name, cache);
+    return slot && *slot ? Py_NewRef(*slot) : PyObject_GetAttr(object, name);
+}
+
+OUTLINE int set_slot(PyObject *value, PyObject *object, PyObject *name, SlotCache *cache) {
+    PyObject **slot = slot_of(object, name, cache);
+    if (!slot) return PyObject_SetAttr(object, name, value);
+    Py_XSETREF(*slot, Py_NewRef(value));
+    return 0;
+}
+
+OUTLINE PyObject *blank_instance(PyObject *cls) {
+    if (PyType_Check(cls) && ((PyTypeObject *)cls)->tp_new == PyBaseObject_Type.tp_new)
+        return ((PyTypeObject *)cls)->tp_alloc((PyTypeObject *)cls, 0);
+    return PyObject_CallMethod(cls, "__new__", "O", cls);
+}
+
+/* ---- the tables of library.py, each of which ends with a row of zeros -------------------------------------------- */
+
+typedef struct { const char *name; PyObject *globals; } ModuleRow;
+typedef struct { const char *c_name, *name; PyObject *(*enter)(PyObject **); int parameter_count; } FunctionRow;
+typedef struct { const char *owner, *name, *c_type; size_t offset; PyTypeObject *type; PyGetSetDef access; } FieldRow;
+typedef struct { int line; short module, python_line, function; } LineRow;
+extern ModuleRow module_rows[];
+extern FunctionRow function_rows[];
+extern FieldRow field_rows[];
+extern LineRow line_rows[];
+
+/* ---- modules ----------------------------------------------------------------------------------------------------- */
+
+static int register_globals(const char *name, PyObject *globals) {
+    for (ModuleRow *row = module_rows; row->name; row++)
+        if (!strcmp(row->name, name)) Py_XSETREF(row->globals, Py_NewRef(globals));
+    return 0;
+}
+
+OUTLINE PyObject *global_of(int module, PyObject *name) {
+    PyObject *globals = module_rows[module].globals;
+    PyObject *value = globals ? PyDict_GetItemWithError(globals, name) : NULL;
+    return value ? Py_NewRef(value) : PyErr_Format(PyExc_NameError, "name %R is not defined", name);
+}
+
+/* Replaces Cython's entry in a traceback by one with the Python module, function and line. */
+OUTLINE void add_frame(const char *c_name, int c_line, int line, const char *file) {
+    LineRow *row = line_rows;
+    while (row->line && row->line != line) row++;
+    PyObject *globals = row->line ? module_rows[row->module].globals : NULL;
+    if (!globals) return;
+    PyObject *type, *error, *traceback;
+    PyErr_Fetch(&type, &error, &traceback);
+    PyObject *path = PyDict_GetItemString(globals, "__file__");
+    const char *path_text = path ? PyUnicode_AsUTF8(path) : NULL;
+    const char *name = row->function < 0 ? "__init__" : function_rows[row->function].name;
+    PyErr_Clear();
+    PyCodeObject *code = PyCode_NewEmpty(path_text ? path_text : file, name, row->python_line);
+    PyFrameObject *frame = code ? PyFrame_New(PyThreadState_Get(), code, globals, NULL) : NULL;
+    PyErr_Restore(type, error, traceback);
+    if (frame) PyTraceBack_Here(frame);
+    Py_XDECREF(code);
+    Py_XDECREF(frame);
+}
+
+/* ---- fields of hot classes, as the interpreter sees them --------------------------------------------------------- */
+
+#define FIELD(c_type) (*(c_type *)((char *)object + ((FieldRow *)row)->offset))
+
+static PyObject *get_wide(PyObject *object, void *row) { return box(FIELD(wide)); }
+static PyObject *get_bint(PyObject *object, void *row) { return PyBool_FromLong(FIELD(int)); }
+static PyObject *get_object(PyObject *object, void *row) { return Py_NewRef(FIELD(PyObject *)); }
+
+static int set_field(PyObject *object, PyObject *value, void *row) {
+    FieldRow *field = row;
+    if (!value) return fail(PyExc_AttributeError, "a field of a compiled class cannot be deleted");
+    if (field->access.get == get_wide) {
+        wide number = unbox(value);
+        if (number == -1 && PyErr_Occurred()) return -1;
+        FIELD(wide) = number;
+    } else if (field->access.get == get_bint) {
+        int truth = PyObject_IsTrue(value);
+        if (truth < 0) return -1;
+        FIELD(int) = truth;
+    } else if (field->type == &PyBaseObject_Type || value == Py_None || PyObject_TypeCheck(value, field->type)) {
+        Py_SETREF(FIELD(PyObject *), Py_NewRef(value));
+    } else {
+        PyErr_Format(PyExc_TypeError, "%s must be a %s, not %s", field->name, field->type->tp_name,
+                     Py_TYPE(value)->tp_name);
+        return -1;
+    }
+    return 0;
+}
+
+/* Gives a class a descriptor for each of its fields, and returns their names. `types` has the classes by name. */
+static PyObject *expose_fields(const char *c_name, PyObject *types) {
+    PyTypeObject *cls = (PyTypeObject *)PyDict_GetItemString(types, c_name);
+    if (!cls) return PyErr_Format(PyExc_LookupError, "%s is not compiled", c_name);
+    cls->tp_flags &= ~Py_TPFLAGS_IMMUTABLETYPE;
+    PyObject *names = PyList_New(0);
+    for (FieldRow *row = field_rows; names && row->owner; row++) {
+        if (strcmp(row->owner, c_name)) continue;
+        row->type = (PyTypeObject *)PyDict_GetItemString(types, row->c_type);
+        getter get = row->type ? get_object : strcmp(row->c_type, "wide") ? get_bint : get_wide;
+        row->access = (PyGetSetDef){row->name, get, set_field, NULL, row};
+        PyObject *descriptor = PyDescr_NewGetSet(cls, &row->access);
+        if (!descriptor || PyObject_SetAttrString((PyObject *)cls, row->name, descriptor) < 0 ||
+            PyList_Append(names, PyDescr_NAME(descriptor)) < 0)
+            Py_CLEAR(names);
+        Py_XDECREF(descriptor);
+    }
+    return names;
+}
+
+/* ---- hot functions, as the interpreter sees them ----------------------------------------------------------------- */
+
+#define PARAMETERS_MAX 16
+static int is_interpreted;
+
+/* Stands in for a Python function, which supplies its attributes, and takes the calls with keyword arguments. */
+typedef struct { PyObject_HEAD vectorcallfunc call; FunctionRow *row; PyObject *function; } Entry;
+
+static PyObject *call_entry(PyObject *self, PyObject *const *arguments, size_t flags, PyObject *keywords) {
+    Entry *entry = (Entry *)self;
+    Py_ssize_t count = PyVectorcall_NARGS(flags), missing = entry->row->parameter_count - count;
+    if (!is_interpreted && !keywords) {
+        if (!missing) return entry->row->enter((PyObject **)arguments);
+        PyObject *defaults = PyFunction_GET_DEFAULTS(entry->function), *all[PARAMETERS_MAX];
+        int has_named = ((PyCodeObject *)PyFunction_GET_CODE(entry->function))->co_kwonlyargcount;
+        if (defaults && !has_named && 0 < missing && missing <= Py_SIZE(defaults) && count + missing <= PARAMETERS_MAX) {
+            for (Py_ssize_t index = 0; index < count + missing; index++)
+                all[index] = index < count ? arguments[index]
+                                           : PyTuple_GET_ITEM(defaults, Py_SIZE(defaults) - missing + index - count);
+            return entry->row->enter(all);
+        }
+    }
+    return PyObject_Vectorcall(entry->function, arguments, flags, keywords);
+}
+
+static PyObject *bind_entry(PyObject *self, PyObject *instance, PyObject *cls) {
+    return instance && instance != Py_None ? PyMethod_New(self, instance) : Py_NewRef(self);
+}
+
+static PyObject *entry_attribute(PyObject *self, PyObject *name) {
+    PyObject *function = ((Entry *)self)->function;
+    if (!PyUnicode_CompareWithASCIIString(name, "__wrapped__")) return Py_NewRef(function);
+    if (!PyUnicode_CompareWithASCIIString(name, "__reduce_ex__")) return PyObject_GenericGetAttr(self, name);
+    return PyObject_GetAttr(function, name);
+}
+
+/* A function is pickled and copied by its name. */
+static PyObject *reduce_entry(PyObject *self, PyObject *protocol) { return PyObject_GetAttrString(self, "__qualname__"); }
+
+static void free_entry(PyObject *self) {
+    Py_DECREF(((Entry *)self)->function);
+    PyObject_Free(self);
+}
+
+static PyMethodDef entry_methods[] = {{"__reduce_ex__", reduce_entry, METH_O}, {0}};
+static PyTypeObject entry_type = {
+    PyVarObject_HEAD_INIT(NULL, 0).tp_name = "rafka._speedups.compiled_function",
+    .tp_basicsize = sizeof(Entry),
+    .tp_flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_VECTORCALL | Py_TPFLAGS_METHOD_DESCRIPTOR,
+    .tp_vectorcall_offset = offsetof(Entry, call),
+    .tp_call = PyVectorcall_Call,
+    .tp_descr_get = bind_entry,
+    .tp_getattro = entry_attribute,
+    .tp_methods = entry_methods,
+    .tp_dealloc = free_entry,
+};
+
+static PyObject *new_entry(const char *c_name, PyObject *function) {
+    FunctionRow *row = function_rows;
+    while (row->c_name && strcmp(row->c_name, c_name)) row++;
+    if (!row->c_name || !PyFunction_Check(function)) return PyErr_Format(PyExc_LookupError, "%s is not compiled", c_name);
+    Entry *entry = PyType_Ready(&entry_type) < 0 ? NULL : PyObject_New(Entry, &entry_type);
+    if (!entry) return NULL;
+    entry->call = call_entry;
+    entry->row = row;
+    entry->function = Py_NewRef(function);
+    return (PyObject *)entry;
+}
