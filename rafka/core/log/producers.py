@@ -8,6 +8,10 @@ If a batch is refused for lack of space or replicas, the next batch must not ove
 known producer the sequence check ensures that. For an unknown producer the log remembers the earliest refused or lost
 sequence and accepts no later one first. That is kept in memory only, on leaders and followers alike.
 
+The batches in flight behind a refused one get its retriable error, and not OUT_OF_ORDER_SEQUENCE_NUMBER. After that
+code librdkafka raises its epoch and renumbers the unacknowledged batches of all partitions, so that any of them that
+was stored after all is stored again. A producer that never resends the refused batch gets the code at its next retry.
+
 Sources: KIP-98; Kafka's `ProducerStateManager`, which accepts the second batch; KIP-890, with which Kafka also
 remembers the lowest sequence, but only for transactions.
 """
@@ -16,6 +20,7 @@ from collections.abc import Iterable
 
 from rafka.core.errors import ErrorCode
 from rafka.core.record.batch import Header
+from rafka.core.record.validate import BatchRejection
 from rafka.core.shape import value
 
 BATCHES_KEPT = 5
@@ -37,6 +42,17 @@ class Duplicate:
     base_offset: int
 
 
+@value
+class _Refusal:
+    """The retriable refusal of a producer's latest batch."""
+
+    next_batch: tuple[int, int] | None
+    """The epoch and the first sequence of the batch behind the refused one; None if they are unknown."""
+    rejection: BatchRejection
+    wall_ms: int
+
+
+_NOT_WRITTEN = BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, "an earlier batch could not be written")
 _NONE_AWAITED: dict[int, tuple[int, int, int]] = {}
 """The empty dict that all partitions share until they await a batch. It is never changed."""
 
@@ -44,7 +60,7 @@ _NONE_AWAITED: dict[int, tuple[int, int, int]] = {}
 class Producers:
     """The state of the idempotent producers of one partition."""
 
-    __slots__ = ("_awaited", "_states", "_undo", "is_changed")
+    __slots__ = ("_awaited", "_refusals", "_states", "_undo", "is_changed")
 
     def __init__(self) -> None:
         self.is_changed = False
@@ -58,6 +74,8 @@ class Producers:
         """By id of an unknown producer, the batch that must come next because it was refused or lost: its epoch,
         its first sequence, and a wall-clock time in ms for expiry.
         """
+        self._refusals: dict[int, _Refusal] | None = None
+        """By producer id; None until there is one."""
 
     def __len__(self) -> int:
         return len(self._states)
@@ -103,6 +121,39 @@ class Producers:
         if producer >= 0 and producer not in self._states and not header.attributes & 0x20:
             self._await(producer, header.producer_epoch, header.base_sequence, wall_ms)
 
+    def refuse_for_now(self, header: Header, rejection: BatchRejection, wall_ms: int) -> BatchRejection:
+        """Like `refused`, for a rejection after which the producer retries. Returns the rejection."""
+        self.refused(header, wall_ms)
+        if header.producer_id >= 0:
+            next_sequence = (header.base_sequence + header.last_offset_delta + 1) % SEQUENCES
+            self._refusals = self._refusals or {}
+            self._refusals[header.producer_id] = _Refusal(
+                (header.producer_epoch, next_sequence), rejection, wall_ms
+            )
+        return rejection
+
+    def refuse_like_previous(self, header: Header, wall_ms: int) -> BatchRejection | None:
+        """Refuse an out-of-order batch for now if the batch before it has just been; otherwise return None."""
+        previous = self._refusals.get(header.producer_id) if self._refusals else None
+        if previous is None or previous.next_batch not in (
+            None,
+            (header.producer_epoch, header.base_sequence),
+        ):
+            return None
+        return self.refuse_for_now(header, previous.rejection, wall_ms)
+
+    def reopened(self, wall_ms: int) -> None:
+        """Assume that every producer had a batch refused while the log was offline."""
+        self._refusals = dict.fromkeys(self._states, _Refusal(None, _NOT_WRITTEN, wall_ms))
+
+    def _note_unwritten(self, producer: int, state: ProducerStateEntry) -> None:
+        """Count the last batch of `state`, which a disk error has lost, as refused, unless a later batch was."""
+        epoch, batches, wall_ms = state
+        if batches:
+            next_sequence = (batches[-1][1] + 1) % SEQUENCES
+            self._refusals = self._refusals or {}
+            self._refusals.setdefault(producer, _Refusal((epoch, next_sequence), _NOT_WRITTEN, wall_ms))
+
     def needs(self, header: Header, durable_offset: int) -> bool:
         """Return whether compaction must keep at least the header of a durable batch for the producer state.
 
@@ -136,6 +187,8 @@ class Producers:
         self.is_changed = True
         if self._awaited:
             self._awaited.pop(producer, None)
+        if self._refusals:
+            self._refusals.pop(producer, None)
 
     def _await(self, producer: int, epoch: int, sequence: int, wall_ms: int) -> None:
         """Record that a producer's batch is missing, unless an earlier one is missing too."""
@@ -158,6 +211,8 @@ class Producers:
         undo = self._undo
         while undo and undo[-1][0] >= offset:
             _, producer, previous = undo.pop()
+            if producer in self._states:
+                self._note_unwritten(producer, self._states[producer])
             if previous is None:
                 epoch, batches, wall_ms = self._states.pop(producer)
                 if batches:
@@ -250,6 +305,12 @@ class Producers:
                 producer_id: awaited
                 for producer_id, awaited in self._awaited.items()
                 if awaited[2] >= before_ms
+            }
+        if self._refusals:
+            self._refusals = {
+                producer_id: refusal
+                for producer_id, refusal in self._refusals.items()
+                if refusal.wall_ms >= before_ms
             }
         busy_producers = {producer for _, producer, _ in self._undo}.union(exempt)
         kept = {

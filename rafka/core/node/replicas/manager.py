@@ -104,6 +104,8 @@ class ReplicaManager:
     _synced: dict[tuple[Uuid, int], int] = field(factory=dict)
     """The durable offsets of failed logs, until they are open again. Corruption below one is not a torn tail,
     even with flush=os: the broker has not restarted, so the controller still counts on those records."""
+    _refused_from: dict[tuple[Uuid, int], int] = field(factory=dict)
+    """For a single broker's failed logs, until they are open again: the offset from which appends got an error."""
     _leads: list[dict[str, object]] = field(factory=list)
     """The partitions that this node began to lead in this turn, for the log output."""
     _isr_check: Sweep[Partition] = field(init=False)
@@ -330,6 +332,8 @@ class ReplicaManager:
             self.out.note("warning", "tombstones or markers missed", log=log.directory)
             return self._renew(partition, now, is_copied=True)
         if partition in self._reopening and image.leader_epoch > partition.leader_epoch:
+            if not log.is_damaged:  # after a failed recovery, the durable offset is unknown
+                self._refused_from.setdefault((partition.topic_id, partition.index), log.durable_offset)
             return self._renew(partition, now, is_copied=False)
         is_copied = log.is_damaged and is_spare(image, node_id)
         needs_renewal = is_copied or (log.is_offline and image.leader != node_id)
@@ -385,8 +389,18 @@ class ReplicaManager:
         partition = self.partitions.create(topic.name, topic.topic_id, index, config)
         partition.start_replicated(0)
         self.partitions.open(partition)
-        recovery = partition.log.recover(synced=self._synced.get((topic.topic_id, index), 0))
-        self._opening[partition] = run(recovery, self.out, bind(self._opened, partition))
+        self._opening[partition] = run(self._recover(partition), self.out, bind(self._opened, partition))
+
+    def _recover(self, partition: Partition) -> Script[None]:
+        """Recover a log, without the batches that have reached its file although their appends got an error.
+
+        librdkafka takes KAFKA_STORAGE_ERROR for "not stored", and may resend them in a new producer epoch.
+        """
+        key, log = (partition.topic_id, partition.index), partition.log
+        yield from log.recover(synced=self._synced.get(key, 0))
+        refused_from = self._refused_from.get(key, log.log_end_offset)
+        if not log.is_offline and log.log_start_offset <= refused_from < log.log_end_offset:
+            yield from log.truncate_to(refused_from)
 
     def _remove(self, partition: Partition) -> list[LeadershipChange]:
         """Delete a replica that was reassigned to other brokers."""
@@ -559,6 +573,8 @@ class ReplicaManager:
         self._opening.pop(partition, None)
         if not partition.log.is_offline:
             self._synced.pop((partition.topic_id, partition.index), None)
+            self._refused_from.pop((partition.topic_id, partition.index), None)
+            partition.log.producers.reopened(now.wall)
         self.on_leadership(self._apply_deferred(partition, now), now)
 
     def _truncated(self, truncation: Truncation, error: object, now: Now) -> None:

@@ -6,7 +6,8 @@ single broker takes the same steps by itself:
 1. It writes and syncs a small file, until that succeeds. An offline log still serves reads, which a failed recovery
    would end, and an error in step 2 would take the metadata log offline as well.
 2. It raises the partition's leader epoch, because the log may come back without records that consumers have seen.
-3. As the new epoch is applied, the replica manager closes the log and recovers it as a start does.
+3. As the new epoch is applied, the replica manager closes the log and recovers it as a start does. It then removes the
+   batches whose appends were answered with an error.
 
 If the recovery fails, the steps are repeated. A log that was found corrupt in the first place is left alone.
 """

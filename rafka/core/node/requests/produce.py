@@ -347,6 +347,11 @@ class ProduceHandler:
             if reuses_sequence(log, header, duplicate):
                 self._refuse(result, NEEDS_NEW_EPOCH, partition)
                 return
+        if duplicate is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER and (
+            rejection := log.producers.refuse_like_previous(header, now.wall)
+        ):
+            self._refuse(result, rejection, partition)
+            return
         if isinstance(duplicate, ErrorCode):
             self._refuse_sequence(part, duplicate, event, now)
             return
@@ -359,7 +364,7 @@ class ProduceHandler:
             result.base_offset = end_offset
             return
         elif not (space.has_room(log, len(batch[0])) or partition.topic in INTERNAL_TOPICS):
-            log.producers.refused(header, now.wall)
+            log.producers.refuse_for_now(header, _NO_ROOM, now.wall)
             space.refused(partition, len(batch[0]), now)
             self._refuse(result, _NO_ROOM)
             return

@@ -1,7 +1,7 @@
 """The rules for a batch that depend on the moment of its append, which may be some turns after its validation.
 
-A refusal that a retry may overcome is recorded with `producers.refused`, so that the producer's next batch cannot
-overtake the refused one.
+A refusal that a retry may overcome is recorded in the producer state, so that the producer's next batch neither
+overtakes the refused one nor gets a sequence error.
 """
 
 from rafka.core.config.log import SEGMENT_BYTES_MIN, LogConfig
@@ -17,6 +17,7 @@ from rafka.core.types import Now
 
 ADMIN_CLIENT_ID = "__admin_client"
 """The only client that may write to internal topics; Kafka's own exception."""
+_RETRIED = (ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
 
 def accept(
@@ -39,24 +40,28 @@ def accept(
         and partition.following is None
         and (rejection := _read_only_rejection(partition, header, client_id))
     ):
+        if rejection.error_code in _RETRIED:
+            return partition.log.producers.refuse_for_now(header, rejection, now.wall)
         partition.log.producers.refused(header, now.wall)
         return rejection
     refusal = partition.append_refusal(acks=acks, now=now)
     # The partition object differs if the replica was replaced since the validation, which used the old one's
     # settings.
     if refusal is not None or validated_for is not partition:
-        partition.log.producers.refused(header, now.wall)
-        return BatchRejection(refusal or ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
+        rejection = BatchRejection(refusal or ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
+        return partition.log.producers.refuse_for_now(header, rejection, now.wall)
     if isinstance(batch, BatchRejection):
-        if batch.error_code == ErrorCode.NOT_ENOUGH_REPLICAS:  # it will be sent again
-            partition.log.producers.refused(header, now.wall)
+        if batch.error_code in _RETRIED:
+            partition.log.producers.refuse_for_now(header, batch, now.wall)
         return batch
     if partition.log.has_open_transaction(header.producer_id) and not header.is_transactional:
         return BatchRejection(ErrorCode.INVALID_TXN_STATE, "the producer has an open transaction")
     view, config = batch[0], partition.log.config
     if config.encryption_key_ids and partition.log.lacks_key:
-        partition.log.producers.refused(header, now.wall)
-        return BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, "the broker lacks the topic's encryption key")
+        rejection = BatchRejection(
+            ErrorCode.KAFKA_STORAGE_ERROR, "the broker lacks the topic's encryption key"
+        )
+        return partition.log.producers.refuse_for_now(header, rejection, now.wall)
     if len(view) > SEGMENT_BYTES_MIN and len(view) > config.segment_bytes:
         reason = f"the batch has {len(view)} bytes, but segment.bytes is {config.segment_bytes}"
         return BatchRejection(ErrorCode.RECORD_LIST_TOO_LARGE, reason)

@@ -15,7 +15,7 @@ from rafka.core.effects import Read, Sync, Write
 from rafka.core.errors import ErrorCode
 from rafka.core.node.replicas.reopener import PROBE_FILE
 from rafka.observe.readiness import unready
-from tests.core.node.requests.test_produce import batch, producing
+from tests.core.node.requests.test_produce import Producer, batch, producing
 from tests.core.node.world import World
 
 
@@ -67,6 +67,25 @@ def test_the_log_returns_in_a_new_epoch(kind, settings):
     assert PROBE_FILE not in world.disk.files
     world.restart()
     assert world.produce() == (ErrorCode.NONE, offset + 1)
+
+
+@pytest.mark.parametrize("recovery_fails_first", [False, True])
+def test_a_batch_whose_sync_failed_is_stored_once_if_it_is_resent_in_a_new_epoch(recovery_fails_first):
+    world = FailingWorld()
+    producer = Producer(world, world.topic_id)
+    assert producer.send(0, b"a") == (ErrorCode.NONE, 1)
+    world.fails = lambda effect: isinstance(effect, Sync)
+    assert producer.send(1, b"b") == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
+    if recovery_fails_first:
+        world.fails = lambda effect: effect.file.startswith("orders-0/")
+        world.wait(25_000)
+    world.fails = None
+    world.wait(100_000)
+    assert producer.send(0, b"b", epoch=1) == (ErrorCode.NONE, 2)
+    world.fail_once(Sync)
+    world.wait(100_000)
+    world.restart()
+    assert world.produce() == (ErrorCode.NONE, 3)
 
 
 def test_nothing_is_touched_while_the_disk_keeps_failing():

@@ -380,7 +380,7 @@ def test_a_failing_disk_acknowledges_nothing_and_harms_no_other_partition(op, er
 @pytest.mark.parametrize("at_once", [False, True])
 def test_of_batches_in_flight_none_overtakes_one_that_a_full_disk_refused(producer, at_once) -> None:
     world = producer.world
-    full, out_of_order = ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+    full = ErrorCode.KAFKA_STORAGE_ERROR
     world.disk.fail("write", errno.ENOSPC)
     if at_once:
         assert producer.send(0, b"a") == (full, -1)  # taken back
@@ -389,8 +389,39 @@ def test_of_batches_in_flight_none_overtakes_one_that_a_full_disk_refused(produc
         assert producer.send(0, b"a") == (full, -1)  # refused before it was looked at
     assert producer.send(1, b"b") == (full, -1)
     world.wait(1000)
-    assert producer.send(2, b"c") == (out_of_order, -1), "the disk has room again, and it would be the first"
+    assert producer.send(2, b"c") == (full, -1), "the disk has room again, and it would be the first"
     assert [producer.send(n, b"abc"[n : n + 1]) for n in range(3)] == [(0, 0), (0, 1), (0, 2)]
+
+
+@pytest.fixture(params=["threshold", "full disk", "failed write"])
+def refused_producer(producer, request):
+    """A producer whose sequence 0 is stored, and whose sequences 1 and 2 met a problem that has passed."""
+    world, space = producer.world, producer.world.node.partitions.space
+    assert producer.send(0, b"a") == (0, 0)
+    if request.param == "threshold":
+        space.configure(1 << 60, world.now)
+        world.run()
+    else:
+        world.disk.fail("write", errno.ENOSPC if request.param == "full disk" else errno.EIO)
+    assert producer.send(1, b"b", b"c") == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
+    space.configure(0, world.now)
+    world.wait(25_000)
+    return producer
+
+
+def test_the_batches_behind_a_refused_one_get_its_error_and_no_sequence_error(refused_producer):
+    """After a sequence error, librdkafka would resend the batches of all partitions in a new epoch."""
+    for sequence in (3, 4):
+        assert refused_producer.send(sequence, b"d") == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
+    assert refused_producer.send(1, b"b", b"c") == (0, 1)
+    assert refused_producer.send(5, b"e") == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+    assert refused_producer.send(3, b"d") == (0, 3)
+
+
+def test_a_producer_that_abandons_a_refused_batch_learns_of_the_gap(refused_producer):
+    assert refused_producer.send(3, b"d") == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
+    assert refused_producer.send(4, b"e", epoch=1) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+    assert refused_producer.send(3, b"d") == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
 
 
 @pytest.mark.parametrize("rest", [b"abc", bytes(11), b"x" * 14, batch(b"b")[:-1]])

@@ -108,7 +108,7 @@ def test_without_the_registrys_topic_known_ids_pass_and_others_may_be_retried_in
         batch(schema_prefix(8 - at), producer_id=5, producer_epoch=0, base_sequence=at) for at in (0, 1)
     ]
     refused = [one.error_code for one in produce(cluster, "t", *batches)]
-    assert refused == [ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]
+    assert refused == [ErrorCode.NOT_ENOUGH_REPLICAS] * 2
     cluster.cuts.clear()
     assert [one.base_offset for one in produce(cluster, "t", *batches)] == [2, 3]
 
