@@ -72,6 +72,7 @@ class Log(LogState):
     # Reads by offset: `review_trust`, then `find` in memory, else `lookup` on disk, then `slices`.
     review_trust = trust.review_trust
     find = offsets.find
+    estimate_lookup = offsets.estimate_lookup
     lookup = offsets.lookup
     is_current = offsets.is_current
     slices = offsets.slices

@@ -26,6 +26,8 @@ SUFFIX = ".log"
 DERIVED_SUFFIXES = (INDEX, TIME_INDEX, CHAIN)
 """The files that can be rebuilt from a segment's batches."""
 LINK_BYTES_APART = 1 << 20
+CHECK_BYTES = 128 << 10
+"""The bytes checked per read; a single batch may be larger."""
 RELATIVE_OFFSET_MAX = (1 << 31) - 1
 """Kafka's indexes hold offsets relative to their segment in 32 bits."""
 UNBOUNDED = (1 << 62) - 1

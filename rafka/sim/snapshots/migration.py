@@ -114,7 +114,6 @@ ADDED: AddedFields = {
     BrokerRegistrationResponse: lambda: {"is_directory_outdated": False},
     ClientSession: lambda: {"_login": None, "_renew_at": None},
     DelayedFetch: lambda: {
-        "lookups": {},  # no script is running
         "is_native": False,
         "doubted_ns": None,
         "hides_fillers": False,

@@ -14,7 +14,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.log.formats.txn_index import AbortedRange
 from rafka.core.log.read import search
 from rafka.core.log.read.trust import review_trust
-from rafka.core.log.segment import BatchLocation
+from rafka.core.log.segment import LINK_BYTES_APART, BatchLocation
 from rafka.core.log.state import LogState
 from rafka.core.script import Script
 from rafka.core.types import FileSlice, Now
@@ -47,6 +47,17 @@ def find(log: LogState, offset: int) -> BatchLocation | None:
     if index + 1 < len(tail.offsets) and tail.positions[index + 1] > position:
         end = tail.positions[index + 1]
     return BatchLocation(segment.file, position, end - position, base, log.generation, limit)
+
+
+def estimate_lookup(log: LogState, offset: int, *, must_check: bool) -> tuple[int, int]:
+    """Estimate how many bytes a lookup of `offset` will check, and how many a reader can get after it."""
+    segment = log.segment_of(offset)
+    tail_index = log.tail.find(offset)
+    position = log.tail.positions[tail_index] if tail_index >= 0 else segment.near(offset)
+    trusted_end = segment.trusted_end(position)
+    if trusted_end and not must_check:
+        return 0, min(trusted_end, segment.size_bytes) - position
+    return min(segment.size_bytes, LINK_BYTES_APART), min(segment.size_bytes - position, LINK_BYTES_APART)
 
 
 def lookup(log: LogState, offset: int) -> Script[BatchLocation | ErrorCode]:

@@ -8,14 +8,12 @@ from rafka.core.effects import Read, ReadDirect
 from rafka.core.errors import CorruptRecord
 from rafka.core.events import DiskEvent, Failed
 from rafka.core.log.directory import data_of
-from rafka.core.log.segment import Segment
+from rafka.core.log.segment import CHECK_BYTES, Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import HEADER_BYTES, Batch, Header, check, size_at
 from rafka.core.script import Script
 from rafka.core.types import File
 
-CHECK_BYTES = 128 << 10
-"""The bytes checked per read; a single batch may be larger."""
 UNREADABLE = 3
 """The number of consecutive disk errors, of one read or of all searches, after which a log counts as damaged."""
 FAILED_READS_MAX = 16

@@ -25,7 +25,6 @@ from rafka.core.node.requests.loaded_replies import SliceLoad
 from rafka.core.replication.fetch_session import FetchContext, SessionEntry, SessionKey
 from rafka.core.replication.leader import SILENCE_NS
 from rafka.core.replication.partition import Partition
-from rafka.core.script import StartedScript
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, Now, Ticket
 
@@ -50,8 +49,8 @@ class DelayedFetch:
         "doubted_ns",
         "hides_fillers",
         "is_native",
-        "lookups",
         "missing",
+        "pending_lookups",
         "places",
         "replica_id",
         "request",
@@ -82,8 +81,8 @@ class DelayedFetch:
         context.is_follower = self.replica_id >= 0
         self.places: dict[SessionKey, BatchLocation | ErrorCode] = {}
         """The results of the finished lookups, which search a segment file for the batch at the fetch offset."""
-        self.lookups: dict[SessionKey, StartedScript[BatchLocation | ErrorCode]] = {}
-        """The lookups that are still running."""
+        self.pending_lookups = 0
+        """The number of lookups that are queued or running."""
         self.until_ns = until_ns
         """The monotonic time at which the fetch stops waiting for records."""
         self.doubted_ns: int | None = None
@@ -151,6 +150,21 @@ class DelayedFetch:
         )
 
 
+@mutable(repr=False)
+class Lookup:
+    """A search on disk for the batch at one partition's fetch offset; see `lookups.py`."""
+
+    key: SessionKey
+    partition: Partition
+    offset: int
+    generation: int
+    """The log's generation when the fetch offset was found to be valid."""
+    verified_for: int
+    """See `Partition.lookup`."""
+    check_bytes: int
+    """An estimate of the bytes that must be checked for corruption first."""
+
+
 @mutable
 class FetchAttempt:
     """One pass over the partitions of a fetch, and the results so far."""
@@ -171,8 +185,10 @@ class FetchAttempt:
     size_bytes: int = 0
     is_urgent: bool = False
     """Whether the response must leave at once, as for an error or a diverging epoch."""
-    is_complete: bool = True
-    """False if a partition's records must first be looked up on disk."""
+    lookups: list[Lookup] = field(factory=list)
+    """The partitions whose records have room in the response, but must first be looked up on disk."""
+    reserved_bytes: int = 0
+    """An estimate of the size of those records."""
     is_doubtful: bool = False
     """Whether a partition awaits proof that this node still leads it. The fetch is then retried soon."""
     loads: list[SliceLoad] | None = None

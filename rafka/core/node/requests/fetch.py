@@ -38,7 +38,6 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
-from rafka.core.log.segment import BatchLocation
 from rafka.core.machine import Outbox
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
@@ -126,7 +125,7 @@ class FetchHandler:
             self.nearest,
             self.idle_followers,
             self._await_followers,
-            self._found,
+            self._try_complete,
         )
         self._loaded = LoadedReplies(self.out)
         self._wide = WideFetchQueue(self.out, self._retry)
@@ -216,16 +215,6 @@ class FetchHandler:
             self._unpark(fetch)
             self._try_complete(fetch, now)
 
-    def _found(
-        self, lookup: tuple[DelayedFetch, SessionKey], location: BatchLocation | ErrorCode, now: Now
-    ) -> None:
-        """Store the result of a lookup, and make another attempt once all lookups of the fetch are done."""
-        fetch, key = lookup
-        del fetch.lookups[key]
-        fetch.places[key] = location
-        if not fetch.lookups and fetch not in self._divided:
-            self._try_complete(fetch, now)
-
     def _timed_out(self, fetch: DelayedFetch, now: Now) -> None:
         """Respond with the available records."""
         self._unpark(fetch)
@@ -234,10 +223,9 @@ class FetchHandler:
     def disconnected(self, conn: ConnId, reason: str) -> None:
         """Forget the fetches of a connection that has ended."""
         self.repeats.disconnected(conn, reason)
+        self._reader.lookups.disconnected(conn)
         for fetch in self._of_conn.pop(conn, {}):
             self._divided.pop(fetch, None)
-            for lookup in fetch.lookups.values():
-                lookup.cancel()
             if fetch.ticket:
                 self._unpark(fetch)
             fetch.context.end()
@@ -391,13 +379,16 @@ class FetchHandler:
             attempt.window.fill(now)
         is_all_missing = fetch.missing is not None and len(fetch.missing) == len(fetch.context)
         is_enough = attempt.is_urgent or attempt.size_bytes >= fetch.request.min_bytes
-        if fetch.lookups:
+        is_due = is_enough or now.mono >= fetch.until_ns or is_all_missing
+        # Even a fetch that is due gets one round of lookups, or partitions with new records would starve the others.
+        if attempt.lookups and not (is_due and fetch.places):
             self._of_conn.setdefault(fetch.conn, {})[fetch] = None
+            self._reader.lookups.start(fetch, attempt.lookups, now)
         elif attempt.is_doubtful and now.mono < fetch.until_ns:
             self._wait(fetch, attempt, now)
-        elif attempt.is_complete and (is_enough or now.mono >= fetch.until_ns or is_all_missing):
+        elif is_due:
             self._answer(fetch, attempt)
-        elif not attempt.is_complete or (attempt.is_divided and attempt.is_outdated(fetch)):
+        elif attempt.is_divided and attempt.is_outdated(fetch):
             self._try_complete(fetch, now)
         else:
             self._wait(fetch, attempt, now)

@@ -1,8 +1,8 @@
 """Reads one partition for the general path of Fetch (`fetch.py`).
 
 Records are never read here: a response holds slices, which are byte ranges of segment files. The positions of the
-newest batches are in memory. For older ones a lookup reads batch headers from the nearest index entry, and the
-fetch continues when all its lookups are done. Sessions of the native text protocol, and consumers of encrypted or
+newest batches are in memory. For older ones a lookup reads batch headers from the nearest index entry, if the
+response has room for them (`lookups.py`). Sessions of the native text protocol, and consumers of encrypted or
 erased logs, need the bytes in memory (`loaded_replies.py`). `remote_reads.py` serves the records that are only in
 the object store.
 
@@ -23,10 +23,10 @@ from rafka.core.api.fetch_request import FetchPartition
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.errors import ErrorCode
 from rafka.core.log.segment import BatchLocation
-from rafka.core.machine import Outbox, bind
+from rafka.core.machine import Outbox
 from rafka.core.metadata.image import Image
 from rafka.core.node.partitions import Partitions
-from rafka.core.node.requests.delayed_fetch import DelayedFetch, FetchAttempt
+from rafka.core.node.requests.delayed_fetch import DelayedFetch, FetchAttempt, Lookup
 from rafka.core.node.requests.fetch_results import (
     READ_COMMITTED,
     aborted_transactions,
@@ -37,11 +37,11 @@ from rafka.core.node.requests.fetch_results import (
     with_diverging_epoch,
 )
 from rafka.core.node.requests.idle_followers import IdleFollowers
+from rafka.core.node.requests.lookups import LookupScheduler
 from rafka.core.node.requests.replica_fetch_fast_path import record_progress
 from rafka.core.replication.fetch_session import SessionEntry, SessionKey
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.replication.throttle import Throttle
-from rafka.core.script import run
 from rafka.core.shape import field, mutable
 from rafka.core.types import Now
 
@@ -64,11 +64,13 @@ class PartitionReader:
     idle_followers: IdleFollowers
     await_followers: Callable[[Partition, Now], None]
     """Makes a partition's followers fetch soon, which proves that this broker still leads it."""
-    on_found: Callable[[tuple[DelayedFetch, SessionKey], BatchLocation | ErrorCode, Now], None]
-    """Takes the result of a lookup on disk."""
+    on_found: Callable[[DelayedFetch, Now], None]
+    """Continues a fetch after its lookups on disk."""
+    lookups: LookupScheduler = field(init=False)
     throttle: Throttle = field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self.lookups = LookupScheduler(self.out, self.partitions, self.on_found)
         self.throttle = Throttle(self.image.node_id)
 
     def read(
@@ -123,11 +125,11 @@ class PartitionReader:
         log.review_trust(attempt.at)
         # A follower that has received corrupt batches sets `verify`. Only a lookup on disk checks them.
         location_in_memory = None if requested.verify else log.find(requested.fetch_offset)
-        location = location_in_memory or self._locate(fetch, key, partition, requested)
+        location = location_in_memory or _looked_up(fetch, key, partition)
         if isinstance(location, ErrorCode):
             return refused_partition(requested.partition, partition.read_refusal(location))
         if location is None:
-            attempt.is_complete = False
+            _plan_lookup(fetch, key, partition, requested, room_bytes, attempt)
         else:
             is_first = attempt.size_bytes == 0
             bytes_max = min(requested.partition_max_bytes, room_bytes)
@@ -216,20 +218,35 @@ class PartitionReader:
             attempt.is_urgent = True  # the follower's own consumers wait for the new high watermark
         return data
 
-    def _locate(
-        self, fetch: DelayedFetch, key: SessionKey, partition: Partition, requested: FetchPartition
-    ) -> BatchLocation | ErrorCode | None:
-        """Return the result of an earlier lookup of the fetch offset on disk, or start one and return None."""
-        location = fetch.places.get(key)
-        if isinstance(location, BatchLocation) and not partition.log.is_current(location):
-            del fetch.places[key]  # the log was cleaned or truncated since
-            location = None
-        if location is None:
-            script = partition.lookup(
-                requested.fetch_offset, fetch.replica_id if requested.verify else NO_NODE
-            )
-            fetch.lookups[key] = run(script, self.out, bind(self.on_found, (fetch, key)))
-        return location
+
+def _looked_up(
+    fetch: DelayedFetch, key: SessionKey, partition: Partition
+) -> BatchLocation | ErrorCode | None:
+    """Return the result of an earlier lookup of the fetch offset, if it still holds."""
+    location = fetch.places.get(key)
+    if isinstance(location, BatchLocation) and not partition.log.is_current(location):
+        del fetch.places[key]  # the log was cleaned or truncated since
+        return None
+    return location
+
+
+def _plan_lookup(
+    fetch: DelayedFetch,
+    key: SessionKey,
+    partition: Partition,
+    requested: FetchPartition,
+    room_bytes: int,
+    attempt: FetchAttempt,
+) -> None:
+    """Add a lookup to the attempt, unless the partitions before this one are going to fill the response."""
+    is_first = not attempt.size_bytes and not attempt.lookups
+    if not is_first and room_bytes <= attempt.reserved_bytes:
+        return
+    log, offset = partition.log, requested.fetch_offset
+    check_bytes, readable_bytes = log.estimate_lookup(offset, must_check=requested.verify)
+    verified_for = fetch.replica_id if requested.verify else NO_NODE
+    attempt.lookups.append(Lookup(key, partition, offset, log.generation, verified_for, check_bytes))
+    attempt.reserved_bytes += min(readable_bytes, max(requested.partition_max_bytes, 0))
 
 
 def _may_read(fetch: DelayedFetch, partition: Partition) -> bool:

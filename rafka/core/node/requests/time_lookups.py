@@ -11,12 +11,15 @@ from collections.abc import Callable, Iterator
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Outbox, bind
 from rafka.core.node.partitions import Partitions
+from rafka.core.node.script_pool import ScriptPool
 from rafka.core.record.compression import Codecs, TooLarge
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run
 from rafka.core.types import Buffer, Now
 
 SMALL_BYTES = 2 << 20
+SMALL_AT_ONCE = 4
+"""Each running lookup may check old batches in every turn of the event loop, which delays all other clients."""
 
 TimestampLookupResult = tuple[int, int, int] | ErrorCode | None
 """A timestamp, its offset and that record's leader epoch; None: no record is as late."""
@@ -50,18 +53,19 @@ class _SmallBatchCodecs:
 
 
 class TimeLookups:
-    """Runs the lookups by time of one broker: the small ones concurrently, and the large ones in a queue."""
+    """Runs the lookups by time of one broker: the small ones a few at a time, and the large ones in a queue."""
 
     def __init__(self, out: Outbox, partitions: Partitions, codecs: Codecs) -> None:
         self._out = out
         self._partitions = partitions
         self._codecs = codecs
+        self._small = ScriptPool(out, SMALL_AT_ONCE)
         self._large: deque[TimeLookup] = deque()
         """The lookups that met a large batch. The first one is running."""
 
     def start(self, lookup: TimeLookup) -> None:
-        """Start a lookup."""
-        run(self._search_small(lookup), self._out, bind(self._small_done, lookup))
+        """Start a lookup as soon as there is room."""
+        self._small.add(self._search_small(lookup), bind(self._small_done, lookup))
 
     def _search(self, lookup: TimeLookup, codecs: Codecs) -> Script[TimestampLookupResult]:
         partition, timestamp, _ = lookup

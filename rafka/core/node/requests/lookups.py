@@ -1,0 +1,123 @@
+"""Schedules the lookups of a node's fetches, so that readers of old records do not delay other clients.
+
+A *lookup* finds the batch at a fetch offset in a segment file. If the batch is old, the lookup first checks about a
+megabyte for corruption (`log/read/trust.py`), in one step for each turn of the event loop. The steps of all running
+lookups add up, so only a few lookups run at once, and the fetches take turns at starting them.
+
+A fetch waits for one *round* of lookups, and is then answered with the partitions that are ready. A round finishes at
+least one lookup, so every reader makes progress. It begins with the partitions that the connection has not had looked
+up for the longest time, so every partition does too, even if the client always names them in the same order.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.errors import ErrorCode
+from rafka.core.log.segment import CHECK_BYTES, BatchLocation
+from rafka.core.machine import Outbox, bind
+from rafka.core.node.partitions import Partitions
+from rafka.core.node.requests.delayed_fetch import DelayedFetch, Lookup
+from rafka.core.replication.fetch_session import SessionKey
+from rafka.core.script import Script, run
+from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
+from rafka.core.types import ConnId, Now
+
+ROUND_NS: Final = 50 * MS
+"""When a lookup ends this long after its round began, the round drops the lookups that have not started."""
+QUEUE_STEP_BYTES: Final = 2 * CHECK_BYTES
+"""A queue starts no further lookup while its running ones process this much in a turn."""
+STEP_BYTES_MIN: Final = 4 << 10
+"""The least that a lookup counts for: it scans the batch headers between two index entries."""
+
+
+@mutable(repr=False)
+class _Round:
+    """The lookups that one fetch has in one queue."""
+
+    fetch: DelayedFetch
+    waiting: deque[Lookup]
+    until_ns: int
+
+
+@mutable(repr=False)
+class _Queue:
+    """The rounds that take turns at starting a lookup."""
+
+    rounds: deque[_Round] = field(factory=deque)
+    step_bytes: int = 0
+    """The bytes that the running lookups process in a turn."""
+
+
+@mutable(repr=False)
+class LookupScheduler:
+    """Runs the lookups of all fetches, and stores their results in `DelayedFetch.places`."""
+
+    out: Outbox
+    partitions: Partitions
+    on_done: Callable[[DelayedFetch, Now], None]
+    """Called when a fetch has no lookups left."""
+    _queues: dict[tuple[bool, bool], _Queue] = field(factory=dict)
+    """By whether the reader is a follower, and whether the lookups check batches.
+
+    Commits must not wait for consumers, and readers of recent records must not wait for readers of old ones.
+    """
+    _looked_up_at: dict[ConnId, dict[SessionKey, int]] = field(factory=dict)
+    """For each open connection, the time of each partition's latest lookup."""
+
+    def start(self, fetch: DelayedFetch, lookups: list[Lookup], now: Now) -> None:
+        """Begin a round for a fetch."""
+        looked_up_at = self._looked_up_at.setdefault(fetch.conn, {})
+        lookups.sort(key=lambda lookup: looked_up_at.get(lookup.key, -1))
+        fetch.pending_lookups = len(lookups)
+        for with_check in (False, True):
+            waiting = deque(lookup for lookup in lookups if bool(lookup.check_bytes) == with_check)
+            if waiting:
+                queue = self._queues.setdefault((fetch.replica_id >= 0, with_check), _Queue())
+                queue.rounds.append(_Round(fetch, waiting, now.mono + ROUND_NS))
+                self._fill(queue)
+
+    def disconnected(self, conn: ConnId) -> None:
+        """Drop a connection's waiting lookups. Running ones finish, since their checks serve the client's retry."""
+        self._looked_up_at.pop(conn, None)
+
+    def _fill(self, queue: _Queue) -> None:
+        while queue.rounds and queue.step_bytes < QUEUE_STEP_BYTES:
+            round_ = queue.rounds.popleft()
+            if round_.waiting and round_.fetch.conn in self._looked_up_at:
+                lookup = round_.waiting.popleft()
+                queue.step_bytes += _step_bytes(lookup)
+                run(self._locate(lookup), self.out, bind(self._finished, (queue, round_, lookup)))
+                queue.rounds.append(round_)
+
+    def _locate(self, lookup: Lookup) -> Script[BatchLocation | ErrorCode | None]:
+        """Run a lookup. The result is None if its log was removed, truncated or cleaned while the lookup waited."""
+        log = lookup.partition.log
+        if self.partitions.of_log(log) is None or log.generation != lookup.generation:
+            return None
+        return (yield from lookup.partition.lookup(lookup.offset, lookup.verified_for))
+
+    def _finished(
+        self, started: tuple[_Queue, _Round, Lookup], result: BatchLocation | ErrorCode | None, now: Now
+    ) -> None:
+        queue, round_, lookup = started
+        fetch = round_.fetch
+        queue.step_bytes -= _step_bytes(lookup)
+        fetch.pending_lookups -= 1
+        if now.mono >= round_.until_ns:
+            fetch.pending_lookups -= len(round_.waiting)
+            round_.waiting.clear()
+        self._fill(queue)
+        looked_up_at = self._looked_up_at.get(fetch.conn)
+        if looked_up_at is None:
+            return
+        if result is not None:
+            looked_up_at[lookup.key] = now.mono
+            fetch.places[lookup.key] = result
+        if not fetch.pending_lookups:
+            self.on_done(fetch, now)
+
+
+def _step_bytes(lookup: Lookup) -> int:
+    return min(STEP_BYTES_MIN + lookup.check_bytes, CHECK_BYTES)
