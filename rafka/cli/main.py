@@ -19,7 +19,7 @@ from rafka.cli.lazy import LazyGroup
 from rafka.compiled import FINDER, PureBuildRequired
 from rafka.core.errors import RafkaError
 
-VERSION = "0.3.0"
+VERSION = "0.4.0"
 
 SIGNALLED = 128
 INTERRUPTED = 130

@@ -17,7 +17,7 @@ from tests.clients.support import until
 from tests.connect.bridges.servers import PASSWORD, is_listening, redis_server
 from tests.connect.postgres import server as postgres
 from tests.connect.support import committed, values
-from tests.releases import SECOND, THIRD, source_of
+from tests.releases import RELEASES, SECOND, SINCE_0_2, source_of
 
 pytestmark = pytest.mark.timeout(400)
 WORDS = """
@@ -27,7 +27,7 @@ topology = stream("lines", "text").flat_map(str.split).key_by(str.lower).count(n
 """
 
 
-@pytest.fixture(params=[SECOND, THIRD])
+@pytest.fixture(params=RELEASES[1:])
 def versions(request, tmp_path_factory):
     """The sources of the versions in the order in which they run."""
     released = source_of(request.param, tmp_path_factory.getbasetemp())
@@ -73,7 +73,7 @@ def check_source(versions, broker, folder, source, add, password=""):
         assert numbers_in(broker, "out") == list(range(n + 1))
 
 
-@pytest.mark.parametrize("versions", [SECOND, pytest.param(THIRD, marks=pytest.mark.long)], indirect=True)
+@pytest.mark.parametrize("versions", [SECOND, *SINCE_0_2], indirect=True)
 def test_a_file_source_and_a_sql_sink(versions, broker, tmp_path):
     (tmp_path / "load.toml").write_text(
         'source = { type = "file", path = "in.csv" }\nsink = { type = "sqlite", path = "out.db", table = "t" }\n'

@@ -20,7 +20,7 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsReq
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
 from rafka.core.api.update_features_response import UpdateFeaturesResponse
-from rafka.core.metadata.features import COORDINATOR_LEVELS, LEVEL_MAX, METADATA_FEATURE
+from rafka.core.metadata.features import COORDINATOR_LEVELS, LEVEL_MAX, METADATA_FEATURE, release_text
 from rafka.core.record.builder import build_batch
 from rafka.hosting.ports import reserve, steady_port
 from rafka.net.kafka.client_session import ClientSession
@@ -29,7 +29,7 @@ from tests.cli.process import ENVIRONMENT, ROOT, rafka, running
 from tests.clients.support import until
 from tests.process.cluster import Cluster
 from tests.process.trial import QUIET, SETTINGS, Trial
-from tests.releases import FIRST, RELEASES, SECOND, THIRD, source_of
+from tests.releases import FIRST, RELEASES, SECOND, SINCE_0_2, THIRD, VERSIONS, source_of
 
 pytestmark = [QUIET, pytest.mark.timeout(400)]
 SECURITY_CHANGES = (
@@ -117,7 +117,10 @@ def cluster_of(source, directory):
 
 def version_of(source):
     """The version that a broker reports. Those of 0.1.0 report none."""
-    return {ROOT.name: VERSION, f"released-{THIRD}": "0.2.0"}.get(source.name)
+    if source == ROOT:
+        return VERSION
+    version = VERSIONS[source.name.removeprefix("released-")]
+    return None if version == "0.1.0" else version
 
 
 def roll(cluster, directory, *sources):
@@ -185,12 +188,12 @@ def test_a_cluster_with_transactions_and_security_is_upgraded_and_rolled_back_un
         until(lambda: command_of(released, *consume).split() == written, "the last commit is visible")
 
 
-@pytest.mark.parametrize("released", [THIRD], indirect=True)
+@pytest.mark.parametrize("released", SINCE_0_2, indirect=True)
 def test_a_cluster_keeps_its_journals_while_it_is_upgraded_and_rolled_back_under_load(released, tmp_path):
     directory = tmp_path / "cluster"
     with cluster_of(released, directory) as cluster, Trial(cluster, tmp_path) as trial:
         at = ["--bootstrap", cluster.bootstrap]
-        assert upgrade("check", cluster.bootstrap)["previous_release"] == 200
+        assert release_text(upgrade("check", cluster.bootstrap)["previous_release"]) == version_of(released)
         for step, node in roll(cluster, directory, ROOT, released):
             if (step, node) == (0, 1):
                 assert "nodes 2, 3 must be upgraded" in refusal_of("upgrade", "finalize", "--yes", *at)
@@ -199,7 +202,7 @@ def test_a_cluster_keeps_its_journals_while_it_is_upgraded_and_rolled_back_under
                     lambda: upgrade("check", cluster.bootstrap)["next"] == "finalize", "all have registered"
                 )
                 report = command_of(ROOT, "upgrade", "check", "--wait", 60, *at)
-                assert "rollback to 0.2.0: possible" in report
+                assert f"rollback to {version_of(released)}: possible" in report
                 assert "journal" not in report
                 assert upgrade("rollback", cluster.bootstrap)["node"] in (1, 2, 3)
             trial.go_on()
@@ -284,7 +287,7 @@ def test_a_single_broker_says_what_waits_for_finalize(released, tmp_path):
         for name in ("before", "after"):
             assert in_process("mirror", "create", name, "--from", source.bootstrap, *at).returncode == 0
         assert "no safe restarts of tiering" in in_process("upgrade", "check", *at).stdout
-        assert "upgrade to 0.3.0 is not finalized" in in_process("mirror", "failover", "before", *at).stderr
+        assert "upgrade from 0.2.0 is not finalized" in in_process("mirror", "failover", "before", *at).stderr
         assert "now available: stored histories" in in_process("upgrade", "finalize", "--yes", *at).stdout
         failover = in_process("mirror", "failover", "after", *at)
         assert (failover.returncode, "not finalized" in failover.stderr) == (0, False)
@@ -335,7 +338,7 @@ def store_settings(store):
     return [f"--set=remote.storage.url={store}", *(f"--set={name}=100" for name in intervals)]
 
 
-@pytest.mark.parametrize("released", [THIRD], indirect=True)
+@pytest.mark.parametrize("released", SINCE_0_2, indirect=True)
 def test_the_journal_objects_backup_and_erasures_of_a_release_are_taken_over(released, tmp_path):
     data, store = tmp_path / "data", tmp_path / "store"
     settings = store_settings(store)
@@ -375,7 +378,7 @@ def test_the_journal_objects_backup_and_erasures_of_a_release_are_taken_over(rel
         assert {topic: values_of(ROOT, topic, broker) for topic in expected} == expected
 
 
-@pytest.mark.parametrize("released", [THIRD], indirect=True)
+@pytest.mark.parametrize("released", SINCE_0_2, indirect=True)
 def test_a_mirror_of_a_release_goes_on_after_the_upgrade(released, tmp_path):
     with running(tmp_path / "east", cwd=released) as east:
         written = []
@@ -412,7 +415,7 @@ def views_running(source, broker, state_directory):
             process.terminate()
 
 
-@pytest.mark.parametrize("released", [THIRD], indirect=True)
+@pytest.mark.parametrize("released", SINCE_0_2, indirect=True)
 def test_a_view_of_a_release_keeps_its_state_forwards_and_back(released, tmp_path):
     view = "CREATE MATERIALIZED VIEW totals AS SELECT who, sum(amount) AS total FROM orders GROUP BY ALL"
     with running(tmp_path / "data") as broker:
@@ -427,7 +430,7 @@ def test_a_view_of_a_release_keeps_its_state_forwards_and_back(released, tmp_pat
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("released", [THIRD], indirect=True)
+@pytest.mark.parametrize("released", SINCE_0_2, indirect=True)
 def test_a_release_runs_a_view_with_a_primary_key(released, tmp_path):
     view = "CREATE MATERIALIZED VIEW paid AS SELECT id, amount FROM latest(orders)"
     with running(tmp_path / "data") as broker, Producer(broker.bootstrap) as producer:
@@ -486,6 +489,8 @@ def test_a_released_recording_replays_and_forks_from_its_start(released, tmp_pat
     assert new["fork"]["events"] > 0
 
 
+# The snapshots of later releases are not migrated.
+@pytest.mark.parametrize("released", [FIRST, SECOND, THIRD], indirect=True)
 def test_a_released_recording_replays_and_forks_from_a_snapshot(released, tmp_path):
     flight = record_produces(released, tmp_path, 60, 500_000)
     min(flight.glob("*.flight")).unlink()

@@ -555,7 +555,7 @@ def failover(
     warn(report.warnings)
     warn_of_uncopied_kinds(findings)
     if not is_stored:
-        why = "pipelines will not report this failover, because the upgrade to 0.3.0 is not finalized"
+        why = "pipelines will not report this failover, because the upgrade from 0.2.0 is not finalized"
         warn([f"{why}: check their output for missing or repeated records"])
 
 

@@ -36,17 +36,25 @@ STREAMS_FEATURE: Final = "streams.version"
 COORDINATOR_LEVELS: Final = {TRANSACTION_FEATURE: 2, GROUP_FEATURE: 1, SHARE_FEATURE: 2, STREAMS_FEATURE: 1}
 """The highest level of each coordinator feature."""
 RELEASE_FEATURE: Final = "rafka.release"
-RELEASE: Final = 300
+RELEASE: Final = 400
 """This release, as major * 10000 + minor * 100 + patch; see `capabilities.py`."""
 RELEASE_MARKER: Final = b"%d\n" % RELEASE
 """What this release writes into the file `.finalized`."""
+RELEASE_0_3: Final = 300
 RELEASE_0_2: Final = 200
 """Release 0.2.0: the first with the journal (a write-ahead log that all partitions share) and finalized upgrades."""
 FIRST_RELEASE: Final = 100
 LATE_0_1: Final = 101
 """The two releases that call themselves 0.1.0, and register no RELEASE_FEATURE. The second has transactions."""
+RELEASE_COMMITS: Final = {
+    FIRST_RELEASE: "d79be88",
+    LATE_0_1: "cd8a2fb",
+    RELEASE_0_2: "56d6f019",
+    RELEASE_0_3: "0a3c58e0",
+}
+"""The commit of each earlier release, oldest first. The tests and the simulator run them beside this release."""
 _METADATA_OF_0_1: Final = (25, 33)
-"""Their range of metadata.version. Apache Kafka's begins at 7 or below."""
+"""The range of metadata.version in both releases of 0.1.0. Apache Kafka's begins at 7 or below."""
 ENCRYPTION_FEATURE: Final = "rafka.encryption"
 """Only a node that is set up for encryption registers it."""
 STORE_FEATURE: Final = "rafka.store"

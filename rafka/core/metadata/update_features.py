@@ -155,7 +155,7 @@ def _records(update: FeatureUpdateKey, context: ControllerContext) -> list[Messa
     if name == KRAFT_FEATURE:
         return []
     if name == RELEASE_FEATURE:
-        # Raising `rafka.release` finalizes an upgrade. A request for the older level 0.2.0 must not lower it again.
+        # Raising `rafka.release` finalizes an upgrade. A request for an older level must not lower it again.
         is_raised = level == RELEASE or 0 < previous_release(context.image) < level
         return [release_record(level)] if is_raised else []
     current_level = context.image.features.get(name, 0)

@@ -26,15 +26,20 @@ from rafka.core.effects import Effect
 from rafka.core.errors import RafkaError
 from rafka.core.events import Event, Listed
 from rafka.core.machine import Entropy
-from rafka.core.metadata.features import LATE_0_1, RELEASE_0_2
+from rafka.core.metadata.features import FIRST_RELEASE, RELEASE_COMMITS
 from rafka.core.node.node import NodeIdentity
 from rafka.core.node.quorum.config import QuorumConfig
 from rafka.core.types import MonoNs, Now
 
-COMMITS: Final = {LATE_0_1: "cd8a2fb", RELEASE_0_2: "56d6f019"}
+COMMITS: Final = {release: commit for release, commit in RELEASE_COMMITS.items() if release != FIRST_RELEASE}
 """The commit of each release from which a simulated upgrade can begin."""
 _PREFIX: Final = "rafka_"
 """A release is imported as the package with this prefix and its commit."""
+_TOP_LEVEL: Final = {
+    "__init__.py": b"",
+    "speedups.py": b"MODULE = None\ndef has_c_twin(function): return function",
+}
+"""Replaces the modules that would load today's compiled code, so that a release runs its own Python."""
 _OWN_MODULE: Final = re.compile(rb'(from |import_module\(f")rafka\b')
 
 
@@ -59,7 +64,7 @@ def _sources(commit: str) -> dict[str, bytes]:
         raise RafkaError(f"upgrades need git, and a clone of Rafka that has the commit {commit}") from error
     with tarfile.open(fileobj=BytesIO(archive)) as files:
         members = {member.name: files.extractfile(member) for member in files if member.name.endswith(".py")}
-        return {"__init__.py": b""} | {name: file.read() for name, file in members.items() if file}
+        return _TOP_LEVEL | {name: file.read() for name, file in members.items() if file}
 
 
 class _ReleaseImporter(MetaPathFinder, Loader):
@@ -101,6 +106,14 @@ def _as_released(commit: str, original: object, module: str) -> Any:
     """Return a copy in the release's class, without the fields that are newer."""
     released_class = getattr(_released(commit, module), type(original).__name__)
     return released_class(*[getattr(original, name) for name in released_class.__match_args__])
+
+
+def _as_current(effect: Any) -> Any:
+    """Return a copy of a release's effect in today's class."""
+    fields = {name: getattr(effect, name) for name in effect.__match_args__}
+    if "writes" in fields:
+        fields["writes"] = [_as_current(write) for write in fields["writes"]]
+    return getattr(effects, type(effect).__name__)(**fields)
 
 
 def _settings_of(commit: str, settings: Settings, beyond: Collection[str]) -> Any:
@@ -169,12 +182,7 @@ class ReleasedBroker:
 
     def drain(self) -> list[Effect]:
         """Return the turn's effects."""
-        return [
-            getattr(effects, type(effect).__name__)(
-                **{name: getattr(effect, name) for name in effect.__match_args__}
-            )
-            for effect in self._server.drain()
-        ]
+        return [_as_current(effect) for effect in self._server.drain()]
 
     def deadline(self) -> MonoNs | None:
         """Return when the next turn is due."""

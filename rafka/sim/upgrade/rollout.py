@@ -1,6 +1,6 @@
 """A simulated operator who upgrades and rolls back amid faults, and checks that a rollback stays possible.
 
-All nodes begin with the same earlier release, 0.1.0 or 0.2.0. The operator installs a version on one host after the
+All nodes begin with the same earlier release. The operator installs a version on one host after the
 other, and stops or kills its broker; a fault may restart it first. The operator often turns round half-way, tries
 to finalize too early, and in some runs finalizes for good. Finalizing ends the possibility of a rollback.
 """
@@ -64,8 +64,11 @@ class Rollout:
         self._is_final = False
         # Since 0.2.0, a broker marks a new data directory as finalized. The simulator does not run that I/O code.
         if previous >= RELEASE_0_2:
+            content = b"" if previous == RELEASE_0_2 else b"%d\n" % previous
             for host in self._world.hosts:
-                host.disk.plant(FINALIZED, Inode())
+                marker = Inode()
+                marker.data[:] = marker.synced[:] = content
+                host.disk.plant(FINALIZED, marker)
 
     def identity_of(self, host: Host, identity: NodeIdentity) -> NodeIdentity:
         """Return a starting node's identity as `rafka run` finds it."""
@@ -78,7 +81,9 @@ class Rollout:
 
     def check(self) -> None:
         """Check that a rollback is possible for as long as the operator has not asked to finalize."""
-        for host in () if self._may_be_final else self._world.hosts:
+        if self._may_be_final:
+            return
+        for host in self._world.hosts:
             self._check_journal(host)
             node = self._new_node(host)
             if node is not None and previous_release(node.image) != self._previous:

@@ -2,24 +2,25 @@
 
 import pytest
 
+from rafka.core.metadata.features import LATE_0_1
 from rafka.sim.profile import PROFILES, ProfileError, with_nodes
 from rafka.sim.run import run
 from rafka.sim.runs.campaign import Job
 from rafka.sim.upgrade import release
-from tests.releases import SECOND, THIRD, needs_commits
+from tests.releases import VERSIONS, needs_commits
 from tests.sim.seed_search import run_until_checked
 
 BOTH = ("starts of the new release", "starts of the previous release", "acknowledged", "UP1")
-needs_history = needs_commits(SECOND, THIRD)
+needs_history = needs_commits(*release.COMMITS.values())
 
 
 @needs_history
 @pytest.mark.parametrize("nodes", [1, 3])
-@pytest.mark.parametrize("previous", ["0.1.0", "0.2.0"])
+@pytest.mark.parametrize("previous", [VERSIONS[commit] for commit in release.COMMITS.values()])
 @pytest.mark.parametrize("end", ["rolled back", "finalized"])
 def test_nothing_is_lost_on_the_way_forwards_or_back(nodes, previous, end):
     checks = (*BOTH, f"upgrades from {previous} {end}")
-    assert run_until_checked(with_nodes(PROFILES["upgrade"], nodes), checks, 2500, range(1, 31))
+    assert run_until_checked(with_nodes(PROFILES["upgrade"], nodes), checks, 2500, range(1, 46))
 
 
 @needs_history
@@ -33,7 +34,8 @@ def test_a_run_is_the_same_again():
 def test_the_released_broker_runs_none_of_today_s_logic(commit):
     node = release._released(commit, "core.node.node")
     assert node.Controller.__module__ == f"rafka_{commit}.core.metadata.controller"
-    assert "created_by" not in node.NodeIdentity.__match_args__
+    features = release._released(commit, "core.metadata.features")
+    assert release.COMMITS[getattr(features, "RELEASE", LATE_0_1)] == commit
 
 
 def test_without_the_history_the_profile_is_refused_and_left_out_of_all(monkeypatch, tmp_path):

@@ -12,7 +12,7 @@ from rafka.core.api.describe_upgrade_request import DescribeUpgradeRequest
 from rafka.core.api.describe_upgrade_response import DescribeUpgradeResponse, NodeRelease
 from rafka.core.metadata.capabilities import CAPABILITIES, LOG_COMPARISON, Capability
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
-from rafka.core.metadata.features import FIRST_RELEASE, RELEASE, RELEASE_0_2, release_text
+from rafka.core.metadata.features import FIRST_RELEASE, RELEASE, RELEASE_0_2, RELEASE_COMMITS, release_text
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.nodes.releases import node_releases, previous_release
 from rafka.core.metadata.topics.names import SHARE_GROUP_STATE, TRANSACTION_STATE
@@ -66,8 +66,11 @@ def _obstacles(image: Image, previous: int) -> Iterator[str]:
 
 def finalization_refusal(level: int, context: ControllerContext) -> str | None:
     """Return why `rafka.release` cannot be raised to a level, or None."""
-    if level not in (RELEASE_0_2, RELEASE):
-        return f"It can only be raised to {RELEASE_0_2} or {RELEASE}; see `rafka upgrade --help`."
+    # A program that was written for an earlier release asks for that release's level.
+    earlier_levels = [release for release in RELEASE_COMMITS if release >= RELEASE_0_2]
+    if level != RELEASE and level not in earlier_levels:
+        listed = ", ".join(map(str, earlier_levels))
+        return f"It can only be raised to {listed} or {RELEASE}; see `rafka upgrade --help`."
     for node_id, release in node_releases(context.image).items():
         if 0 < release < level:
             return f"Node {node_id} runs Rafka {release_text(release)}: upgrade it, or unregister it."

@@ -47,7 +47,10 @@ def new_format(monkeypatch):
         monkeypatch.setattr(module, "CAPABILITIES", (*CAPABILITIES, NEW_FORMAT))
 
 
-OLD_NODES = NODES | {"56d6f019": {**ADVERTISED_FEATURES, RELEASE_FEATURE: (0, 200)}}
+OLD_NODES = NODES | {
+    "56d6f019": {**ADVERTISED_FEATURES, RELEASE_FEATURE: (0, 200)},
+    "0a3c58e0": {**ADVERTISED_FEATURES, RELEASE_FEATURE: (0, 300)},
+}
 
 
 def mixed(old="cd8a2fb"):
@@ -75,7 +78,8 @@ def described(cluster):
 
 
 @pytest.mark.parametrize(
-    ("old", "release"), [("d79be88", 100), ("cd8a2fb", 101), ("56d6f019", 200), ("Kafka 4.4", 0)]
+    ("old", "release"),
+    [("d79be88", 100), ("cd8a2fb", 101), ("56d6f019", 200), ("0a3c58e0", 300), ("Kafka 4.4", 0)],
 )
 def test_the_previous_release_outlasts_its_last_node_and_the_next_leader(old, release):
     assert {one.node_id: one.release for one in described(mixed(old)).nodes}[7] == release
@@ -149,7 +153,7 @@ def test_finalize_needs_every_node_and_this_level():
     cluster = mixed()
     assert finalize(cluster).endswith("Node 7 runs Rafka 0.1.0: upgrade it, or unregister it.")
     add_controller(cluster, 7, ADVERTISED_FEATURES)
-    assert "can only be raised to 200 or 300" in finalize(cluster, 101)
+    assert "can only be raised to 200, 300 or 400" in finalize(cluster, 101)
     cluster.controller.voters = (7, 8, cluster.image.node_id)
     assert "Controller 8 has not registered" in finalize(cluster)
     assert described(cluster).previous_release == 101
@@ -210,12 +214,20 @@ def test_a_second_upgrade_does_not_finalize_the_first():
     assert described(cluster).previous_release == 101
 
 
-def test_a_program_that_finalizes_0_2_still_works_and_never_lowers_the_level():
+def test_an_upgrade_from_0_3_withholds_nothing_that_it_had():
+    cluster = upgraded("0a3c58e0")
+    assert described(cluster).previous_release == 300
+    had = [capability for capability in capabilities.CAPABILITIES if capability.release <= 300]
+    assert not any(capability.is_withheld(cluster.image) for capability in had)
+
+
+@pytest.mark.parametrize("level", [200, 300])
+def test_a_program_that_finalizes_an_earlier_release_still_works_and_never_lowers_the_level(level):
     cluster = upgraded()
-    assert (finalize(cluster, 200), described(cluster).previous_release) == (None, 200)
+    assert (finalize(cluster, level), described(cluster).previous_release) == (None, level)
     assert finalize(cluster) is None
     assert register(cluster, 2, OLD_NODES["56d6f019"]) == ErrorCode.UNSUPPORTED_VERSION
-    assert (finalize(cluster, 200), described(cluster).previous_release) == (None, 0)
+    assert (finalize(cluster, level), described(cluster).previous_release) == (None, 0)
 
 
 def test_a_level_that_is_no_number_counts_as_none():
