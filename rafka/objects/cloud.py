@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import timedelta
+from itertools import chain
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -28,6 +29,8 @@ PART_BYTES = 8 << 20
 """A larger object is uploaded in parts of this size, two at a time."""
 PART_RETRIES = 6
 """How often a failed request of such an upload is repeated. The pauses add up to a few seconds."""
+_REPEATABLE_PARTS = 5
+"""More parts than the library reads before it reports the failure of the first."""
 _CLOUDS_OF_SETTING = {
     names.STORE_ROLE: ("s3", "az"),
     names.STORE_TOKEN_FILE: ("s3", "az"),
@@ -50,6 +53,25 @@ _BY_TEXT = (
 )
 
 
+class _RepeatableUpload(Iterator[bytes]):
+    """The chunks of an upload, of which the first are kept so that the upload can begin again."""
+
+    def __init__(self, chunks: Iterator[bytes]) -> None:
+        self._chunks = chunks
+        self._taken_bytes = 0
+        self.taken: list[bytes] | None = []
+        """The chunks that were read so far, or None once they are too many to keep."""
+
+    def __next__(self) -> bytes:
+        chunk = next(self._chunks)
+        if self.taken is None or self._taken_bytes >= _REPEATABLE_PARTS * PART_BYTES:
+            self.taken = None
+        else:
+            self.taken.append(chunk)
+            self._taken_bytes += len(chunk)
+        return chunk
+
+
 class CloudStore:
     """An `ObjectStore` in S3, Azure or Google Cloud.
 
@@ -61,10 +83,14 @@ class CloudStore:
         given = {row.name: row.default for row in BROKER_SETTINGS.values() if row.default} | dict(given)
         _check_credentials(scheme, given)
         self._client, self._multipart_client = _clients(scheme, place, given)
-        self._clients_without_checksums: tuple[Client, Client] | None = None
-        """Kept until the first put has succeeded, because some stores that are compatible with S3 refuse checksums."""
+        # Some stores that are compatible with S3 refuse checksums, and Cloudflare R2 refuses only those of parts.
+        # So each kind of upload has a client without checksums to fall back on, until its first success.
+        self._fallback: Client | None = None
+        self._multipart_fallback: Client | None = None
         if scheme == "s3" and given.get(names.STORE_ENDPOINT) and _sends_checksums(given):
-            self._clients_without_checksums = _clients(scheme, place, given | {names.STORE_CHECKSUM: "false"})
+            self._fallback, self._multipart_fallback = _clients(
+                scheme, place, given | {names.STORE_CHECKSUM: "false"}
+            )
 
     def put(self, name: str, chunks: Iterator[bytes], size: int, *, is_exclusive: bool) -> None:
         """Store an object. It is whole in memory only if it is small or exclusive."""
@@ -72,24 +98,44 @@ class CloudStore:
             if is_exclusive or size <= PART_BYTES:
                 self._put_whole(name, b"".join(chunks), "create" if is_exclusive else "overwrite")
             else:
-                self._multipart_client.put(
-                    name, chunks, use_multipart=True, chunk_size=PART_BYTES, max_concurrency=2
-                )
+                self._put_in_parts(name, chunks)
 
     def _put_whole(self, name: str, content: bytes, mode: Any) -> None:
         """Store an object with one request. If the store takes it only without a checksum, send no more checksums."""
-        fallback = self._clients_without_checksums
+        fallback = self._fallback
         try:
             self._client.put(name, content, mode=mode, use_multipart=False)
         except BaseError as error:
             if fallback is None or not is_refusal(error):
                 raise
             try:
-                fallback[0].put(name, content, mode=mode, use_multipart=False)
+                fallback.put(name, content, mode=mode, use_multipart=False)
             except BaseError:
                 raise error from None  # the checksum was not the cause
-            self._client, self._multipart_client = fallback
-        self._clients_without_checksums = None
+            self._client = fallback
+            self._multipart_client = self._multipart_fallback or self._multipart_client
+            self._multipart_fallback = None
+        self._fallback = None
+
+    def _put_in_parts(self, name: str, chunks: Iterator[bytes]) -> None:
+        """Store a large object. If the store takes its parts only without checksums, send no more of those."""
+        options: Any = {"use_multipart": True, "chunk_size": PART_BYTES, "max_concurrency": 2}
+        fallback = self._multipart_fallback
+        if fallback is None:
+            self._multipart_client.put(name, chunks, **options)
+            return
+        upload = _RepeatableUpload(chunks)
+        try:
+            self._multipart_client.put(name, upload, **options)
+        except BaseError as error:
+            if upload.taken is None or not is_refusal(error):
+                raise
+            try:
+                fallback.put(name, chain(upload.taken, chunks), **options)
+            except BaseError:
+                raise error from None  # the checksum was not the cause
+            self._multipart_client = fallback
+        self._multipart_fallback = None
 
     def get(self, name: str, position: int, length: int) -> bytes:
         """Read a range."""

@@ -16,6 +16,7 @@ from rafka.core.record.crc32c import crc32c
 from rafka.io.storage import silent_requests
 from rafka.io.storage.object_store import StoreClient
 from rafka.objects import cloud
+from rafka.objects.errors import StoreRequestError
 from tests.objects.servers import FakeBucket, store_at
 
 SLOW_DOWN = (503, "SlowDown")
@@ -125,6 +126,42 @@ def test_a_store_that_refuses_checksums_gets_only_one(bucket, monkeypatch):
     for count in (1, 1, 2):
         store.put("o", iter([b"abcd"] * count), 4 * count, is_exclusive=False)
     assert len(refused) == 1
+
+
+@pytest.mark.parametrize("refused_request", ["uploads", "partNumber"])
+def test_a_store_that_refuses_checksums_only_for_parts_gets_large_objects(
+    bucket, monkeypatch, refused_request
+):
+    monkeypatch.setattr(cloud, "PART_BYTES", 4)
+    monkeypatch.setattr(cloud, "PART_RETRIES", 0)
+    with_checksum = []
+
+    def refuse_checksums(request):
+        if not any(name.lower().startswith("x-amz-checksum") for name in request.headers):
+            return None
+        with_checksum.append(request.path)
+        return (501, "NotImplemented") if refused_request in request.path else None
+
+    bucket.trouble = refuse_checksums
+    store = store_at(bucket)
+    chunks = [b"%04d" % number for number in range(30)]
+    for name, count in {"probe": 1, "first": 30, "second": 30, "small": 1}.items():
+        store.put(name, iter(chunks[:count]), 4 * count, is_exclusive=False)
+        assert store.get(name, 0, 4 * count) == b"".join(chunks[:count])
+    assert not any("second" in path for path in with_checksum)
+    assert "small" in with_checksum[-1]
+
+
+def test_a_refusal_with_another_cause_leaves_the_checksums_of_parts_on(bucket, monkeypatch):
+    monkeypatch.setattr(cloud, "PART_BYTES", 4)
+    store = store_at(bucket)
+    bucket.trouble = lambda _: (403, "AccessDenied")
+    with pytest.raises(StoreRequestError, match="AccessDenied"):
+        store.put("o", iter([b"abcd"] * 2), 8, is_exclusive=False)
+    checksums = []
+    bucket.trouble = lambda request: checksums.append(request.headers["x-amz-checksum-sha256"])
+    store.put("o", iter([b"abcd"] * 2), 8, is_exclusive=False)
+    assert any(checksums)
 
 
 def test_an_error_keeps_the_explanation_but_no_token(bucket):
