@@ -32,7 +32,7 @@ from rafka.core.effects import Effect, Fill
 from rafka.core.errors import RafkaError
 from rafka.core.events import Disconnected, Filled, Received
 from rafka.core.machine import Entropy
-from rafka.core.metadata.features import RELEASE
+from rafka.core.metadata.features import RELEASE, release_text
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.recording.cipher import KEY_FILE_BYTES_MAX, KEY_SUFFIX, RecordingCipher
 from rafka.core.recording.digest import digests, effect_text
@@ -435,6 +435,9 @@ class Replay:
 def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
     """Make the machine of a new life."""
     recorded = header.identity
+    created_by = int(recorded.get("created_by", RELEASE))
+    if release_text(created_by) == header.rafka:
+        created_by = RELEASE  # the recorded node began no upgrade, so the replaying version must not either
     identity = NodeIdentity(
         int(recorded["node_id"]),
         str(recorded["cluster_id"]),
@@ -442,7 +445,7 @@ def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
         str(recorded["data_dir"]),
         bool(recorded.get("allows_journal")),
         bool(recorded.get("is_upgrading")),
-        int(recorded.get("created_by", RELEASE)),
+        created_by,
         saved_clock=bytes.fromhex(str(recorded["saved_clock"])) if "saved_clock" in recorded else None,
     )
     # That release neither raised feature levels by itself nor measured lag, so a replay must not either.
