@@ -14,6 +14,8 @@ FOLDER = os.path.join(ROOT, "rafka", "_native")
 SUFFIX = EXTENSION_SUFFIXES[0]
 MANIFEST = f"manifest{SUFFIX.rpartition('.')[0]}.txt"
 """The names of the compiled modules, then a line for each source: path, time of its last change, checksum."""
+LIBRARY_NAME = f"_speedups{SUFFIX}"
+MANIFEST_NAME = f"{LIBRARY_NAME.rpartition('.')[0]}.txt"
 SWITCHES = ("RAFKA_PURE", "RAFKA_INTERPRETED")
 """The environment variables that switch the compiled modules off."""
 SIMULATOR = "rafka.sim.world.world"
@@ -75,6 +77,12 @@ class CompiledFinder:
         """Raise PureBuildRequired if compiled modules are in use. The command line then restarts without them."""
         if self.modules:
             raise PureBuildRequired(f"{purpose} does not work with compiled modules: set RAFKA_PURE=1")
+
+
+def read_manifest() -> list[str]:
+    """Return the lines of the C module's manifest. Raises OSError or ValueError."""
+    with open(os.path.join(ROOT, "rafka", MANIFEST_NAME), encoding="utf-8") as manifest:
+        return manifest.read().splitlines()
 
 
 def checksum(content: bytes) -> str:

@@ -7,17 +7,15 @@ docs/decisions/0131 why it is built this way.
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from importlib import import_module
-from types import GenericAlias, ModuleType
-from typing import Any, Final, Generic, TypeVar, cast
+from types import GenericAlias, MemberDescriptorType, ModuleType
+from typing import Any, Generic, TypeVar, cast
 
-from rafka.compiled import ROOT, SUFFIX, PureBuildRequired, first_changed
+from rafka.compiled import PureBuildRequired, first_changed, read_manifest
 
 T = TypeVar("T", bound=Callable[..., Any])
-
-MANIFEST: Final = f"_speedups{SUFFIX.rpartition('.')[0]}.txt"
-"""The file beside the library that lists its sources, in the form that `first_changed` takes."""
 
 
 def _load() -> tuple[ModuleType | None, str]:
@@ -27,18 +25,23 @@ def _load() -> tuple[ModuleType | None, str]:
     if "t" in getattr(sys, "abiflags", ""):
         return None, "this Python is free-threaded"
     try:
-        with open(os.path.join(ROOT, "rafka", MANIFEST), encoding="utf-8") as manifest:
-            if changed := first_changed(manifest.read().splitlines()):
-                return None, f"{changed} has changed since the build"
-        return import_module("rafka._speedups"), ""
+        if changed := first_changed(read_manifest()):
+            return None, f"{changed} has changed since the build"
+        module = import_module("rafka._speedups")
     except (FileNotFoundError, NotADirectoryError, ModuleNotFoundError):
         return None, "it was not built; that needs a C compiler and Python's headers"
     except (ImportError, OSError, ValueError) as error:
         return None, f"it cannot be loaded: {error}"
+    # Test runners and reloaders may import Rafka a second time, but a process has only one copy of a library.
+    if vars(module).setdefault("importer", globals()) is not globals():
+        return None, "an earlier import of Rafka uses it"
+    return module, ""
 
 
 MODULE, REASON = _load()
 """The C module that this process uses. If it is None, REASON says why."""
+_open_contexts: list[None] = []
+"""One item for each context of `interpreted` that has not ended. They may end in any order."""
 
 
 def status() -> str:
@@ -70,6 +73,18 @@ def interpret(*, is_wanted: bool) -> bool:
     return MODULE is not None and bool(MODULE.interpret(is_wanted))
 
 
+@contextmanager
+def interpreted() -> Iterator[None]:
+    """Run all hot functions as Python, in all threads, for as long as any such context lasts."""
+    _open_contexts.append(None)
+    interpret(is_wanted=True)
+    try:
+        yield
+    finally:
+        _open_contexts.pop()
+        interpret(is_wanted=bool(_open_contexts))
+
+
 def require_python_classes(purpose: str) -> None:
     """Raise PureBuildRequired if the C module is in use. The command line then restarts without it."""
     if MODULE is not None:
@@ -78,17 +93,31 @@ def require_python_classes(purpose: str) -> None:
 
 def _completed(compiled: Any, source: type, field_names: list[str]) -> Any:
     """Give a compiled class, which has only fields, the name and all other attributes of its Python source."""
+    if lost_bases := set(source.__bases__) - {compiled.__base__, Generic}:
+        raise TypeError(f"the hot class {source.__name__} cannot derive from {lost_bases.pop().__name__}")
     compiled.__name__, compiled.__qualname__ = source.__name__, source.__qualname__
     compiled.__field_names__ = (*getattr(compiled.__base__, "__field_names__", ()), *field_names)
     compiled.__getstate__, compiled.__setstate__ = _state_of, _set_state
     if Generic in source.__bases__:
         compiled.__class_getitem__ = classmethod(GenericAlias)
     for name, attribute in vars(source).items():
-        if name not in (*field_names, "__dict__", "__weakref__"):
+        if name in compiled.__field_names__:
+            if not isinstance(attribute, MemberDescriptorType):
+                raise TypeError(f"{source.__name__}.{name} must be a ClassVar, or get its value in __init__")
+        elif name not in ("__dict__", "__weakref__"):
             setattr(compiled, name, attribute)
+            _redirect_super(attribute, source, compiled)
             if hasattr(attribute, "__set_name__"):
                 attribute.__set_name__(compiled, name)
     return compiled
+
+
+def _redirect_super(attribute: object, source: type, compiled: type) -> None:
+    """Change the hidden variable from which `super()` takes a method's class."""
+    function = getattr(attribute, "fget", None) or getattr(attribute, "__func__", attribute)
+    for cell in getattr(function, "__closure__", None) or ():
+        if cell.cell_contents is source:
+            cell.cell_contents = compiled
 
 
 def _state_of(instance: Any) -> tuple[None, dict[str, object]]:

@@ -1,8 +1,13 @@
 """Builds the optional C module from the code that is marked `@hot`: `python -m tools.build_speedups [FOLDER]`.
 
-The library goes into the package, or to FOLDER for a wheel. Where it cannot be built, the script says why in one line
-and succeeds all the same, because Rafka works without the module. CC and CFLAGS have their usual meaning. The script
-needs only Cython, so it runs before Rafka's dependencies are installed.
+The library goes into the package, or to FOLDER for a wheel. The script needs only Cython, so it runs before Rafka's
+dependencies are installed. CC and CFLAGS have their usual meaning.
+
+Rafka works without the module. Where it cannot be built, the script therefore says why in one line, and succeeds.
+RAFKA_COMPILE=1 makes that a failure, unless the platform is not supported at all. RAFKA_COMPILE=0 builds nothing.
+
+The latest libraries are kept in build/speedups, or in the folder that SPEEDUPS_CACHE names, so that the same
+translation is not compiled twice.
 """
 
 import argparse
@@ -15,14 +20,19 @@ import sys
 import sysconfig
 import tempfile
 from collections.abc import Sequence
+from contextlib import suppress
+from hashlib import sha256
 from pathlib import Path
 
-from rafka.compiled import SUFFIX, checksum, first_changed
+from rafka.compiled import LIBRARY_NAME, MANIFEST_NAME, checksum, first_changed, read_manifest
 from tools.speedups.library import Translation, translate
+from tools.speedups.sources import Package, UnsupportedSource
 
 ROOT = Path(__file__).resolve().parents[1]
+PACKAGE = ROOT / "rafka"
 TRANSLATOR = ROOT / "tools" / "speedups"
-LIBRARY_NAME = f"_speedups{SUFFIX}"
+CACHE = Path(os.environ.get("SPEEDUPS_CACHE") or ROOT / "build" / "speedups")
+CACHED_MAX = 12
 C_FLAGS = (
     "-O1",
     "-DNDEBUG",
@@ -46,6 +56,10 @@ class BuildError(Exception):
     """The module cannot be built on this machine. The message says why."""
 
 
+class UnsupportedPlatform(BuildError):
+    """No compiler or package would make the module work with this Python."""
+
+
 def find_compiler() -> list[str]:
     """Return the command of the C compiler: CC if that is set, or else the first usual one that is installed."""
     if command := shlex.split(os.environ.get("CC", "")):
@@ -61,13 +75,33 @@ def find_compiler() -> list[str]:
 def find_headers() -> Path:
     """Return the folder of Python.h, if this Python can load the module."""
     if os.name != "posix" or sys.implementation.name != "cpython":
-        raise BuildError("it needs CPython on Linux, macOS or another Unix")
+        raise UnsupportedPlatform("it needs CPython on Linux, macOS or another Unix")
     if sysconfig.get_config_var("Py_GIL_DISABLED"):
-        raise BuildError("a free-threaded Python has no stable ABI")
+        raise UnsupportedPlatform("it does not support a free-threaded Python")
+    if sys.maxsize < 1 << 32 or sys.byteorder != "little":
+        raise UnsupportedPlatform("it needs a 64-bit, little-endian processor")
     folder = Path(sysconfig.get_path("include"))
     if not (folder / "Python.h").exists():
         raise BuildError(f"Python's headers are not in {folder} (on Debian, install python3-dev)")
     return folder
+
+
+def can_compile() -> bool:
+    """Return whether the module is wanted, and this machine has what it takes apart from Cython."""
+    try:
+        find_headers()
+        find_compiler()
+    except BuildError:
+        return False
+    return os.environ.get("RAFKA_COMPILE") != "0"
+
+
+def cython_version() -> str:
+    try:
+        from Cython import __version__
+    except ImportError:
+        raise BuildError("Cython is not installed") from None
+    return __version__
 
 
 def _run(name: str, command: Sequence[str], folder: Path) -> None:
@@ -80,9 +114,19 @@ def _run(name: str, command: Sequence[str], folder: Path) -> None:
         raise BuildError(f"{name} failed: {first_error}")
 
 
+def _compiler_command(extra_flags: Sequence[str]) -> list[str]:
+    command = [*find_compiler(), *shlex.split(os.environ.get("CFLAGS", "")), *C_FLAGS, *extra_flags]
+    if sys.platform == "darwin":
+        command += ["-undefined", "dynamic_lookup"]
+    return [*command, f"-I{find_headers()}"]
+
+
 def compile_library(translation: Translation, folder: Path, extra_flags: Sequence[str] = ()) -> Path:
     """Run Cython and the C compiler in a folder, and return the path of the library. Raises BuildError."""
-    compiler, headers = find_compiler(), find_headers()
+    command = [*_compiler_command(extra_flags), f"-I{TRANSLATOR}"]
+    # A broken compiler is found at once, because `make run` tries again at every start.
+    (folder / "probe.c").write_text("#include <Python.h>\n", "utf-8")
+    _run(command[0], [*command, "probe.c", "-o", "probe.so"], folder)
     (folder / "_speedups.pyx").write_text(translation.cython, "utf-8")
     _run(
         "Cython",
@@ -91,16 +135,7 @@ def compile_library(translation: Translation, folder: Path, extra_flags: Sequenc
     )
     c_file = folder / "_speedups.c"
     c_file.write_text(_redirected(c_file.read_text("utf-8")) + translation.tables, "utf-8")
-    flags = [
-        *shlex.split(os.environ.get("CFLAGS", "")),
-        *C_FLAGS,
-        *extra_flags,
-        f"-I{headers}",
-        f"-I{TRANSLATOR}",
-    ]
-    if sys.platform == "darwin":
-        flags += ["-undefined", "dynamic_lookup"]
-    _run(compiler[0], [*compiler, *flags, c_file.name, "-o", LIBRARY_NAME], folder)
+    _run(command[0], [*command, c_file.name, "-o", LIBRARY_NAME], folder)
     return folder / LIBRARY_NAME
 
 
@@ -113,29 +148,100 @@ def _redirected(c_code: str) -> str:
     )
 
 
+def _check_loads(library: Path) -> None:
+    """Import a library in a child process, which a faulty library may crash. Raises BuildError."""
+    code = (
+        "import importlib.util as util, sys\n"
+        "spec = util.spec_from_file_location('rafka._speedups', sys.argv[1])\n"
+        "spec.loader.exec_module(util.module_from_spec(spec))"
+    )
+    _run("loading the library", [sys.executable, "-P", "-S", "-c", code, str(library)], library.parent)
+
+
+def _cache_path(translation: Translation) -> Path:
+    """Return the place in the cache that is named after all inputs of a compilation."""
+    inputs = [translation.cython, translation.tables, REDIRECTED, _compiler_command(()), cython_version()]
+    inputs += [sys.version, *(header.read_bytes() for header in sorted(TRANSLATOR.glob("*.h")))]
+    return CACHE / f"{sha256(repr(inputs).encode()).hexdigest()[:32]}{LIBRARY_NAME}"
+
+
+def _obtain_library(translation: Translation, folder: Path) -> Path:
+    """Put a working library into an empty folder, from the cache if possible, and return its path."""
+    cached = _cache_path(translation)
+    with suppress(OSError, BuildError):
+        library = Path(shutil.copy(cached, folder / LIBRARY_NAME))
+        _check_loads(library)
+        return library
+    print("compiling Rafka's C module; this usually takes less than a minute", file=sys.stderr, flush=True)
+    library = compile_library(translation, folder)
+    _check_loads(library)
+    with suppress(OSError):  # a wheel may be built from a read-only checkout
+        CACHE.mkdir(parents=True, exist_ok=True)
+        Path(shutil.copy(library, CACHE / f"draft-{os.getpid()}{LIBRARY_NAME}")).replace(cached)
+        for old in sorted(CACHE.glob(f"*{LIBRARY_NAME}"), key=os.path.getmtime)[:-CACHED_MAX]:
+            old.unlink()
+    return library
+
+
+def _tool_paths() -> list[str]:
+    """Return the files of the build itself, a change of which outdates a checkout's library."""
+    files = [Path(__file__).resolve(), *(file for file in TRANSLATOR.glob("[a-z]*.*") if file.is_file())]
+    return [file.relative_to(ROOT).as_posix() for file in files]
+
+
 def manifest_of(translation: Translation, *, has_times: bool) -> str:
     """List the library's sources. Installers do not keep the times of files, so a wheel has only checksums."""
-    return "".join(
-        f"{path} {(ROOT / path).stat().st_mtime_ns if has_times else -1} {checksum(source)}\n"
-        for path, source in sorted(translation.sources.items())
-    )
+    sources = dict(translation.sources)
+    if has_times:
+        sources |= {path: (ROOT / path).read_bytes() for path in _tool_paths()}
+    lines = []
+    for path, source in sorted(sources.items()):
+        changed_ns = (ROOT / path).stat().st_mtime_ns
+        # The time of a file that was edited during the translation says nothing about the translated text.
+        if not has_times or (ROOT / path).read_bytes() != source:
+            changed_ns = -1
+        lines.append(f"{path} {changed_ns} {checksum(source)}\n")
+    return "".join(lines)
 
 
-def build(folder: Path = ROOT / "rafka") -> bool:
-    """Bring the library in `folder` up to date, and return whether there is one."""
-    library = folder / LIBRARY_NAME
-    manifest = library.with_suffix(".txt")
-    if library.exists() and manifest.exists() and not first_changed(manifest.read_text("utf-8").splitlines()):
-        return True
+def _is_current() -> bool:
+    """Return whether the checkout's library works, and has all of today's hot code."""
     try:
-        manifest.unlink(missing_ok=True)  # a failed build must not leave an outdated library in use
-        translation = translate(ROOT)
-        sources = manifest_of(translation, has_times=folder == ROOT / "rafka")
-        # The library gets its name only when it is complete, and is a new file: a running broker keeps the old one.
-        with tempfile.TemporaryDirectory(dir=folder) as draft_folder:
-            compile_library(translation, Path(draft_folder)).replace(library)
-        manifest.write_text(sources, "utf-8")
-    except (BuildError, OSError) as error:
+        lines = read_manifest()
+        if first_changed(lines):
+            return False
+        _check_loads(PACKAGE / LIBRARY_NAME)
+    except (OSError, ValueError, BuildError):
+        return False
+    needed = {*_tool_paths(), *(module.path for module in Package(ROOT).hot_modules())}
+    return needed <= {line.split()[0] for line in lines}
+
+
+def _replace_library(folder: Path) -> None:
+    (folder / MANIFEST_NAME).unlink(missing_ok=True)  # a failed build must not leave an outdated library in use
+    find_headers()
+    find_compiler()
+    cython_version()
+    translation = translate(ROOT)
+    manifest = manifest_of(translation, has_times=folder == PACKAGE)
+    # Each file gets its name only when it is complete, and is a new file: a running broker keeps the old library.
+    with tempfile.TemporaryDirectory(dir=folder, prefix="_speedups.") as draft_folder:
+        _obtain_library(translation, Path(draft_folder)).replace(folder / LIBRARY_NAME)
+        draft = Path(draft_folder, MANIFEST_NAME)
+        draft.write_text(manifest, "utf-8")
+        draft.replace(folder / MANIFEST_NAME)
+
+
+def build(folder: Path = PACKAGE, *, is_required: bool = False) -> bool:
+    """Bring the library in `folder` up to date, and return whether there is one."""
+    with suppress(OSError):
+        (folder / "_speedups.abi3.so").unlink()  # left in a checkout by Rafka 0.3
+    try:
+        if folder != PACKAGE or not _is_current():
+            _replace_library(folder)
+    except (BuildError, UnsupportedSource, SyntaxError, OSError) as error:
+        if is_required and not isinstance(error, UnsupportedPlatform):
+            sys.exit(f"Rafka's C module cannot be built: {error}")
         print(f"Rafka will run without its C module, and use more CPU time: {error}", file=sys.stderr)
         return False
     return True
@@ -143,8 +249,14 @@ def build(folder: Path = ROOT / "rafka") -> bool:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("folder", nargs="?", type=Path, default=ROOT / "rafka", metavar="FOLDER")
-    build(parser.parse_args().folder)
+    parser.add_argument("folder", nargs="?", type=Path, default=PACKAGE, metavar="FOLDER")
+    parser.add_argument("--probe", action="store_true", help="only exit with 0 if Cython would be of use here")
+    options = parser.parse_args()
+    if options.probe:
+        sys.exit(0 if can_compile() else 1)
+    choice = os.environ.get("RAFKA_COMPILE", "")
+    if choice != "0":
+        build(options.folder.resolve(), is_required=bool(choice))
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Hashable
 from typing import Any
 
+from rafka.speedups import require_python_classes
 from rafka.core.api import APIS
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.api.api_versions_request import ApiVersionsRequest
@@ -168,6 +169,7 @@ def migrate(
 
     recorded: settings with the secrets that the snapshot hides.
     """
+    require_python_classes("migrating a snapshot")
     try:
         server = read_stand_ins(data, entropy)
         if source == RELEASED_SOURCE:

@@ -20,6 +20,7 @@ from typing import Any
 
 import attrs
 
+from rafka import speedups
 from rafka.compiled import FINDER
 from rafka.core.shape import value
 
@@ -166,11 +167,12 @@ def planted(bug: Bug) -> Iterator[Plant]:
     """Plant a bug for as long as the context lasts."""
     FINDER.require_pure("planting a bug")
     plant = Plant()
-    try:
-        bug.plant(plant)
-        yield plant
-    finally:
-        plant.uproot()
+    with speedups.interpreted():
+        try:
+            bug.plant(plant)
+            yield plant
+        finally:
+            plant.uproot()
 
 
 def without(script: Any, *kinds: type) -> Any:

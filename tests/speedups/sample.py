@@ -1,0 +1,340 @@
+"""Hot code that exercises the translator. It is compiled as `rafka.core.sample`, in a package of its own.
+
+`sample_calls.py` calls each public function with all combinations of the values that its annotations allow.
+"""
+
+from array import array
+from collections import defaultdict
+from copy import deepcopy
+from pickle import dumps, loads
+from struct import Struct
+from traceback import extract_tb
+from typing import Any, Final
+
+from rafka.core.shape import field, mutable, value
+from rafka.speedups import hot
+
+SIGNED: Final = Struct(">bhiq")
+UNSIGNED: Final = Struct("<BHIQ")
+PAIR: Final = Struct(">hB")
+MASK: Final = (1 << 64) - 1
+LOWEST: Final = -(1 << 63)
+
+
+@value
+class Plain:
+    number: int
+    name: str | None = None
+
+
+@hot
+@mutable
+class Account:
+    total: int = 0
+    is_open: bool = True
+    entries: list[int] = field(factory=list)
+    limits: dict[int, int] = field(factory=dict)
+    parent: "Account | None" = None
+
+    @hot
+    def add(self, amount: int = 1) -> int:
+        self.total += amount
+        self.entries.append(amount)
+        return self.total
+
+    @hot
+    def limit(self, key: int) -> int:
+        return self.limits[key]
+
+    @property
+    @hot
+    def is_empty(self) -> bool:
+        return self.is_open and not self.total
+
+    def title(self) -> str:
+        return "account"
+
+
+@hot
+@mutable
+class Savings(Account):
+    rate: int = 2
+
+    def title(self) -> str:
+        return f"savings {super().title()}"
+
+
+class Interpreted(Account):
+    note = ""
+
+
+# Integers
+
+
+@hot
+def sums_and_bits(first: int, second: int) -> object:
+    return first + second, first - second, -first, ~first, first & second, first | second, first ^ second
+
+
+@hot
+def quotients(first: int, second: int) -> object:
+    return first // second, first % second, first / second, first // 7, first % -7
+
+
+@hot
+def product(first: int, second: int) -> int:
+    return first * second
+
+
+@hot
+def left_shift(number: int, count: int) -> int:
+    return number << min(count, 200)
+
+
+@hot
+def right_shift(number: int, count: int) -> int:
+    return number >> count
+
+
+@hot
+def constants(number: int) -> object:
+    return number & MASK, number == LOWEST, number + LOWEST, number * 1_000_000, -LOWEST, PAIR.size
+
+
+@hot
+def comparisons(first: int, second: int) -> object:
+    return first < second, 0 <= first <= second, first in (1, second), min(first, second), max(first, second, 3)
+
+
+@hot
+def conversions(number: int) -> object:
+    return bool(number), not number, int(number), float(number), number.bit_length(), f"<{number}>"
+
+
+@hot
+def absolute(number: int) -> int:
+    return abs(number)
+
+
+@hot
+def quotient_and_remainder(first: int, second: int) -> object:
+    return divmod(first, second)
+
+
+@hot
+def ranges(start: int) -> object:
+    numbers = [number + 1 for number in range(start, start + 2)]
+    for number in range(start, start + 3):
+        numbers.append(number)
+    for number in range(start, start - 4, -2):
+        numbers.append(number)
+    return numbers
+
+
+@hot
+def mixed_with_truth(number: int, is_set: bool) -> object:
+    return number + is_set, number or is_set, is_set and number, number or 5, number if is_set else is_set
+
+
+# Indexes
+
+
+@hot
+def buffer_item(data: bytes, index: int) -> int:
+    return data[index]
+
+
+@hot
+def scanned_item(data: bytes, index: int) -> int:
+    """A loop with this many reads gets the buffer's address."""
+    total = 0
+    for _ in range(2):
+        total += data[index] + data[0] + data[-1] - data[0] - data[-1]
+    return total
+
+
+@hot
+def array_item(index: int) -> int:
+    return array("q", [LOWEST, 5])[index]
+
+
+@hot
+def list_items(numbers: list[int], index: int) -> object:
+    numbers[index] += 1
+    return numbers[index], numbers
+
+
+@hot
+def list_removal(numbers: list[int], index: int) -> object:
+    return numbers.pop(index), numbers
+
+
+@hot
+def buffer_slice(data: bytes, start: int, end: int) -> object:
+    return bytes(data[start:end])
+
+
+@hot
+def list_slice(numbers: list[int], bound: int) -> object:
+    head = numbers[:bound]
+    del numbers[bound:]
+    return head, numbers
+
+
+# Structs
+
+
+@hot
+def packed(number: int) -> object:
+    results: list[object] = []
+    for place in range(8):
+        numbers = [number if index == place % 4 else 0 for index in range(4)]
+        try:
+            if place < 4:
+                data = SIGNED.pack(numbers[0], numbers[1], numbers[2], numbers[3])
+            else:
+                data = UNSIGNED.pack(numbers[0], numbers[1], numbers[2], numbers[3])
+            results.append((data, SIGNED.unpack_from(data), UNSIGNED.unpack_from(data)))
+        except Exception as error:
+            results.append(type(error))
+    return results
+
+
+@hot
+def unpacked(data: bytes, position: int) -> object:
+    return PAIR.unpack_from(data, max(-99, min(position, 99)))
+
+
+@hot
+def unpacked_by_keyword(data: bytes) -> object:
+    return PAIR.unpack_from(data, offset=1)
+
+
+@hot
+def packed_into(position: int) -> object:
+    data = bytearray(5)
+    PAIR.pack_into(data, max(-99, min(position, 99)), -2, 255)
+    return data
+
+
+# None
+
+
+@hot
+def optional_number(number: int | None) -> int | None:
+    return number + 1 if number else number
+
+
+@hot
+def optional_pair(is_set: bool) -> tuple[int, int] | None:
+    if is_set:
+        return 1, 2
+    return None
+
+
+@hot
+def bare_return(is_set: bool) -> Any:
+    if is_set:
+        return  # noqa: RET502
+    return 1
+
+
+@hot
+def field_of_none(account: Account) -> int:
+    return account.parent.total
+
+
+@hot
+def method_of_none(account: Account) -> int:
+    return account.parent.add()
+
+
+@hot
+def narrowed(item: object) -> object:
+    if isinstance(item, Account):
+        return item.total, item.is_empty
+    return item.number if isinstance(item, Plain) else item
+
+
+# The order of evaluation
+
+
+@hot
+def _pair(first: int, second: int) -> tuple[int, int]:
+    return first, second
+
+
+@hot
+def order_of_operands(account: Account) -> object:
+    return account.total + account.add(), account.total < account.add(), min(account.total, account.add())
+
+
+@hot
+def order_of_an_update(account: Account) -> int:
+    account.total += account.add()
+    return account.total
+
+
+@hot
+def order_of_arguments(account: Account) -> object:
+    return _pair(account.total, account.add()), [account.total, account.add()]
+
+
+@hot
+def order_of_keywords(account: Account) -> object:
+    return _pair(second=account.add(), first=account.add())
+
+
+@hot
+def order_of_results(account: Account) -> tuple[int, int]:
+    return account.total, account.add()
+
+
+@hot
+def order_of_assignments(account: Account, plain: Plain) -> object:
+    number = 7
+    number, account.total = account.total, number
+    plain.number = account.limits[account.add()] = account.add()
+    plain.number += (number := number + 1)
+    return number, account, plain
+
+
+@hot
+def short_circuits(account: Account, is_set: bool) -> object:
+    return is_set and account.add(), is_set or account.add(), 0 < account.add() < 2 < account.add(), account
+
+
+# Classes, as the interpreter sees them
+
+
+@hot
+def _constructed(number: int) -> Account:
+    return Account(number, parent=Account())
+
+
+def fields(number: int) -> object:
+    account = _constructed(number)
+    account.total -= 1
+    return account, account.add(), account.add(2), account.add(amount=3), account.is_empty, Savings().title()
+
+
+def subclass_of_dict() -> object:
+    """A field may refuse a subclass, but must not treat it as a plain dict."""
+    try:
+        account = Account(limits=defaultdict(int))
+    except TypeError:
+        return 0
+    return account.limit(1)
+
+
+def copies(account: Account) -> object:
+    account.parent = account
+    add = loads(dumps(Account.add))
+    return [(copy, add(copy), copy.parent is copy) for copy in (loads(dumps(account)), deepcopy(account))]
+
+
+def traceback() -> object:
+    try:
+        return method_of_none(Account(parent=Account(entries=None)))
+    except AttributeError as error:
+        return [(frame.filename, frame.name, frame.line) for frame in extract_tb(error.__traceback__)]
