@@ -13,9 +13,9 @@ LOCKED := $(addsuffix CONSTRAINT=$(LOCK),PIP_ PIP_BUILD_ UV_ UV_BUILD_)
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup lock run fast fast-sim docs lint check test test-slow test-sim test-stalls test-fast
-.PHONY: test-quick test-quick-node test-quick-rest
-.PHONY: test-peers test-engines test-long test-sdks test-python bench sim sim-nodes
+SUITE_TARGETS := $(addprefix test-,quick-node quick-rest slow sim peers sdks fallback engines endurance)
+.PHONY: help setup lock run fast fast-sim docs lint lint-darwin check release-check bench sim sim-nodes
+.PHONY: test test-quick test-stalls test-fast test-share test-long test-python $(SUITE_TARGETS)
 help:
 	@echo "make run           make .venv with what running needs, and start a broker with its data in ./data"
 	@echo "                   ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
@@ -25,17 +25,20 @@ help:
 	@echo "make fast-sim      also compile the hot modules of the simulator, for long sweeps"
 	@echo "make docs          build the manual as a site with search, in build/site"
 	@echo "make bench         Rafka and Apache Kafka side by side; needs a JDK, Maven and Go (BENCH=--help lists options)"
-	@echo "make sim           simulate some hundred seeds that the newest commit chooses (SEEDS=300)"
+	@echo "make sim           simulate some hundred seeds that .ci/round.toml chooses (SEEDS=300)"
 	@echo "make sim-nodes     simulate such seeds on clusters of three nodes"
 	@echo "make check         lint, and the tests nearest to the files that differ from HEAD (or from SINCE=commit)"
 	@echo "make test          in three minutes: lint, types, the core, short simulations, and real clients and brokers"
 	@echo "make test-slow     the other tests that need only Python, with the examples of the manual"
-	@echo "make test-sim      the simulator's own tests, the planted bugs, and new seeds of every workload"
+	@echo "make test-sim      the simulator's own tests, the planted bugs, and seeds of every workload"
 	@echo "make test-stalls   the tests that use real processes and clocks, while these stall at random"
+	@echo "make test-fallback a short check of the pure Python that runs where nothing can be compiled"
 	@echo "make test-fast     make fast, then tests and simulations on the compiled modules"
 	@echo "make test-peers    tests with Java, Go, Node.js, databases, kcat and Chromium, and installations by pip, uv and pipx"
 	@echo "make test-engines  the recipes for PyFlink and Spark, which download about a gigabyte"
-	@echo "make test-long     the tests that take too long for CI, with the nemesis and a soak (SOAK_MINUTES=30)"
+	@echo "make test-share    this round's share of the long tests, or another (SHARE=3/12)"
+	@echo "make test-long     all long tests, with the nemesis and a soak (SOAK_MINUTES=30), and the other suites in full"
+	@echo "make release-check every test on the built wheel, in stages that resume (STAGES='lint slow'), with a report"
 	@echo "make test-sdks     build, lint and test the SDKs in Rust, Java and JavaScript, and run the conformance kit on all"
 	@echo "make test-python PYTHON=python3.15   a broker, a simulation and the core's quick tests on another Python"
 
@@ -113,129 +116,66 @@ lint: setup
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-NEEDS_PEERS := jvm or matrix or install or browser or prometheus or services or sdk or engines
-# Each of these has a target of its own.
-SEPARATE := long or $(NEEDS_PEERS)
-test test-quick-node test-quick-rest test-slow test-sim test-stalls check: export RAFKA_PURE := 1
-test-peers test-engines test-long test-sdks test-python: export RAFKA_PURE := 1
+lint-darwin: setup
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 
-# These three parts take about equally long, and each uses one core. --keep-going reports the failures of all.
+# tests/suites.py says what each suite runs, and on which build. BRIEF=1 shortens a suite, as `.ci/run` does.
+# TESTS takes paths, and then options for pytest.
+suite = -m tools.run_suites $(1) $(TESTS) $(if $(BRIEF),--brief)
+
+# Lint and the two quick suites take about equally long, and each uses one core.
 test: setup
 	@$(MAKE) --no-print-directory --keep-going -j3 lint test-quick
 
-# tests/quick.py chooses the tests. Each half imports only its own files, whereas xdist's workers would import all.
-QUICK = $(BIN)/python -m pytest -q --quick -m 'not ($(SEPARATE))'
 test-quick: test-quick-node test-quick-rest
 
-test-quick-node: setup
-	$(QUICK) tests/core/node
+$(SUITE_TARGETS): test-%: setup
+	$(BIN)/python $(call suite,$*)
 
-# The seeds are fixed, so that a clone gives everybody the same answer. The tests run even if a seed fails, so that
-# one run shows all failures.
-test-quick-rest: setup
-	@failed=0; set -x; \
-	$(BIN)/rafka sim --seeds 1..16 --time 1000 --jobs 1 || failed=1; \
-	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --time 1000 --jobs 1 || failed=1; \
-	$(QUICK) --ignore tests/core/node && exit $$failed
+test-peers test-share: $(VENV)/.docs
 
-# With BRIEF=1, tests get fewer examples, seeds and cases, and the costliest are left out (tests/brief.py).
-NO_COSTLY = $(if $(BRIEF),--no-costly)
-PYTEST = $(BIN)/python -m pytest $(if $(BRIEF),-p tests.brief) $(NO_COSTLY)
-
-# Collecting the tests once writes their bytecode, which each worker would otherwise compile at the same time, and an
-# index of their marks, with which the workers skip most files (tests/marks_index.py). The real run reports the errors
-# of the collection.
-MARKS := $(VENV)/marks.json
-$(MARKS): $(VENV)/.ready $(wildcard tests/slow_tests.txt $(addsuffix .py,tests/* tests/*/* tests/*/*/* tests/*/*/*/* tests/*/*/*/*/*))
-	@rm -f $@
-	@$(BIN)/python -m pytest --collect-only -qq --write-marks=$@ >/dev/null || true
-
-# Four workers keep two cores busy, because many of these tests wait for processes. The test that compares two
-# Pythons is left to `make test-python`.
-test-slow: $(MARKS)
-	$(PYTEST) --read-marks=$(MARKS) -n 4 --dist worksteal -m 'not (quick or simulator or $(SEPARATE))' \
-		--deselect tests/package/test_interpreter.py::test_a_seed_gives_the_same_history_as_on_the_reference_python
-
-# All workloads share these seeds in turn, so a new one does not lengthen the run. `--profile all` leaves out four
-# profiles whose runs are long, and they get a few seeds of their own. The timeout is long because `.ci/run` gives
-# this target a low priority, at which a test can take ten times its CPU time.
-WORKLOAD_SEEDS ?= 100
-SHARES ?= --min-shares tests/sim/shares.json
-SIM_TESTS = tests/sim tests/cli/sim tests/test_docs.py $(shell grep -rl --include='test_*.py' --exclude-dir=sim mark.simulator tests)
-SWEEP = $(MAKE) --no-print-directory sim
-test-sim: setup
-	@failed=0; \
-	$(PYTEST) -n 2 --dist worksteal --timeout 1200 -m 'simulator and not (quick or $(SEPARATE))' $(SIM_TESTS) || failed=1; \
-	$(SWEEP) SEEDS=$(WORKLOAD_SEEDS) SIM='--profile all --time 2000 $(SHARES)' || failed=1; \
-	$(SWEEP) SEEDS=10 NODES=3 || failed=1; \
-	$(SWEEP) SEEDS=4 SIM='--profile topologies' || failed=1; \
-	$(SWEEP) SEEDS=4 SIM='--profile backup --time 2000' || failed=1; \
-	$(SWEEP) SEEDS=4 SIM='--profile mixed --time 2000' || failed=1; \
-	$(SWEEP) SEEDS=2 SIM='--profile mirrors --time 2000' && exit $$failed
-
-# Two tests are left out, because they assert which nodes are stopped. Rarely, the end of a stall undoes a test's own SIGSTOP.
-test-stalls: setup
-	$(BIN)/python -m tools.stalls $(BIN)/python -m pytest -q -rfE -n 6 --dist worksteal -m 'not (simulator or $(SEPARATE))' \
-		$(addprefix --ignore tests/,core net sim) -k 'not (looked_at_hurt_and_stopped or followed_with_and_without_proc)'
-
-COMPILED_IO_TESTS = $(if $(BRIEF),$(BRIEF_IO_TESTS),tests/io tests/clients)
-BRIEF_IO_TESTS = $(addprefix tests/io/,drivers test_connections.py test_disk_laws.py test_faults.py) tests/clients/test_restart.py
-# Without --fresh, the verdicts that the pure build has left for the same seeds would be taken over.
-test-fast: export RAFKA_PURE := 0
 test-fast: fast
-	$(BIN)/python -m pytest -q -p tests.brief $(NO_COSTLY) -n 2 --dist worksteal -m 'not (pure or slow or $(SEPARATE))' \
-		tests/package/test_builds.py tests/tools/test_build.py tests/net \
-		$(addprefix tests/core/,test_*.py log node record replication coordinator/transaction) $(COMPILED_IO_TESTS)
-	@$(MAKE) --no-print-directory sim SEEDS=30 SIM='--time 1000 --fresh'
-	@$(MAKE) --no-print-directory sim SEEDS=8 SIM='--nodes 3 --time 1000 --fresh'
+	$(BIN)/python $(call suite,compiled+compiled-long)
+
+test-share: setup
+	$(BIN)/python $(call suite,long) --brief $(if $(SHARE),--share $(SHARE))
+
+test-long: setup
+	@$(MAKE) --no-print-directory --keep-going SHARE=1/1 \
+		lint-darwin test-share test-endurance test-slow test-sim test-peers test-fast test-engines
+
+test-stalls: setup
+	$(BIN)/python -m tools.stalls $(BIN)/python $(call suite,stalls)
 
 SINCE ?= HEAD
 check: lint
 	@set -ef; tests=$$($(BIN)/python -m tools.affected_tests $(SINCE)); echo "$$tests"; \
-	$(BIN)/python -m pytest -q -n 2 --dist loadfile -m 'not ($(SEPARATE))' $$tests
+	$(BIN)/python -m tools.run_suites check $$tests
 
-# A file's tests share their servers, so they stay on one worker.
-test-peers: setup $(VENV)/.docs $(MARKS)
-	$(PYTEST) --read-marks=$(MARKS) -n 3 --dist loadfile -m '($(NEEDS_PEERS)) and not (sdk or engines or long)'
-
-test-engines: setup
-	$(BIN)/python -m pytest -m 'engines and not long'
-
-# `.ci/run` runs the tests of four targets only briefly, so they run here in full, and it leaves out the engines.
-# A run takes hours, so it goes on after a failure.
-test-long: setup
-	@failed=0; \
-	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin || failed=1; \
-	$(BIN)/python -m pytest -m long || failed=1; \
-	$(MAKE) --no-print-directory --keep-going test-slow test-sim test-peers test-fast test-engines WORKLOAD_SEEDS=280 && exit $$failed
-
-test-sdks: setup
-	$(BIN)/python -m pytest -n 2 --dist loadfile -m 'sdk and not long' tests/sdk
+release-check: | $(BIN)/python
+	$(BIN)/python -m tools.release_check $(STAGES)
 
 # The other Python gets an environment of its own, and must simulate the same history as the one in .venv.
 # The tests import too little to repay the bytecode of every library. A new Python lacks some wheels, and optimising
-# their C would take minutes.
+# their C would take minutes. RAFKA_COMPILE=0 keeps the checkout's native code, which other tests may be using.
 OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python_version())')
-TESTS ?= tests/package/test_interpreter.py tests/core tests/net tests/testing
 test-python: setup
 	$(BIN)/uv venv --quiet --allow-existing --python "$$($(PYTHON) -c 'import sys; print(sys.executable)')" $(OTHER)
-	CFLAGS=-O0 $(UV_INSTALL) --python $(OTHER)/bin/python \
+	CFLAGS=-O0 RAFKA_COMPILE=0 $(UV_INSTALL) --python $(OTHER)/bin/python \
 		--editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq,wasm,yaml,iceberg]'
-	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q -p tests.brief -m 'not (slow or $(SEPARATE))' \
-		$(TESTS)
+	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python $(call suite,python)
 
 # The script runs the compiler itself, because it also works without one. PEERS is accepted and has no effect.
 BENCH ?=
 bench: setup
 	$(BIN)/python bench/side_by_side $(BENCH)
 
-# Every commit has seeds of its own; the command that is printed runs them again, anywhere.
+# The round in .ci/round.toml chooses the seeds. The command that is printed runs them again, anywhere.
 SEEDS ?= 300
 NODES ?= 1
 SIM ?= --nodes $(NODES) --time 1000
 sim: setup
-	@first=$$(printf '%d' 0x$$(git rev-parse --short=6 HEAD 2>/dev/null || echo 1)); \
-	words="sim --seeds $$first..$$((first + $(SEEDS) - 1)) $(SIM) --jobs 2"; \
+	@words="sim $$($(BIN)/python -c 'from tests.suites import seeds; print(seeds($(SEEDS)))') $(SIM) --jobs 2"; \
 	echo "rafka $$words"; $(BIN)/rafka $$words
 
 sim-nodes:

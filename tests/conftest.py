@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 from hypothesis import HealthCheck, settings
 
-pytest_plugins = ["tests.marks_index", "tests.quick"]
+pytest_plugins = ["tests.quick", "tests.selection"]
 
 # A shell starts background jobs with SIGINT ignored, and children would inherit that; tests send them Ctrl-C.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -28,13 +28,34 @@ def pytest_addoption(parser) -> None:
     )
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items) -> None:
-    """Mark the simulator's own tests and pages."""
-    for item in items:
-        name = item.nodeid
-        if name.startswith(("tests/sim/", "tests/cli/sim/")) or "[docs/internals/" in name:
-            item.add_marker(pytest.mark.simulator)
+class FailureAnnouncer:
+    """A plugin that names a test as soon as it fails. pytest's summary comes only at the end of a long run."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        self._config = config
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_runtest_logreport(self, report: pytest.TestReport | pytest.CollectReport) -> None:
+        if report.failed:
+            errors = [line for line in report.longreprtext.splitlines() if line.startswith("E ")]
+            terminal = self._config.get_terminal_writer()
+            terminal.line("\n".join(["", f"FAILED in {report.when}: {report.nodeid}", *errors[:3]]))
+            terminal.flush()
+
+    pytest_collectreport = pytest_runtest_logreport
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if not hasattr(config, "workerinput"):  # xdist's workers send their reports to the main process
+        config.pluginmanager.register(FailureAnnouncer(config))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item):
+    report = yield
+    if report.failed and item.get_closest_marker("pure") and os.environ.get("RAFKA_PURE") != "1":
+        report.sections.append(("Build", "This test is marked `pure`: run it with RAFKA_PURE=1."))
+    return report
 
 
 @pytest.hookimpl(wrapper=True)

@@ -47,8 +47,16 @@ PROVIDER = ROOT / "docs/provider.md"
 """tests/kubernetes/test_provider.py follows it on an API server."""
 DATABASE_TO_DATABASE = ROOT / "docs/connect/database-to-database.md"
 """tests/docs/test_database_to_database.py follows it with a PostgreSQL server."""
-LONG_PAGES = [ROOT / "docs/internals/replication-bugs.md", ROOT / "docs/internals/simulation.md"]
-"""Their examples run many simulations, which takes about a minute for each page."""
+LONG_PAGES = [
+    ROOT / "docs/backup.md",
+    ROOT / "docs/balancing.md",
+    ROOT / "docs/disaster-recovery.md",
+    ROOT / "docs/internals/replication-bugs.md",
+    ROOT / "docs/internals/simulation.md",
+    ROOT / "docs/simulate.md",
+    ROOT / "docs/testing-recipes.md",
+]
+"""Their examples start clusters or run many simulations, which takes up to a minute for each page."""
 FENCE = re.compile(r"^```([\w ]*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 READY = re.compile(r"^Rafka is ready: bootstrap\.servers=(\S+)$", re.MULTILINE)
 DOCUMENTED = "127.0.0.1:9092"

@@ -85,6 +85,7 @@ def make_environment(checkout, index):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("password", [pytest.param(None, marks=pytest.mark.long), "reader:p@ss/word"])
 def test_pip_comes_from_the_index_where_python_has_none(checkout, password):
     place, wheel = checkout

@@ -2,19 +2,39 @@
 
     python -m tools.affected_tests [COMMIT]
 
-A module's tests are the file of its name in the mirrored folder, and the files there that import it; if it has none,
-they are the whole folder. A page's tests are its examples and links.
+A module's tests are in the folder that mirrors its own, and in the folders that FEATURE_FOLDERS adds. There they are
+the file of the module's name, and the files that import the module, directly or through shared test code of that
+folder. If there are none, they are all files of the nearest folder. A page's tests are its examples and links.
 `make check` runs them whatever they cost, so it complements the fixed choice of `make test`.
 """
 
+import ast
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from tools.source_tree import ROOT, module_name
+from tools.source_tree import ROOT, import_graph, module_name, tree_of
 
 EXAMPLES_TEST = "test_the_examples_of_a_page_print_what_it_shows"
+FEATURE_FOLDERS = {
+    "authentication": "security",
+    "backup": "objects",
+    "erasure": "erasure",
+    "mirror": "mirrors",
+    "mirrors": "mirrors",
+    "operator": "operator",
+    "recording": "recording",
+    "replay": "recording",
+    "slo": "slo",
+    "sql": "sql",
+    "tiering": "objects",
+    "transform": "wasm",
+    "connect": "connect",
+    "contents": "cli/contents",
+    "web": "web",
+}
+"""For a feature that spans several layers: the name of its packages, and its folder in tests/."""
 
 
 def changed_files(commit: str) -> list[Path]:
@@ -26,6 +46,30 @@ def changed_files(commit: str) -> list[Path]:
     return [Path(name) for name in names.split("\0") if (ROOT / name).is_file()]
 
 
+def folders_with_tests(path: Path) -> list[Path]:
+    """Return the folders that may test a file, with the nearest first."""
+    # tests/connect has a folder for each connector, without the level in between.
+    parts = [part for part in path.parts if part not in ("rafka", "tests", "connectors")]
+    mirrored = Path(ROOT, "tests", *parts)
+    nearest = next(folder for folder in mirrored.parents if any(folder.glob("test_*.py")))
+    names = [name for name in path.with_suffix("").parts if name in FEATURE_FOLDERS]
+    features = [ROOT / "tests" / FEATURE_FOLDERS[name] for name in names]
+    return [nearest, *features] if nearest == mirrored.parent else [*features, nearest]
+
+
+def own_tests(path: Path, folder: Path) -> Iterator[Path]:
+    module = module_name(ROOT / path)
+    files = {module_name(file): file for file in sorted(folder.glob("*.py"))}
+    imports = import_graph({name: tree_of(file) for name, file in files.items()} | {module: ast.parse("")})
+    tests = {name: file for name, file in files.items() if file.name.startswith("test_")}
+    users = {module}
+    while helpers := {name for name in files.keys() - tests.keys() - users if imports[name] & users}:
+        users |= helpers
+    for name, file in tests.items():
+        if file.stem == f"test_{path.stem}" or imports[name] & users:
+            yield file
+
+
 def nearest_tests(path: Path) -> Iterator[str]:
     top, *rest = path.parts
     if path.suffix == ".md" and (top == "docs" or not rest):
@@ -33,12 +77,10 @@ def nearest_tests(path: Path) -> Iterator[str]:
         yield "tests/docs/test_rendering.py"
     elif top == "tests" and path.name.startswith("test_"):
         yield str(path)
-    elif top in ("rafka", "tests"):
-        folder = next(one for one in Path(ROOT, "tests", *rest).parents if any(one.glob("test_*.py")))
-        tests = sorted(folder.glob("test_*.py"))
-        imports = f"from {module_name(ROOT / path)} import"
-        own = [one for one in tests if one.stem == f"test_{path.stem}" or imports in one.read_text("utf-8")]
-        yield from (str(one.relative_to(ROOT)) for one in own or tests)
+    elif top in ("rafka", "tests", "tools"):
+        folders = folders_with_tests(path)
+        tests = {test for folder in folders for test in own_tests(path, folder)}
+        yield from sorted(str(test.relative_to(ROOT)) for test in tests or folders[0].glob("test_*.py"))
 
 
 def main(commit: str = "HEAD") -> None:

@@ -375,6 +375,7 @@ def test_waiting_ends_when_all_is_well_or_time_is_up(cluster):
     cluster.ask("--wait", "0.2", code=1)
 
 
+@pytest.mark.long
 def test_real_nodes_of_which_one_dies_and_comes_back(tmp_path):
     def ask(*words, code=0):
         ended = process.rafka(*words)

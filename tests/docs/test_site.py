@@ -89,6 +89,7 @@ def test_a_search_gives_the_right_page_first(site, tab):
     assert wrong == {}
 
 
+@pytest.mark.long
 def test_pages_with_pictures_tables_and_signatures_fit_a_phone(site, tab):
     tab.set_viewport_size(PHONE)
     for name in ("index", "docs/comparison", "api/rafka.testing"):

@@ -32,6 +32,7 @@ def test_hostile_batches_are_taken_refused_or_corrupt(part) -> None:
         batches.attack(seed)
 
 
+@pytest.mark.long
 def test_hostile_guests_of_the_pages_end_their_own_connection_and_nothing_else() -> None:
     for seed in range(PAGES):
         pages.attack(seed)

@@ -256,6 +256,7 @@ def test_retention_makes_room_on_a_full_disk_by_itself(driver, tmp_path):
         ballast.close()
 
 
+@pytest.mark.long_cases("indexes, killed-deletion", "reserve, killed-deletion", "reserve, no inodes-deletion")
 @pytest.mark.parametrize(
     ("left", "remedy"),
     [

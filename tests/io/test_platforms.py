@@ -35,6 +35,7 @@ if {system!r} == "Windows":
 """
 
 
+@pytest.mark.long_cases("Windows")
 @pytest.mark.parametrize("system", ["Darwin", "Windows"])
 def test_a_broker_works_without_the_calls_that_another_system_lacks(tmp_path, monkeypatch, system):
     names = NOT_ON_MACOS + (NOT_ON_WINDOWS if system == "Windows" else "")

@@ -15,6 +15,7 @@ from tests.jvm.support import MARKS, facts, tool
 pytestmark = MARKS
 
 
+@pytest.mark.long
 def test_java_consumers_change_their_protocol_and_read_each_record_once(bootstrap, name):
     migration = {
         "types": ["Classic"] * 2 + ["Consumer"] * 3 + ["Classic"],

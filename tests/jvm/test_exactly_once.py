@@ -103,6 +103,7 @@ class Pipeline:
         self._consumer.close()
 
 
+@pytest.mark.long_cases("streams")
 @pytest.mark.parametrize("protocol", [pytest.param("classic", marks=pytest.mark.long), "streams"])
 def test_a_word_count_counts_every_word_once(broker, tmp_path, protocol):
     settings = [f"group.protocol={protocol}", "processing.guarantee=exactly_once_v2", "num.stream.threads=2"]

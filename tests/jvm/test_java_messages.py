@@ -36,6 +36,7 @@ def seen_by_java(lines: Iterable[str], file: Path) -> Any:
     return json.loads(done.stdout)
 
 
+@pytest.mark.long
 def test_javas_classes_say_the_same_bytes(java: None, tmp_path: Path) -> None:
     random = Random(SEED)
     own = {api.name + side for api in APIS.values() if api.is_own for side in ("Request", "Response")}

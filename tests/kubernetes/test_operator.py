@@ -20,6 +20,7 @@ from tests.test_docs import ROOT, blocks
 pytestmark = MARKS
 
 
+@pytest.mark.long
 def test_a_secure_cluster_is_created_and_rolled_under_load(site):
     site.install_operator()
     site.create("Secret", "certificates", None, data=site.certificates(new_authority()))

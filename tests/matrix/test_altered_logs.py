@@ -146,6 +146,7 @@ def test_kafkajs(expected):
     assert_reads(expected, ["node", Path(js_program()).with_name("read_to_end.js")])
 
 
+@pytest.mark.long
 def test_kafka_python_2(expected):
     requirements = HERE / "python" / "requirements.txt"
     with made("python", requirements, cache=CACHE) as (directory, empty):

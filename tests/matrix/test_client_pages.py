@@ -35,6 +35,7 @@ def does_what_the_page_says(broker, command, directory):
     assert broker.committed("billing") == {("orders", 0): 1}
 
 
+@pytest.mark.long
 @needs("java", "mvn")
 def test_java(broker, tmp_path):
     version = example("java", broker, tmp_path / "Example.java")

@@ -347,6 +347,7 @@ def check_panels(site):
         site.wait(all_have_data, "every query has data")
 
 
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_panels_and_alerts(tmp_path):
     """One test, so that several workers do not each start the five processes."""

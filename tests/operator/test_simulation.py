@@ -181,6 +181,7 @@ def test_a_crashed_pod_opens_no_budget_that_others_need():
     site.until(lambda: site.get("PodDisruptionBudget", "shop")["spec"]["maxUnavailable"] == 0, "its closing")
 
 
+@pytest.mark.long_cases("False")
 @pytest.mark.parametrize("is_crashed", [True, False])
 def test_a_pod_that_is_scaled_away_does_not_count_for_the_budget(is_crashed):
     """The StatefulSet's controller is slow to end it, and two drains ask meanwhile."""

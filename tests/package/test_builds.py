@@ -56,12 +56,14 @@ def test_pytest_imports_the_compiled_modules_too():
     assert [name for name in FINDER.modules if import_module(name).__file__.endswith(".py")] == []
 
 
+@pytest.mark.long
 def test_every_compiled_module_can_be_the_first_import():
     for name in sorted(FINDER.modules):
         code = f"import {name} as module; assert not module.__file__.endswith('.py')"
         subprocess.run([sys.executable, "-W", "error", "-c", code], check=True)
 
 
+@pytest.mark.long_cases("protocol-1-1", "share-1-2")
 @pytest.mark.parametrize(
     ("profile", "nodes", "seeds"),
     [("default", 1, 8), ("default", 3, 3), ("protocol", 1, 1), ("transactions", 1, 2), ("share", 1, 2)],

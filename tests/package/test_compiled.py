@@ -15,7 +15,8 @@ def source(tmp_path, monkeypatch):
     monkeypatch.setattr(compiled, "ROOT", str(tmp_path))
     monkeypatch.setattr(compiled, "FOLDER", str(tmp_path))
     monkeypatch.setattr(sys, "meta_path", list(sys.meta_path))
-    monkeypatch.delenv("RAFKA_PURE", raising=False)
+    for switch in compiled.SWITCHES:
+        monkeypatch.delenv(switch, raising=False)
     path = tmp_path / "hot.py"
     path.write_bytes(b"A = 1")
     os.utime(path, ns=(0, 0))

@@ -31,7 +31,7 @@ def python(tree, *words, pure="0", **variables):
     done = subprocess.run(
         [sys.executable, *map(str, words)],
         cwd=tree,
-        env=os.environ | environment,
+        env=os.environ | {"RAFKA_INTERPRETED": ""} | environment,
         capture_output=True,
         text=True,
         check=False,

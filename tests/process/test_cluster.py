@@ -83,6 +83,7 @@ def test_all_nodes_are_killed_at_once(cluster: Cluster, tmp_path: Path) -> None:
         trial.go_on()
 
 
+@pytest.mark.long
 def test_nodes_are_restarted_in_turn(cluster: Cluster, tmp_path: Path) -> None:
     with Trial(cluster, tmp_path) as trial:
         for node in cluster.nodes.nodes:

@@ -8,6 +8,7 @@ from rafka.sim.profile import profile_of
 from rafka.sim.run import run
 
 
+@pytest.mark.long_cases("protocol")
 @pytest.mark.parametrize("profile", ["transactions", "consumer-groups", "share", "streams", "protocol"])
 def test_snapshots_load(profile, monkeypatch):
     drain, turns, loaded, refusals = Node.drain, [], [], set()

@@ -84,6 +84,7 @@ def hostile(bootstrap):
             sock.sendall(data)
 
 
+@pytest.mark.long
 def test_a_node_of_a_cluster_is_replayed_with_what_others_told_it(tmp_path):
     with Members(tmp_path) as members:
         members.add(1, "broker,controller", "--standalone")

@@ -188,6 +188,7 @@ def run_tool(site, name, line, config=None, **options):
     )
 
 
+@pytest.mark.long
 @pytest.mark.jvm
 def test_kafka_configs_manages_scram_credentials(java, site):
     configs = partial(run_tool, site, "kafka.admin.ConfigCommand")

@@ -97,6 +97,7 @@ def test_an_option_that_would_undo_the_protection_is_refused(tmp_path, monkeypat
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.long
 def test_secure_workers_forward_the_requests_of_a_tenant(tmp_path):
     user = tmp_path / "ci.properties"
     with secure_process(tmp_path, "--workers", "2") as admin:

@@ -32,7 +32,7 @@ def search(seeds, attempt):
 def run_until_checked(profile, names, time_ms, seeds=range(1, 13)):
     """Run seeds, which must all pass, until each of the named checks was made. Return their outcomes.
 
-    More seeds are not needed here: `make test-sim` gives every workload new ones at each commit.
+    More seeds are not needed here: `make test-sim` gives every workload new ones in each round.
     """
     outcomes, unchecked = [], set(names)
 

@@ -35,6 +35,7 @@ def test_a_run_of_each_profile_keeps_its_promises(name) -> None:
         assert name != "calm" or not outcome.fired
 
 
+@pytest.mark.long
 def test_at_least_thirty_kinds_of_faults_strike_in_some_seeds() -> None:
     struck = set()
     for seed in range(1, 101):
@@ -56,6 +57,7 @@ def test_the_same_seed_is_the_same_run_and_words_do_not_change_it() -> None:
     assert run(8, DEFAULT, time_ms=SHORT_MS).trace_hash != plain.trace_hash
 
 
+@pytest.mark.long_cases("beyond-budget", "mirrors")
 @pytest.mark.parametrize(
     ("seeds", "profile", "time_ms"),
     [

@@ -120,6 +120,7 @@ HISTORIES = {
 """The alerts that fire at some time, the minutes, and what happens in them."""
 
 
+@pytest.mark.long
 @pytest.mark.prometheus
 @needs_prometheus
 def test_alerts_over_hours(tmp_path):

@@ -113,6 +113,7 @@ def read_on_the_web(broker):
             assert "bob" not in console.go(f"/topics/{topic}/download").html.lower(), topic
 
 
+@pytest.mark.long
 def test_views_on_the_engine_equal_their_queries(tmp_path):
     queries = {
         "nothing": "SELECT count(*) AS n, sum(amount) AS total FROM orders WHERE amount < 0",
@@ -229,6 +230,7 @@ def capture(broker, rows, scale=2, total_name="total"):
             producer.send("sales", record.value, key=record.key, headers=record.headers)
 
 
+@pytest.mark.long
 def test_a_captured_table_keeps_its_key_and_types_until_a_view_cannot_follow(tmp_path):
     def described():
         return {row[0]: (row[2], row[5], row[6]) for row in sql(broker, "SHOW VIEWS")}

@@ -216,6 +216,7 @@ def test_the_lineage_of_a_reader_includes_the_new_sources_of_a_replaced_view():
     assert (lineage.topics, lineage.made_of(["name"])) == (["customers", "v"], {"shown"})
 
 
+@pytest.mark.long
 def test_a_sql_sink_and_another_view_follow_views_in_avro(broker, catalog, tmp_path):
     queries = {
         "days": "SELECT day, total, count(*) AS n, sum(id) AS ids, max(paid) AS paid, list(id ORDER BY id) AS listed,"

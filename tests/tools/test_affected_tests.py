@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from tests import test_docs
-from tools.affected_tests import EXAMPLES_TEST, nearest_tests
+from tools.affected_tests import EXAMPLES_TEST, FEATURE_FOLDERS, ROOT, nearest_tests
 
 
 def chosen(path):
@@ -17,6 +17,16 @@ def test_a_module_gets_its_own_tests_and_not_its_neighbours():
 
 def test_a_module_without_tests_of_its_own_gets_the_nearest_folder():
     assert {"tests/net/test_frame.py", "tests/net/test_http.py"} <= set(chosen("rafka/net/new/module.py"))
+
+
+def test_a_module_gets_the_tests_in_the_folder_of_its_feature():
+    assert "tests/objects/test_undelete.py" in chosen("rafka/cli/backup/undelete.py")
+    assert "tests/cli/test_main.py" not in chosen("rafka/cli/backup/undelete.py")
+    assert [name for name in FEATURE_FOLDERS.values() if not (ROOT / "tests" / name).is_dir()] == []
+
+
+def test_a_module_gets_the_tests_that_reach_it_through_shared_test_code():
+    assert "tests/core/replication/test_properties.py" in chosen("rafka/core/replication/leader.py")
 
 
 def test_a_test_gets_itself_and_a_page_its_examples():

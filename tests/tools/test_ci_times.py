@@ -1,11 +1,15 @@
 """The report at the end of `.ci/run`."""
 
-import re
+import os
+import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
-from tools.ci_times import FAILURE_LINES, costliest_files, failures, stage_table
+import pytest
+
+from tools.ci_times import BUDGET, FAILURE_LINES, costliest_files, failures, stage_table
 
 
 def test_each_stage_stands_beside_its_budget(tmp_path):
@@ -27,20 +31,39 @@ def test_each_stage_stands_beside_its_budget(tmp_path):
     ]
 
 
-def test_the_projects_budget_covers_every_stage_of_the_script(tmp_path):
-    root = Path(__file__).parents[2]
-    script = (root / ".ci" / "run").read_text()
-    versions = re.findall(r"3\.\d+", "".join(re.findall(r"^\w+_PYTHONS?=.*", script, re.MULTILINE)))
-    stages = re.findall(r"(?:^|\| )\s*stage ([a-z-]+) ", script, re.MULTILINE)
-    stages += [f"python-{version}" for version in versions]
-    for name in stages:
-        (tmp_path / f"{name}.time").write_text("1 1 0")
-        (tmp_path / f"{name}.status").write_text("0")
-    command = [sys.executable, "-m", "tools.ci_times", tmp_path, "1"]
-    report = subprocess.run(command, cwd=root, capture_output=True, text=True, check=True).stdout
-    assert {"test", "test-sim", "python-3.12", "total"} <= set(report.split())
-    assert "has no budget" not in report
-    assert "not run" not in report
+@pytest.fixture
+def ci_run(tmp_path):
+    """Runs a copy of `.ci/run` in which every program only prints its arguments, and `make $FAILING` fails."""
+    shutil.copytree(BUDGET.parent, tmp_path / ".ci")
+    programs = tmp_path / ".venv" / "bin"
+    programs.mkdir(parents=True)
+    for name in ("make", "python", "rafka", "micromamba", "apt-get", "apt-cache"):
+        (programs / name).write_text(f'#!/bin/sh\necho {name} "$@"\n[ "$1" != "$FAILING" ]\n')
+        (programs / name).chmod(0o755)
+
+    def run(*stages, failing=""):
+        environment = {"PATH": f"{programs}:{os.defpath}", "FAILING": failing}
+        done = subprocess.run(
+            [tmp_path / ".ci" / "run", *stages], env=environment, capture_output=True, check=False
+        )
+        return done.returncode, {path.stem: path.read_text() for path in tmp_path.glob("build/ci/*.log")}
+
+    return run
+
+
+@pytest.mark.parametrize(("failing", "expected_code"), [("", 0), ("test-fallback", 1)])
+def test_the_projects_budget_covers_every_stage_of_the_script(ci_run, failing, expected_code):
+    exit_code, logs = ci_run(failing=failing)
+    assert exit_code == expected_code
+    assert logs.keys() == tomllib.loads(BUDGET.read_text())["stages"].keys()
+    for stage, log in logs.items():
+        assert not stage.startswith("test") or log.startswith(f"make {stage}")
+
+
+def test_a_stage_runs_alone_and_decides_the_exit_code(ci_run):
+    assert ci_run("test-slwo") == (2, {})
+    assert ci_run("test-slow", failing="test-slow") == (1, {"test-slow": "make test-slow BRIEF=1\n"})
+    assert ci_run("test")[0] == 0
 
 
 def test_the_tests_of_a_file_are_summed_for_each_stage(tmp_path):

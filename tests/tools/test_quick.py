@@ -2,8 +2,8 @@
 
 import re
 
-from tests.brief import costly_tests
 from tests.quick import QUICK_PATHS, ROOT, slow_functions
+from tests.selection import costly_tests
 
 
 def exists(test_id):

@@ -33,6 +33,7 @@ def metadata(broker):
     return ask(int(broker.bootstrap.rpartition(":")[2]), MetadataRequest(topics=None))[0]
 
 
+@pytest.mark.long_cases("env:")
 @pytest.mark.parametrize("source", ["file", "env:"])
 def test_a_combined_node_without_other_controllers_formats_itself_once(tmp_path, monkeypatch, source):
     port = steady_port()

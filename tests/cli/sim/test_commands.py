@@ -128,6 +128,7 @@ def results_files(folder):
     return sorted((folder / ".rafka-sim").iterdir())
 
 
+@pytest.mark.long
 def test_a_different_job_has_its_own_results_file(tmp_path, monkeypatch) -> None:
     typed("--seeds", "1..2", "--time", "200")
     (long,) = results_files(tmp_path)

@@ -92,6 +92,7 @@ def test_without_shrinking_every_fault_is_kept(broken, tmp_path) -> None:
     assert kept
 
 
+@pytest.mark.long
 def test_what_only_the_history_shows_is_found_with_one_seed_as_with_many(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(history_check, "history_violation", lambda _: "history: duplicate: twice there")
     many = typed("--seeds", "3..3", "--time", "200")

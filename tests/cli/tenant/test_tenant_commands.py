@@ -59,6 +59,7 @@ def test_mistakes_are_explained(cli, words, code, why):
     assert why in " ".join(cli(f"tenant {words}", code).output.split())
 
 
+@pytest.mark.long_cases("cluster")
 @pytest.mark.parametrize("deploy", [testing.broker, pytest.param(testing.cluster, marks=pytest.mark.matrix)])
 def test_two_users_with_logins_use_the_same_names(deploy, tmp_path, monkeypatch):
     with deploy(secure=True) as cluster:

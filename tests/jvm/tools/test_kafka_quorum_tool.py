@@ -3,6 +3,8 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.cli.members import Members
 from tests.cli.process import rafka, until
 from tests.jvm.support import MARKS, tool
@@ -14,6 +16,7 @@ def replicas_of(bootstrap: str) -> list[dict]:
     return json.loads(rafka("quorum", "describe", "--json", "--bootstrap", bootstrap).stdout)["replicas"]
 
 
+@pytest.mark.long
 def test_kafka_metadata_quorum_adds_and_removes_a_controller(tmp_path: Path) -> None:
     with Members(tmp_path) as members:
         first = members.add(1, "broker,controller", "--standalone")

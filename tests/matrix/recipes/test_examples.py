@@ -40,6 +40,7 @@ def output_of(command, directory):
     return done.stdout + done.stderr
 
 
+@pytest.mark.long
 @needs("java", "javac", "mvn")
 def test_junit(tmp_path):
     classes = compiled("junit", saved("java", tmp_path / "OrdersTest.java"))

@@ -23,6 +23,7 @@ async def decoded(url, results):
         return [await client.decode(b64decode(one["data"])) for one in results]
 
 
+@pytest.mark.long_cases("js")
 @pytest.mark.parametrize(
     "language",
     [

@@ -46,6 +46,7 @@ def test_tokens_follow_the_corrected_clock_of_a_node(monkeypatch):
     assert expiries == [pytest.approx(node_ms, abs=1_000)]
 
 
+@pytest.mark.long
 def test_a_seed_repeats():
     assert run(1, PROFILE, time_ms=2000).trace_hash == run(1, PROFILE, time_ms=2000).trace_hash
 
@@ -64,6 +65,7 @@ def caches_users(image, name, mechanism, cached={}):  # noqa: B006 – the bug
     return cached.setdefault(name, LOOK_UP(image, name, mechanism))
 
 
+@pytest.mark.long_cases("AU3-1-bug2", "AU6-1-bug5")
 @pytest.mark.parametrize(
     ("invariant", "nodes", "bug"),
     [

@@ -49,6 +49,7 @@ def outcome_of(kind, nodes):
     return run(1, with_nodes(profile, nodes), kind=kind)
 
 
+@pytest.mark.long_cases("False-BK5: expiry has left no recent restore point")
 @pytest.mark.parametrize(
     ("is_recent", "violation"), [(True, ""), (False, "BK5: expiry has left no recent restore point")]
 )
@@ -102,6 +103,7 @@ def test_a_restore_takes_a_chains_first_point_if_no_other_is_left_and_it_is_rece
     assert outcome.checked.get("backups restored", 0) == int(is_recent)
 
 
+@pytest.mark.long
 def test_a_restore_point_must_equal_a_replica_that_has_no_torn_tail(monkeypatch):
     compared = []
 
@@ -146,6 +148,7 @@ class BriefRun(DirectedRun):
         self._await("the ACLs", lambda: self._has_acls(self._acl_changes.rounds), "BK10")
 
 
+@pytest.mark.long_cases("__share_group_state-BK4")
 @pytest.mark.pure
 @pytest.mark.parametrize(("topic", "promise"), [(RESULTS, "BK9"), (SHARE_GROUP_STATE, "BK4")])
 def test_a_point_without_the_results_or_the_share_groups_is_noticed(monkeypatch, topic, promise):
@@ -153,6 +156,7 @@ def test_a_point_without_the_results_or_the_share_groups_is_noticed(monkeypatch,
     assert outcome_of(BriefRun, 1).violation.startswith(promise)
 
 
+@pytest.mark.long
 @pytest.mark.pure
 def test_a_restore_without_the_acls_is_noticed(monkeypatch):
     is_restored = metadata._is_restored

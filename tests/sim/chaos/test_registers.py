@@ -38,7 +38,7 @@ def test_a_fault_of_several_hosts_breaks_a_naive_register(kind) -> None:
     assert search(SEEDS, breaks)
 
 
-@pytest.mark.sampled("kind")
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [kind for kind in OF_CLUSTERS if kind not in UNSAFE])
 def test_no_fault_of_several_hosts_breaks_one_that_is_right(kind) -> None:
     for seed in range(1, 4):

@@ -95,6 +95,7 @@ def shown(browser, path):
     assert shown.asked == [path.as_uri()], "it needs no network"
 
 
+@pytest.mark.long_cases("three nodes-light-1280-800", "three nodes-dark-1920-1080")
 @pytest.mark.sampled("scheme", "width", "height")
 @pytest.mark.parametrize("scheme, width, height", [("light", 1280, 800), ("dark", 1920, 1080)])
 def test_it_opens_at_the_violation(browser, path, recording, scheme, width, height) -> None:
@@ -141,6 +142,7 @@ def test_labels_are_whole_in_a_narrow_window(shown) -> None:
     assert min(left_edges.values()) > 0
 
 
+@pytest.mark.long_cases("three nodes")
 def test_n_and_p_go_from_fault_to_fault(shown, recording) -> None:
     keys = [struck.key for struck in recording.outcome.decisions]
     assert len(keys) > 3

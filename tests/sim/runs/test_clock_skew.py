@@ -16,7 +16,7 @@ def run_brokers(seed, nodes):
     return run(seed, attrs.evolve(profile_of("calm"), faults=CLOCKS, knobs={"nodes": nodes}), time_ms=1500)
 
 
-@pytest.mark.sampled("nodes")
+@pytest.mark.long
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 def test_a_cluster_stands_it(nodes) -> None:
     outcomes = [run_brokers(seed, nodes) for seed in (1, 2)]

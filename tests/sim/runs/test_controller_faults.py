@@ -10,6 +10,7 @@ from rafka.sim.run import run
 KNOBS = {"nodes": 3, "factor": 2, "moves": True, "groups": 0, "has_admin": False}
 
 
+@pytest.mark.long_cases("node.unanswered")
 @pytest.mark.parametrize("kind", NAMED)
 def test_a_cluster_stands_it(kind) -> None:
     profile = attrs.evolve(profile_of("calm"), faults={kind: HEAVY}, knobs=KNOBS)

@@ -33,6 +33,7 @@ def test_every_crash_of_a_small_run_keeps_acknowledged_records() -> None:
     assert run(9, EXHAUSTIVE).trace_hash == outcome.trace_hash
 
 
+@pytest.mark.long
 def test_a_profile_that_is_based_on_it_crashes_everywhere_too(tmp_path) -> None:
     path = tmp_path / "mine.toml"
     path.write_text('base = "exhaustive"\n[knobs]\nsegment_bytes = 250\n')

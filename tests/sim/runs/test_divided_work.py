@@ -63,6 +63,7 @@ def steps(monkeypatch):
     return counts
 
 
+@pytest.mark.long_cases("default-3-3")
 @pytest.mark.pure
 @pytest.mark.parametrize(
     ("profile", "nodes", "seeds"), [("default", 1, 12), ("default", 3, 3), ("pipeline", 1, 3)]

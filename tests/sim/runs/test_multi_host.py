@@ -137,6 +137,7 @@ def test_a_register_that_is_right_keeps_its_promises(nodes) -> None:
     assert cores or nodes == 3, "in some runs a node stays down while the core goes on"
 
 
+@pytest.mark.long
 def test_one_that_is_naive_is_found_replayed_and_shrunk() -> None:
     found = failing(5)
     case = case_of(found, 2500)
@@ -152,6 +153,7 @@ def test_one_that_is_naive_is_found_replayed_and_shrunk() -> None:
     assert written["knobs"].get("nodes", 1) in (1, 3, 5)
 
 
+@pytest.mark.long
 def test_a_core_that_does_not_go_on_is_found() -> None:
     profile = Profile("resets", {"net.reset": 2})
     violations = [ran(seed, StallingRegister, profile=profile)[1].violation for seed in range(1, 4)]

@@ -26,6 +26,7 @@ def hashes(test, *args, **options):
     return [outcome.trace_hash for outcome in simulate(test, *args, **options)]
 
 
+@pytest.mark.long
 @pytest.mark.sampled("mistake", "kind")
 @pytest.mark.parametrize(
     ("mistake", "kind"),

@@ -166,6 +166,7 @@ def test_flush_os_survives_kills(seed) -> None:
     loses_nothing(simulated(seed, fsync=False, power=0)[1])
 
 
+@pytest.mark.long
 def test_flush_os_is_found_out_by_power_losses() -> None:
     # More crashes than elsewhere: a lost name or an unsynced roll no longer helps to find it.
     assert is_found_out(fsync=False, power=1, crashes=5) >= 5
@@ -178,6 +179,7 @@ def test_the_same_seed_gives_the_same_trace_and_another_seed_another() -> None:
     assert first.digest != other.digest
 
 
+@pytest.mark.long
 def test_a_seed_means_the_same_in_every_process() -> None:
     code = "from tests.sim.world.test_world import simulated\nfor s in (1, 2, 3): print(simulated(s)[0].trace.digest)"
     digests = {

@@ -267,6 +267,7 @@ def test_the_command_fails_if_a_bug_is_not_found_any_more(monkeypatch) -> None:
     assert (result.exit_code, "LOST" in result.output) == (0, False), "it was found at a later seed"
 
 
+@pytest.mark.long
 def test_a_bug_is_shown_by_the_folder_of_a_run_that_it_breaks(tmp_path) -> None:
     result = CliRunner().invoke(sim, ["zoo", "--show", "L05", "--out", str(tmp_path)])
     assert result.exit_code == 0, result.output

@@ -58,6 +58,7 @@ def test_each_kind_of_operator_is_exactly_once(seed):
     check_case(CASES[seed], seed)
 
 
+@pytest.mark.long
 def test_a_seed_is_one_history():
     first, second = (ScheduleSearch(partial(folds, variant=0)).check(StreamsSchedule(3)) for _ in range(2))
     assert first.faults
@@ -104,6 +105,7 @@ def test_an_assertion_on_an_order_that_is_open_fails_with_a_shrunk_schedule():
     assert "the running sums differ" in failure_of(scenario, seeds=30)
 
 
+@pytest.mark.long
 @pytest.mark.simulator
 def test_a_crash_after_any_single_effect_changes_nothing():
     search = ScheduleSearch(lambda simulate: sent(simulate(COUNTING), 4))
@@ -181,6 +183,7 @@ def test_the_schedule_that_finds_a_planted_bug_is_shrunk_and_told(monkeypatch):
     assert len(re.findall(r"^ +\d+ ms  \w", report, re.MULTILINE)) == needed < struck / 2
 
 
+@pytest.mark.long
 @pytest.mark.simulator
 def test_rafka_sim_finds_explains_and_replays_a_planted_bug(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)

@@ -52,6 +52,7 @@ def send(site, times):
             producer.send(site.source, b"1", partition=at % 2, timestamp=time)
 
 
+@pytest.mark.long
 def test_a_backlog_is_counted_whole_a_quiet_window_closes_and_a_late_record_is_logged(site, caplog):
     send(site, [*range(0, 600_000, 1000), 659_990])
     topology = minutes(site).suppress().to(site.sink)

@@ -27,6 +27,7 @@ def times_of(cluster):
     return [row[3] for row in cluster.rows("out")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seeds", [range(1, 41), pytest.param(range(41, 2001), marks=pytest.mark.long)])
 @pytest.mark.timeout(3600)
 def test_generated_topologies_keep_the_promise_under_drawn_schedules(seeds):
@@ -77,6 +78,7 @@ def lets_a_lane_run_ahead(monkeypatch):
     monkeypatch.setattr(InputLane, "reached", 1 << 40)
 
 
+@pytest.mark.long_cases("forgets_how_far_each_writer_was_read")
 @pytest.mark.parametrize(
     "plant",
     [
@@ -95,6 +97,7 @@ def test_a_planted_bug_breaks_the_promise(plant, monkeypatch):
         list(map(check_schedule, range(1, 300)))
 
 
+@pytest.mark.long
 @pytest.mark.simulator
 def test_the_simulator_finds_a_planted_bug_that_is_exactly_once(monkeypatch):
     waits_for_no_input(monkeypatch)

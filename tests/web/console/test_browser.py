@@ -131,12 +131,14 @@ def console(broker):
             yield page
 
 
+@pytest.mark.long
 def test_every_page_is_accessible_and_fits_a_phone(person, console):
     for path in PAGES:
         person.open(console, path)
         person.inspect(path)
 
 
+@pytest.mark.long
 def test_a_record_is_found_opened_and_copied_by_keyboard(person, console):
     tab, text = person.tab, '$.total > 230 and $.items[*].sku == "PEAR-1"'
     person.open(console, "/log")

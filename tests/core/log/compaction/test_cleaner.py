@@ -55,6 +55,7 @@ def cleaned_effect_by_effect(world):
 POWER_CUTS = [None, 0, 1, 2, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 6))]
 
 
+@pytest.mark.long_cases("1", "2")
 @pytest.mark.parametrize("power", POWER_CUTS)
 def test_a_crash_after_any_effect_leaves_the_log_before_or_after(power) -> None:
     world = Keyed(small(file_delete_delay_ms=0))

@@ -1,0 +1,103 @@
+"""A plugin that chooses the tests of a suite in `tests/suites.py`, and shortens them for CI."""
+
+import json
+from collections import defaultdict
+from collections.abc import Generator, Hashable, Iterable
+from math import ceil
+from pathlib import Path
+
+import pytest
+from hypothesis import settings
+
+from tests.suites import MARKS_BY_PREFIX, ROUND, SUITES, share_of
+
+BRIEF_EXAMPLES = 0.25
+"""The fraction of its examples that a property gets in a brief run."""
+COSTLY_TESTS = Path(__file__).with_name("costly_tests.txt")
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--suite", metavar="NAME:BUILD", help="Run only what this suite runs on this build.")
+    parser.addoption("--share", metavar="K/N", help="Divide the tests into N shares, and run share K.")
+    parser.addoption(
+        "--brief",
+        action="store_true",
+        help="Give each test one seed, one value of its sampled parameters, and a quarter of its examples.",
+    )
+    parser.addoption("--write-marks", type=Path, metavar="FILE", help="Record the marks of each test.")
+
+
+def costly_tests() -> set[str]:
+    lines = COSTLY_TESTS.read_text("utf-8").splitlines()
+    return {line for line in lines if line and not line.startswith("#")}
+
+
+def marks_of(item: pytest.Item) -> set[str]:
+    return {mark.name for mark in item.iter_markers()}
+
+
+def add_marks(items: Iterable[pytest.Item]) -> None:
+    costly = costly_tests()
+    for item in items:
+        for name, prefixes in MARKS_BY_PREFIX.items():
+            if item.nodeid.startswith(prefixes):
+                item.add_marker(name)
+        is_long_case = any(item.callspec.id in mark.args for mark in item.iter_markers("long_cases"))
+        if is_long_case or costly & {item.nodeid, item.nodeid.partition("[")[0]}:
+            item.add_marker("long")
+
+
+def without_sampled(item: pytest.Item) -> Hashable:
+    """Return what identifies a test's case, apart from its seed and its sampled parameters."""
+    case = getattr(item, "callspec", None)
+    sampled = {"seed", *(name for mark in item.iter_markers("sampled") for name in mark.args)}
+    if case is None or sampled.isdisjoint(case.params):
+        return item
+    others = {name: value for name, value in case.params.items() if name not in sampled}
+    return item.parent, item.originalname, repr(others)
+
+
+def samples(items: Iterable[pytest.Item]) -> list[pytest.Item]:
+    """Of the cases that differ only in their seed or their sampled parameters, return this round's."""
+    alternatives = defaultdict(list)
+    for item in items:
+        alternatives[without_sampled(item)].append(item)
+    return [cases[(ROUND - 1) % len(cases)] for cases in alternatives.values()]
+
+
+def reduce_examples(items: list[pytest.Item]) -> None:
+    def reduce(owner: object, attribute: str) -> None:
+        full = getattr(owner, attribute)
+        setattr(owner, attribute, settings(full, max_examples=ceil(BRIEF_EXAMPLES * full.max_examples)))
+
+    for machine in {item.cls for item in items if isinstance(getattr(item.cls, "settings", None), settings)}:
+        reduce(machine, "settings")
+    for test in {item.function for item in items if hasattr(item.function, "hypothesis")}:
+        reduce(test, "_hypothesis_internal_use_settings")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
+    """Add marks before `-m` reads them, and select after the other plugins have added theirs."""
+    add_marks(items)
+    yield
+    chosen = items
+    if config.option.suite:
+        name, build = config.option.suite.split(":")
+        chosen = [item for item in chosen if SUITES[name].runs(marks_of(item), build)]
+    if config.option.share:
+        share, shares = map(int, config.option.share.split("/"))
+        chosen = [item for item in chosen if share_of(item.nodeid, shares) == share]
+    if config.option.brief:
+        chosen = samples(chosen)
+        reduce_examples(chosen)
+    kept = set(chosen)
+    config.hook.pytest_deselected(items=[item for item in items if item not in kept])
+    items[:] = [item for item in items if item in kept]
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Record the marks of every test, from which `tools/run_suites.py` learns which files a suite must import."""
+    if path := session.config.option.write_marks:
+        marks = {item.nodeid: sorted(marks_of(item)) for item in session.items}
+        path.write_text(json.dumps(marks), "utf-8")
