@@ -1,10 +1,13 @@
 """Rows that go without a deletion in the log get tombstones, and snapshots do not hold up the application."""
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 
+import psycopg
 import pytest
 
 from rafka.connect import FatalError
+from tests.clients.support import until
 from tests.connect.postgres.server import pairs, started
 from tests.connect.postgres.test_source import PARTED, again, ids, said
 from tests.connect.services import MARKS
@@ -75,6 +78,50 @@ def test_a_first_snapshot_that_waits_for_the_broker_gives_way_to_a_migration(dat
 
     assert ids(harness.read(migrate_after_the_first_chunk)) == [1, 2, 3, 4]
     assert said(harness, "another statement waits for its table")
+
+
+@pytest.mark.parametrize(
+    ("statement", "settings"),
+    [
+        ("CREATE INDEX CONCURRENTLY ON {other} (n)", {}),
+        ("CREATE INDEX CONCURRENTLY ON {table} (n)", {}),
+        ("ALTER TABLE {table} ADD x int", {"interrupt_snapshot": False}),
+    ],
+)
+def test_a_first_snapshot_that_lets_a_statement_wait_repeats_no_row(database, statement, settings):
+    table, other = database.table(count=4), database.table(count=1)
+    harness = database.source(table, chunk_rows=2, **settings)
+    statements = [statement.format(table=table, other=other)]
+
+    def wait_after_the_first_chunk():
+        if harness.records and statements:
+            database.run(f"INSERT INTO {table} VALUES (5, 0)")
+            with database.connect() as connection:
+                connection.execute("SET lock_timeout = '1500ms'")
+                with pytest.raises(psycopg.errors.LockNotAvailable):
+                    connection.execute(statements.pop())
+        return len(harness.records) >= 5
+
+    assert ids(harness.read(wait_after_the_first_chunk)) == [1, 2, 3, 4, 5]
+    assert not said(harness, "another statement waits for its table")
+
+
+def test_a_first_snapshot_gives_way_to_a_migration_that_waits_behind_an_index_build(database):
+    table, other = database.table(count=4), database.table(count=1)
+    harness = database.source(table, chunk_rows=2)
+    statements = [f"SET lock_timeout = '20s'; ALTER TABLE {other} ADD x int"]
+    building = f"SELECT 1 FROM pg_stat_progress_create_index WHERE relid = '{other}'::regclass AND phase ~ 'old snapshots'"
+
+    def migrate_after_the_first_chunk():
+        if harness.records and statements:
+            threads.submit(builder.execute, f"CREATE INDEX CONCURRENTLY ON {other} (n)")
+            until(lambda: database.run(building), "the index build waits")
+            database.run(statements.pop())
+        return len(harness.records) >= 4
+
+    with database.connect() as builder, ThreadPoolExecutor() as threads:
+        assert ids(harness.read(migrate_after_the_first_chunk)) == [1, 2, 3, 4]
+    assert said(harness, "may be delivered twice")
 
 
 def test_a_pipeline_of_an_earlier_version_keeps_the_rows_of_a_dropped_partition(database):

@@ -1,4 +1,4 @@
-"""Interrupts the first snapshot of the source `postgres` when a statement waits for one of its tables."""
+"""Interrupts the first snapshot of the source `postgres` when it holds up the application's queries."""
 
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.connectors.postgres.connection import reading_options
@@ -6,10 +6,20 @@ from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.sql.lock_guard import LockGuard
 
 END_IF_BLOCKING = """
+WITH RECURSIVE waiting AS (
+    SELECT pid, locktype, mode, pg_blocking_pids(pid) AS blockers FROM pg_locks WHERE NOT granted
+), blocked AS (
+    SELECT * FROM waiting WHERE %(pid)s = ANY (blockers)
+    UNION SELECT waiting.* FROM waiting JOIN blocked ON blocked.pid = ANY (waiting.blockers)
+)
 SELECT pg_terminate_backend(%(pid)s)
-WHERE EXISTS (SELECT FROM pg_locks WHERE NOT granted AND %(pid)s = ANY (pg_blocking_pids(pid)))
+WHERE EXISTS (SELECT FROM blocked WHERE locktype = 'relation' AND mode <> 'ShareUpdateExclusiveLock')
 """
-"""Any user may see the locks, and may end their own sessions."""
+"""Ends the snapshot if it delays, even indirectly, a table lock behind which reads or writes would queue.
+
+CREATE INDEX CONCURRENTLY and similar statements wait for the snapshot's transaction, and VACUUM may wait for them with
+a ShareUpdateExclusiveLock. Neither holds up a query. Any user may see the locks, and may end their own sessions.
+"""
 
 
 class PostgresLockGuard(LockGuard):

@@ -84,6 +84,10 @@ class WalStream:
         lsn, snapshot = ((result.get_value(0, column) or b"").decode() for column in (1, 2))
         return lsn_of(lsn), snapshot
 
+    def release_snapshot(self) -> None:
+        """End the transaction that has exported a snapshot, for which an index build would wait. Any command does."""
+        self.identify()
+
     def allow_failover(self, slot: str) -> None:
         self._connection.execute(f"ALTER_REPLICATION_SLOT {quoted(slot)} (FAILOVER)")
 

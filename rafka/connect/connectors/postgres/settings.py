@@ -31,6 +31,8 @@ class PostgresSourceSettings(PostgresAccess):
     """
     snapshot: bool = True
     """Whether the rows that exist are read too, or only changes."""
+    interrupt_snapshot: bool = True
+    """Whether the first snapshot gives way to a statement such as ALTER TABLE, at the cost of repeated rows."""
     toast: Literal["read", "omit", "placeholder"] = "read"
     """What stands for a large value that an update has not changed."""
     decimals: Literal["text", "number"] = "text"

@@ -179,10 +179,14 @@ class PostgresSource(SourceConnector):
         snapshot. If the application has to wait for these locks, the guard interrupts the snapshot.
         """
         connection = self._catalogue.connection
-        self._guard = PostgresLockGuard(self.settings, self.context, connection.info.backend_pid)
-        self._guard.start()
         connection.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
         connection.execute(sql.SQL("SET TRANSACTION SNAPSHOT {}").format(snapshot))
+        self._stream.release_snapshot()
+        if self.settings.interrupt_snapshot:
+            # A connection pooler replaces the process id in the handshake.
+            ((pid,),) = self._catalogue.rows("SELECT pg_backend_pid()")
+            self._guard = PostgresLockGuard(self.settings, self.context, pid)
+            self._guard.start()
         for table in self._capture.tables.values():
             connection.execute(f"SELECT FROM {table.target} LIMIT 0")
         self._is_direct = True

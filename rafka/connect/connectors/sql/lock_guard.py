@@ -38,7 +38,10 @@ class LockGuard(ABC):
         try:
             while not self._is_closed.wait(CHECK_EVERY_S):
                 if self._end_if_blocking():
-                    self._log("the snapshot is interrupted, because another statement waits for its table")
+                    self._log(
+                        "the snapshot is interrupted, because another statement waits for its table:"
+                        " rows that were written since the snapshot began may be delivered twice"
+                    )
                     return
         except Exception as error:  # noqa: BLE001 – each database's driver has its own errors
             self._log(f"the snapshot can no longer notice that it blocks other statements: {error}")
