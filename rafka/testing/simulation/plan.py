@@ -108,7 +108,9 @@ class SimulationPlan:
     has_strict_faults: bool
     """Whether an aimed fault that fires in no seed fails the test."""
     isolates_files: bool
-    """Whether a seed must pass without the files that earlier seeds have written."""
+    """Whether a seed that reads the files of earlier seeds is repeated without them."""
+    is_isolation_requested: bool
+    """Whether the test has asked for that repetition, which then decides alone whether the seed passes."""
     has_strict_files: bool
     """Whether the test fails if a seed reads a file of an earlier seed that cannot be reset."""
 
@@ -152,6 +154,7 @@ def plan_of(**options: Unpack[SimulationOptions]) -> SimulationPlan:
         is_like_kafka=is_like_kafka,
         has_strict_faults=is_on(STRICT_FAULTS, options.get("strict_faults")),
         isolates_files=bool(options.get("isolate_files", True)),
+        is_isolation_requested=bool(options.get("isolate_files")),
         has_strict_files=bool(options.get("strict_files")),
     )
 

@@ -24,6 +24,15 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", f"{MARKER}({options}): {text}")
 
 
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Run each marked test before the ordinary tests with which it shares a fixture."""
+    if simulated := {item for item in items if item.get_closest_marker(MARKER)}:
+        from rafka.testing.simulation.ordering import before_shared_fixtures
+
+        items[:] = before_shared_fixtures(items, simulated)
+
+
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Make each marked test run in a worker."""
     for item in session.items:

@@ -76,7 +76,7 @@ def report_unrepeated(first: RunEnd, command: str) -> str:
         first.details.rstrip(),
         "\n".join(["Timeline:", *_excerpt(first, [])]),
         f"Repeat it:\n    {REPLAY}={first.outcome.seed} {command}",
-        UNREPEATED,
+        first.files_note or UNREPEATED,
     ]
     return "\n\n".join(filter(None, parts))
 

@@ -87,7 +87,7 @@ class RunEnd:
     warnings: tuple[RunWarning, ...] = ()
     files: FileUse = FileUse({}, {})
     files_note: str = ""
-    """For the report, if the seed fails only without the files of earlier seeds."""
+    """For the report, if the seed fails only with, or only without, the files of earlier seeds."""
     error_classes: tuple[str, ...] = ()
     """The full names of the class and the base classes of the exception that has failed the test."""
     suspect_phase: str = ""

@@ -11,6 +11,7 @@ import traceback
 import warnings
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from copy import copy
 from importlib import import_module
 from pathlib import Path
 from typing import Any, NoReturn
@@ -31,6 +32,9 @@ from rafka.testing.simulation.shared_files import (
     FileWatch,
     SeedFiles,
     SharedFile,
+    describe_disagreement,
+    describe_failed_first_run,
+    describe_failed_repetition,
     describe_reset,
     describe_shared,
 )
@@ -59,6 +63,14 @@ class SearchProgress:
         self.files = SeedFiles(Path(os.environ[WORKER]))
         self.shared_files: dict[str, SharedFile] = {}
         """The files of earlier seeds that a seed has read even in its repetition."""
+        self.overruled: dict[str, str] = {}
+        """The warnings about failed runs of seeds that count as passed, by the failure's kind and line of code."""
+        self.tolerates_own_files: bool | None = None
+        """Whether the first seed passes on the files that it has left itself; None until that is tried."""
+
+    def overrule(self, failure: Outcome, warning: str) -> None:
+        """Keep the warning about a failed run, unless another seed has failed at the same line."""
+        self.overruled.setdefault(str(failure.violation).partition(": ")[0], warning)
 
     @property
     def has_failed(self) -> bool:
@@ -87,12 +99,13 @@ def search(
             verdict = evolve(verdict, failure=report, error_classes=failed.error_classes, unfired=())
     finally:
         gc.enable()
+    verdict = evolve(verdict, doubts=tuple(progress.overruled.values()))
     if not progress.shared_files:
         return verdict
     sharing = describe_shared(list(progress.shared_files.values()))
     if test.plan.has_strict_files and not verdict.failure:
         return evolve(verdict, failure=sharing)
-    return evolve(verdict, doubts=(sharing,))
+    return evolve(verdict, doubts=(*verdict.doubts, sharing))
 
 
 def _run_remaining_seeds(test: RepeatableTest, progress: SearchProgress) -> None:
@@ -107,16 +120,42 @@ def _run_remaining_seeds(test: RepeatableTest, progress: SearchProgress) -> None
 
 
 def _result_of_seed(test: RepeatableTest, seed: int, progress: SearchProgress) -> RunEnd:
-    """Run a seed. If it has read files of earlier seeds, return the result of a repetition without them."""
+    """Run a seed. If it has read files of earlier seeds, repeat it without them.
+
+    If only one of the two runs fails, that failure is either the result or a warning.
+    """
     first = _run_seed(test, seed, test.plan.only, progress.files, is_repetition=False)
     progress.files.add(seed, first.files)
     if not first.files.shared:
         return first
     repeated = repeat_seed(test, seed, test.plan.only, progress.files)
     progress.shared_files = repeated.files.shared | progress.shared_files
-    if first.outcome.is_ok and not repeated.outcome.is_ok:
-        return evolve(repeated, files_note=describe_reset(list(first.files.shared)))
+    if first.outcome.is_ok == repeated.outcome.is_ok:
+        return repeated
+    plan, paths = test.plan, first.files.shared
+    if first.outcome.is_ok:
+        if plan.is_isolation_requested or plan.has_strict_files:
+            return evolve(repeated, files_note=describe_reset(paths))
+        progress.overrule(repeated.outcome, describe_failed_repetition(repeated.outcome, paths))
+        return first
+    if not plan.is_isolation_requested and _tolerates_own_files(test, progress):
+        return evolve(first, files_note=describe_disagreement(paths), suspect_phase="")
+    progress.overrule(first.outcome, describe_failed_first_run(first.outcome, paths))
     return repeated
+
+
+def _tolerates_own_files(test: RepeatableTest, progress: SearchProgress) -> bool:
+    """Return whether the first seed passes twice in a row.
+
+    A test that compares its seeds through a file does. A test that needs an empty database does not.
+    """
+    if progress.tolerates_own_files is None:
+        seed, only = test.plan.seeds[0], test.plan.only
+        _run_seed(test, seed, only, progress.files, is_repetition=True, keeps_files=True)
+        without_reset = copy(progress.files)
+        without_reset.left = {}
+        progress.tolerates_own_files = repeat_seed(test, seed, only, without_reset).outcome.is_ok
+    return progress.tolerates_own_files
 
 
 def _check_set_up(repeated: RunEnd) -> None:
@@ -149,9 +188,18 @@ def repeat_seed(test: RepeatableTest, seed: int, only: Sequence[str] | None, fil
 
 
 def _run_seed(
-    test: RepeatableTest, seed: int, only: Sequence[str] | None, files: SeedFiles, *, is_repetition: bool
+    test: RepeatableTest,
+    seed: int,
+    only: Sequence[str] | None,
+    files: SeedFiles,
+    *,
+    is_repetition: bool,
+    keeps_files: bool = False,
 ) -> RunEnd:
-    """Run one seed in a fork. `only` lists the keys of the faults that may happen, or is None for all."""
+    """Run one seed in a fork. `only` lists the keys of the faults that may happen, or is None for all.
+
+    With `keeps_files`, what a repetition has done to files is undone only after the next run.
+    """
 
     def measured(end: Callable[[object], NoReturn]) -> NoReturn:
         run = SeedRun(test.plan, seed, only)
@@ -167,7 +215,7 @@ def _run_seed(
 
             test.execute(run, save_and_end)
 
-    ended: RunEnd = _in_fork(measured, seed, files)
+    ended: RunEnd = _in_fork(measured, seed, None if keeps_files else files)
     return ended
 
 
@@ -218,11 +266,13 @@ def fork() -> int:
         return os.fork()
 
 
-def _in_fork(work: Callable[[Callable[[object], NoReturn]], NoReturn], seed: int, files: SeedFiles) -> Any:
+def _in_fork(
+    work: Callable[[Callable[[object], NoReturn]], NoReturn], seed: int, files: SeedFiles | None
+) -> Any:
     """Call `work` in a fork, and return what it passes to its argument, which ends the fork.
 
-    The worker then undoes what a repetition has done to files. It also loads the modules and codecs of Rafka that the
-    fork has needed, so that later forks have them.
+    The worker then undoes what a repetition has done to `files`. It also loads the modules and codecs of Rafka that
+    the fork has needed, so that later forks have them.
     """
     gc.freeze()  # a collection in the fork would touch, and so copy, every page
     reading, writing = os.pipe()
@@ -234,7 +284,8 @@ def _in_fork(work: Callable[[Callable[[object], NoReturn]], NoReturn], seed: int
     with os.fdopen(reading, "rb") as pipe:
         data = pipe.read()
     code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-    files.before_repetition.restore_all()
+    if files is not None:
+        files.before_repetition.restore_all()
     if code or not data:
         raise RafkaError(f"the process of seed {seed} has ended with {code}\n{data.decode(errors='replace')}")
     result, modules, codecs = pickle.loads(data)  # noqa: S301 – from our own fork

@@ -1,17 +1,18 @@
-"""Keeps the files that one seed has written from deciding the result of a later seed.
+"""Finds out whether the files that one seed has written decide the result of a later seed.
 
 Removing such files after each seed would break the tests that collect results in a file. So a seed first runs on the
-files as they are. If it has read what an earlier seed has left, it is repeated, and the repetition gives its result.
+files as they are. If it has read what an earlier seed has left, it is repeated, and `search.py` weighs both results.
 In a *repetition*, each file is reset to its *original*, the state from before the first seed, when it is first used.
 Afterwards all that the repetition has done to files is undone. The runs that shrink a failure are repetitions too.
 """
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from rafka.clocks import wall_ns
+from rafka.sim.outcome import Outcome
 from rafka.testing.simulation.file_access import FileAccess, FileAccessReporter
 from rafka.testing.simulation.file_copies import MISSING, SUFFIXES, FileCopies, FileStamp, stamp_of
 
@@ -166,10 +167,39 @@ def describe_shared(files: Sequence[SharedFile]) -> str:
     )
 
 
-def describe_reset(paths: Sequence[str]) -> str:
+def describe_reset(paths: Iterable[str]) -> str:
     """Return the note for a seed that has passed with the files of earlier seeds, and failed without them."""
-    names = ", ".join(map(os.path.relpath, paths[:5]))
     return (
-        f"This seed passes only with what earlier seeds have written to {names}. "
+        f"This seed passes only with what earlier seeds have written to {_names(paths)}. "
         "If the seeds are meant to build on each other, pass isolate_files=False."
     )
+
+
+def describe_disagreement(paths: Iterable[str]) -> str:
+    """Return the note for a seed that has failed with the files of earlier seeds, and passed without them."""
+    return (
+        f"This seed fails only with what earlier seeds have written to {_names(paths)}. "
+        "If each seed is meant to start from the original files, pass isolate_files=True."
+    )
+
+
+def describe_failed_repetition(failure: Outcome, paths: Iterable[str]) -> str:
+    """Return the warning about a seed that counts as passed although its repetition has failed."""
+    return (
+        f"seed {failure.seed} passes only with what earlier seeds have written to {_names(paths)}. On the original "
+        f"files it fails: {failure.violation}. Pass isolate_files=True to make this fail the test, or "
+        "isolate_files=False if the seeds are meant to build on each other."
+    )
+
+
+def describe_failed_first_run(failure: Outcome, paths: Iterable[str]) -> str:
+    """Return the warning about a seed that counts as passed because its repetition has passed."""
+    return (
+        f"seed {failure.seed} fails on the files of earlier seeds ({_names(paths)}): {failure.violation}. It counts "
+        "as passed, because it passes on the original files. Keep the files in tmp_path, or pass isolate_files=False "
+        "if the test compares its seeds."
+    )
+
+
+def _names(paths: Iterable[str]) -> str:
+    return ", ".join(map(os.path.relpath, list(paths)[:5]))

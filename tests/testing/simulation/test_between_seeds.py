@@ -53,6 +53,7 @@ async def test_passed_from_the_first_files(rafka_simulation, seeded):
     pathlib.Path("done").touch()
     os.rename("inbox", f"shipped/{rafka_simulation.seed}")
 
+@pytest.mark.rafka_simulate(isolate_files=True)
 async def test_failed_by_a_lost_order(rafka_simulation):
     database = sqlite3.connect("lost.db")
     if rafka_simulation.seed != 2:
@@ -68,7 +69,59 @@ def test_a_seed_neither_passes_nor_fails_because_of_the_files_of_earlier_seeds(t
     assert re.search(r"Seed 2: AssertionError .*: an order is lost", printed), printed
     assert "passes only with what earlier seeds have written to lost.db" in printed
     assert "does not repeat" not in printed
-    assert "Warning" not in printed
+    assert re.search(r"UserWarning: seed 2 fails on the files of earlier seeds .*AssertionError", printed)
+
+
+ACROSS_SEEDS = """
+async def test_failed_golden_file(rafka_simulation):
+    golden, result = pathlib.Path("golden"), "wrong" if rafka_simulation.seed == 3 else "right"
+    if not golden.exists():
+        golden.write_text(result)
+    assert golden.read_text() == result, "the result has changed"
+
+async def test_failed_after_storing_its_result(rafka_simulation):
+    results = store(sqlite3.connect("results.db"), rafka_simulation.seed == 2)
+    assert len(set(results)) == 1, "the results differ"
+
+async def test_passed_counting_its_seeds(rafka_simulation):
+    assert len(store(sqlite3.connect("tally.db"), "pear")) == rafka_simulation.seed, "a seed is missing"
+"""
+
+
+def test_a_check_across_seeds_decides_the_verdict(tmp_path):
+    printed = run_suite(tmp_path, ACROSS_SEEDS)
+    assert re.search(r"Seed 3: AssertionError .*: the result has changed", printed), printed
+    assert re.search(r"Seed 2: AssertionError .*: the results differ", printed)
+    assert re.search(r"UserWarning: seed 2 passes only with .*tally.db.*a seed is missing", printed)
+    assert "does not repeat" not in printed
+
+
+SHARED_FIXTURE = """
+simulated = pytestmark
+del pytestmark
+
+@pytest.fixture(scope=SCOPE)
+def folder():
+    os.makedirs("fixed", exist_ok=True)
+    yield pathlib.Path("fixed")
+    shutil.rmtree("fixed")
+
+def test_passed_before(folder):
+    (folder / "order").write_text("pear")
+
+@simulated
+async def test_passed_simulated(folder):
+    assert folder.exists()
+
+def test_passed_after(folder):
+    assert (folder / "order").read_text() == "pear"
+"""
+
+
+@pytest.mark.parametrize("scope", ["session", "module"])
+def test_a_seed_does_not_tear_down_a_fixture_that_other_tests_are_using(tmp_path, scope):
+    printed = run_suite(tmp_path, SHARED_FIXTURE.replace("SCOPE", repr(scope)))
+    assert " 3 passed in " in printed
 
 
 KEPT_FILES = """
