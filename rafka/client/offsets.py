@@ -13,6 +13,8 @@ from rafka.core.shape import value
 
 EARLIEST: Final = -2
 LATEST: Final = -1
+EARLIEST_LOCAL: Final = -4
+"""Asks for the first offset on the leader's disk. Earlier records are only in the object store (KIP-405)."""
 CONSUMER: Final = -1
 """The replica id that clients send."""
 ISOLATION_LEVELS: Final = ("read_uncommitted", "read_committed")

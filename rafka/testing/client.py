@@ -8,9 +8,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
+from rafka.client.batches.fetch import LOAD_FETCHES, LOAD_WAIT_MS
 from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.drivers.direct import DirectConnection
 from rafka.client.errors import Unanswered, check
+from rafka.client.offsets import EARLIEST_LOCAL
 from rafka.client.settings import EARLIEST
 from rafka.clocks import wall_ns
 from rafka.core.api.alter_partition_reassignments_response import AlterPartitionReassignmentsResponse
@@ -173,14 +175,15 @@ def read(
     """Return the records from `offset` to at least `end`. With `first_only`, stop at the first fetch with records."""
     codecs = Compression()
     records: list[Record] = []
+    empty_fetches = 0
     while offset < end and not (first_only and records):
         wanted = FetchPartition(
             partition=leader.partition, fetch_offset=offset, partition_max_bytes=FETCH_BYTES
         )
         topic = FetchTopic(topic=leader.topic, topic_id=leader.topic_id, partitions=[wanted])
         request = FetchRequest(
-            max_wait_ms=0,
-            min_bytes=0,
+            max_wait_ms=LOAD_WAIT_MS if empty_fetches else 0,
+            min_bytes=1,
             max_bytes=FETCH_BYTES,
             isolation_level=isolation,
             session_epoch=-1,
@@ -195,7 +198,13 @@ def read(
         check(data.error_code, str(leader))
         batches = bytes(data.records or b"")  # type: ignore[arg-type]  # received records are one buffer
         if not batches:
-            break
+            if offset >= list_offset(leader, EARLIEST_LOCAL):
+                break
+            empty_fetches += 1
+            if empty_fetches == LOAD_FETCHES:
+                raise Unanswered(f"{leader}: the object store has not delivered offset {offset}")
+            continue
+        empty_fetches = 0
         fetched, offset = records_from(
             memoryview(batches), offset, codecs, data.aborted_transactions, data.high_watermark
         )

@@ -2,12 +2,15 @@
 
 import pytest
 
+from rafka.client import Admin
+from rafka.client.offsets import EARLIEST_LOCAL, TopicPartition
 from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, PartitionData
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import HEADER_BYTES, LENGTH_OVERHEAD, patch
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.crc32c import crc32c
-from rafka.testing import client
+from rafka.testing import broker, client
+from tests.clients.support import until
 
 
 def emptied(base_offset: int, count: int) -> bytes:
@@ -43,3 +46,19 @@ def test_an_offset_past_the_high_watermark_is_not_taken_for_the_end(monkeypatch)
     monkeypatch.setattr(client, "ask", lambda *_: [FetchResponse(responses=[topic])])
     with pytest.raises(CorruptRecord, match="past the high watermark"):
         client.read(client.LeaderEndpoint(1, 0, "t", bytes(16), 0), 0, 4)
+
+
+def test_records_that_are_only_in_the_object_store_are_read(tmp_path) -> None:
+    settings = {
+        "remote.storage.url": str(tmp_path),
+        "remote.log.manager.task.interval.ms": 50,
+        "log.retention.check.interval.ms": 50,
+    }
+    with broker(settings=settings) as kafka, Admin(kafka.bootstrap) as admin:
+        admin.create_topic("t", configs={"remote.storage.enable": "true", "local.retention.ms": "100"})
+        kafka.produce("t", "old")
+        partition = TopicPartition("t", 0)
+        until(
+            lambda: admin.list_offsets({partition: EARLIEST_LOCAL})[partition].offset, "it has left the disk"
+        )
+        assert kafka.records("t") == [(None, b"old")]

@@ -8,9 +8,9 @@ Sources: KIP-74, KIP-98; Kafka's `CompletedFetch`.
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from rafka.client.errors import Unanswered, check
+from rafka.client.errors import BrokerError, Unanswered, check
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition
+from rafka.client.offsets import EARLIEST_LOCAL, TopicPartition, ask_leaders
 from rafka.client.script import Steps, call
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.fetch_response import AbortedTransaction, FetchResponse, PartitionData
@@ -24,6 +24,9 @@ from rafka.core.types import Uuid
 
 UNPACKED_BYTES_MAX: Final = 32 << 20
 """The largest decompressed batch that a look-up reads."""
+LOAD_WAIT_MS: Final = 500
+LOAD_FETCHES: Final = 60
+"""How often a look-up waits for LOAD_WAIT_MS while the broker loads its records from the object store."""
 
 
 class FetchLimits(NamedTuple):
@@ -144,11 +147,44 @@ def _check_continues(header: batch.Header, end: int) -> None:
 def fetch_partition(
     topology: Topology, at: FetchPosition, bytes_max: int, isolation: int = 0
 ) -> Steps[PartitionData | None]:
-    """Fetch one partition without waiting for records; None if the position is not in its log."""
+    """Fetch one partition without waiting for new records; None if the position is not in its log.
+
+    A broker sends no records while it is loading them from the object store. That is waited for, so a result without
+    records means that there is none to read. Raises Unanswered if the store is too slow.
+    """
+    limits = FetchLimits(bytes_max, bytes_max, isolation, min_bytes=0)
+    for _ in range(LOAD_FETCHES):
+        data = yield from _fetch_once(topology, at, limits)
+        if data is None or data.records:
+            return data
+        visible_end = data.last_stable_offset if isolation else data.high_watermark
+        # An empty response for a local offset below the end shows a gap that compaction has left.
+        if at.offset >= visible_end or not (yield from _is_only_in_store(topology, at)):
+            return data
+        limits = limits._replace(wait_ms=LOAD_WAIT_MS, min_bytes=1)
+    raise Unanswered(f"{at.place}: the object store has not delivered offset {at.offset}")
+
+
+def _is_only_in_store(topology: Topology, at: FetchPosition) -> Steps[bool]:
+    """Return whether an offset is below the leader's disk.
+
+    A broker without tiered storage refuses the question, or takes it for a search by time and finds its first record.
+    """
+    if at.place.topic not in topology.topics:
+        raise Unanswered(f"{at.place} has no leader now")
+    local_starts, errors = yield from ask_leaders(topology, {at.place: EARLIEST_LOCAL})
+    for error in errors:
+        if isinstance(error, BrokerError) and error.raw_code == ErrorCode.UNSUPPORTED_VERSION:
+            return False
+        raise error
+    return at.offset < local_starts[at.place].offset
+
+
+def _fetch_once(topology: Topology, at: FetchPosition, limits: FetchLimits) -> Steps[PartitionData | None]:
     leader = topology.leader(*at.place)
     if leader not in topology.addresses:
         raise Unanswered(f"{at.place} has no leader now")
-    request = fetch_request([at], FetchLimits(bytes_max, bytes_max, isolation, min_bytes=0))
+    request = fetch_request([at], limits)
     response = yield from call(request, FetchResponse, node=leader)
     check(response.error_code, str(at.place))
     for _, data in fetch_results([at], response):

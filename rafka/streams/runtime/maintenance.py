@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 import attrs
 
-from rafka.client.batches.fetch import FetchLimits, fetch_request, fetch_results
+from rafka.client.batches.fetch import fetch_partition
 from rafka.client.blocking import Admin
 from rafka.client.errors import BrokerError, ClientError, NotThere, check
 from rafka.client.group.coordinator import CoordinatorClient
@@ -25,7 +25,6 @@ from rafka.client.network.network_client import NetworkClient
 from rafka.client.offsets import EARLIEST, LATEST, Position, TopicPartition
 from rafka.client.reports.groups import describe_any_group
 from rafka.client.script import Steps, call
-from rafka.core.api.fetch_response import FetchResponse
 from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.streams_group_describe_request import StreamsGroupDescribeRequest
 from rafka.core.api.streams_group_describe_response import StreamsGroupDescribeResponse
@@ -341,13 +340,12 @@ def _feeds(
 
 def _fetch_more(cluster: NetworkClient, feed: PartitionFeed) -> Steps[bool]:
     """Fetch once, and return whether the feed has got further. An open transaction stops it."""
-    wanted, limits = [feed.wanted(cluster.topology)], FetchLimits(1 << 20, 1 << 20, READ_COMMITTED, 0)
-    leader = cluster.topology.leader(*feed.place)
-    answer = yield from call(fetch_request(wanted, limits), FetchResponse, node=leader)
-    for _, data in fetch_results(wanted, answer):
-        check(data.error_code, str(feed.place))
-        feed.add(data)
-    return feed.next_fetch != wanted[0].offset
+    wanted = feed.wanted(cluster.topology)
+    data = yield from fetch_partition(cluster.topology, wanted, 1 << 20, READ_COMMITTED)
+    if data is None:
+        raise BrokerError(ErrorCode.OFFSET_OUT_OF_RANGE, str(feed.place))
+    feed.add(data)
+    return feed.next_fetch != wanted.offset
 
 
 def _deletable(plan: TopologyPlan, topics: Iterable[str]) -> list[str]:
