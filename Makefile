@@ -7,7 +7,6 @@ PYTHON ?= $(shell command -v python3 || echo python3.11)
 ARGS ?=
 INSTALL ?= $(BIN)/python -m pip install
 LOCK := requirements.lock
-C_MODULE := rafka/_speedups.abi3.so
 # pip and uv take the lock's versions, also for the environment in which they build a package.
 LOCKED := $(addsuffix CONSTRAINT=$(LOCK),PIP_ PIP_BUILD_ UV_ UV_BUILD_)
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
@@ -58,9 +57,11 @@ $(BIN)/python:
 	else $(PYTHON) -m venv --without-pip $(VENV) && $@ tools/get_pip.py; fi >&2 || { rm -rf $(VENV); exit 1; }
 
 # The stamps make a second start free: pip runs again only when pyproject.toml or the lock has changed.
+# pip would hide the compiler's messages, so compiling is left to C_MODULE below.
 $(VENV)/.runs: pyproject.toml $(LOCK) | $(BIN)/python
 	@echo "installing what running needs into $(VENV); this usually takes less than a minute" >&2
-	@$(LOCKED) $(INSTALL) --quiet --editable '.[web]' >&2
+	@RAFKA_COMPILE=0 $(LOCKED) $(INSTALL) --quiet --editable '.[web]' >&2
+	@$(INSTALL_CYTHON)
 	@$(BIN)/python -m compileall -q rafka >&2
 	@touch $@
 
@@ -68,7 +69,7 @@ $(VENV)/.runs: pyproject.toml $(LOCK) | $(BIN)/python
 # pip's index, and pip takes over if uv fails.
 PIP_INDEX = $$(PYTHONPATH=tools $(BIN)/python -c 'import get_pip; print(get_pip.index_url())')
 UV_INSTALL = UV_DEFAULT_INDEX=$${UV_DEFAULT_INDEX:-$(PIP_INDEX)} $(LOCKED) $(BIN)/uv pip install --quiet
-install_extra = { $(UV_INSTALL) --python $(BIN)/python --editable '.[$(1)]' || $(LOCKED) $(INSTALL) --quiet --editable '.[$(1)]'; } >&2
+install_extra = { export RAFKA_COMPILE=0; $(UV_INSTALL) --python $(BIN)/python --editable '.[$(1)]' || $(LOCKED) $(INSTALL) --quiet --editable '.[$(1)]'; } >&2
 
 $(BIN)/uv: | $(BIN)/python
 	@$(LOCKED) $(INSTALL) --quiet uv >&2
@@ -84,11 +85,13 @@ $(VENV)/.docs: pyproject.toml $(LOCK) | $(BIN)/uv
 	@$(call install_extra,docs)
 	@touch $@
 
-# Without a compiler the script prints one line and leaves no file, so the next start tries again.
-$(C_MODULE): rafka/_speedups.c | $(BIN)/python
-	@$(BIN)/python tools/build_speedups.py
+# The script compiles only what is outdated. If something is missing it prints one line, and the next start tries again.
+BUILD := $(BIN)/python -m tools.build_speedups
+INSTALL_CYTHON = ! $(BUILD) --probe || $(LOCKED) $(INSTALL) --quiet cython >&2 || true
+C_MODULE = $(BIN)/python -c 'import Cython' 2>/dev/null || $(INSTALL_CYTHON); $(BUILD)
 
-setup: $(VENV)/.ready $(C_MODULE)
+setup: $(VENV)/.ready
+	@$(C_MODULE)
 
 # One lock serves every Python and system. It leaves out setuptools: a library without a wheel chooses its own.
 UPGRADE ?=
@@ -97,7 +100,8 @@ lock: | $(BIN)/uv
 		--no-emit-package setuptools --no-annotate --custom-compile-command 'make lock' --output-file $(LOCK) $(UPGRADE)
 
 HINT := ("" if FINDER.modules else "; `make fast` makes the compiled build, which is faster")
-run: $(VENV)/.runs $(C_MODULE)
+run: $(VENV)/.runs
+	@$(C_MODULE)
 	@$(BIN)/python -c 'from rafka import FINDER, speedups; print(f"build: {FINDER}; {speedups.status()}" + $(HINT))' >&2
 	@exec $(BIN)/rafka run --data-dir ./data $(ARGS)
 
@@ -157,12 +161,13 @@ release-check: | $(BIN)/python
 
 # The other Python gets an environment of its own, and must simulate the same history as the one in .venv.
 # The tests import too little to repay the bytecode of every library. A new Python lacks some wheels, and optimising
-# their C would take minutes. RAFKA_COMPILE=0 keeps the checkout's native code, which other tests may be using.
+# their C would take minutes. Each Python has a C module of its own in the checkout.
 OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python_version())')
 test-python: setup
 	$(BIN)/uv venv --quiet --allow-existing --python "$$($(PYTHON) -c 'import sys; print(sys.executable)')" $(OTHER)
-	CFLAGS=-O0 RAFKA_COMPILE=0 $(UV_INSTALL) --python $(OTHER)/bin/python \
+	CFLAGS=-O0 RAFKA_COMPILE=0 $(UV_INSTALL) --python $(OTHER)/bin/python cython \
 		--editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq,wasm,yaml,iceberg]'
+	RAFKA_COMPILE=$${RAFKA_COMPILE:-1} $(OTHER)/bin/python -m tools.build_speedups
 	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python $(call suite,python)
 
 # The script runs the compiler itself, because it also works without one. PEERS is accepted and has no effect.

@@ -121,8 +121,13 @@ class Brokers:
         counts = {}
         for node, pid in self.pids.items():
             profile = max(self.temp.glob(f"{pid}.*"), key=os.path.getmtime)
-            counts[node] = int(profile.read_text().rpartition("totals:")[2]) / work, profile
+            counts[node] = total_of(profile) / work, profile
         return counts
+
+
+def total_of(profile: Path) -> int:
+    """Return the number of instructions in one of callgrind's files."""
+    return int(profile.read_text().rpartition("totals:")[2])
 
 
 def response_of(wire: DirectConnection):

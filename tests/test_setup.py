@@ -169,7 +169,7 @@ def test_make_run_names_the_build_in_one_line_on_standard_error(tmp_path):
     for name, words in {"python": f'exec "{sys.executable}" "$@"', "rafka": 'echo "$1"'}.items():
         (commands / name).write_text(f"#!/bin/sh\n{words}\n", "utf-8")
         (commands / name).chmod(0o755)
-    built = "--old-file", ".venv/.runs", "--old-file", "rafka/_speedups.abi3.so"
+    built = "--old-file", ".venv/.runs", "C_MODULE="
     done = subprocess.run(
         ["make", "--silent", "--file", ROOT / "Makefile", *built, "run"],
         cwd=tmp_path,

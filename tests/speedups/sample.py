@@ -235,7 +235,7 @@ def optional_pair(is_set: bool) -> tuple[int, int] | None:
 @hot
 def bare_return(is_set: bool) -> Any:
     if is_set:
-        return  # noqa: RET502
+        return
     return 1
 
 

@@ -1,119 +1,146 @@
-"""How the C module is built in a checkout, and what Rafka says about it."""
+"""When the C module is built and used, in a checkout with one small hot function."""
 
-import json
-import os
 import shutil
-import subprocess
 import sys
 import sysconfig
 
 import pytest
 
+from rafka.compiled import LIBRARY_NAME, MANIFEST_NAME
+from tests.speedups.trees import build, python, run, small_tree
 from tools import build_speedups
-from tools.build_speedups import LIBRARY_NAME, build
 from tools.source_tree import ROOT
 
+COMPILING = "compiling Rafka's C module; this usually takes less than a minute\n"
 WITHOUT = "Rafka will run without its C module, and use more CPU time: "
+CODE = "from rafka.speedups import hot\n@hot\ndef answer() -> int:\n    return 1\n"
+
+
+@pytest.fixture(scope="module")
+def built(tmp_path_factory):
+    tree = small_tree(tmp_path_factory.mktemp("built"), CODE)
+    shutil.copy(ROOT / "Makefile", tree)
+    launcher = tree / ".venv/bin/python"
+    launcher.parent.mkdir(parents=True)
+    launcher.write_text(f'#!/bin/sh\nexec "{sys.executable}" "$@"\n')
+    launcher.chmod(0o755)
+    assert make(tree) == COMPILING
+    return tree
 
 
 @pytest.fixture
-def checkout(tmp_path):
-    """The files from which `make` builds the module, with this Python as the environment's."""
-    for name in ("Makefile", "rafka/_speedups.c", "tools/build_speedups.py"):
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        shutil.copy(ROOT / name, tmp_path / name)
-    (tmp_path / ".venv/bin").mkdir(parents=True)
-    (tmp_path / ".venv/bin/python").symlink_to(sys.executable)
-    return tmp_path
+def checkout(built, tmp_path):
+    return shutil.copytree(built, tmp_path / "checkout")
 
 
-def make(checkout):
+def make(checkout, **variables):
     """Run `make setup` as if the packages were installed, and return its standard error."""
-    command = ["make", "--silent", "--old-file", ".venv/.ready", "setup"]
-    environment = os.environ | {"MAKEFLAGS": ""}
-    done = subprocess.run(command, cwd=checkout, env=environment, capture_output=True, text=True, check=True)
-    assert done.stdout == ""
-    return done.stderr
+    process = run(checkout, "make", "--silent", "--old-file", ".venv/.ready", "setup", **variables)
+    assert (process.returncode, process.stdout) == (0, ""), process.stderr
+    return process.stderr
 
 
-def test_make_replaces_the_library_after_a_change_and_never_overwrites_it(compiler, checkout):
-    source, library = checkout / "rafka/_speedups.c", checkout / "rafka" / LIBRARY_NAME
-    assert make(checkout) == ""
-    with library.open("rb") as in_use:
-        first_build, first_time = in_use.read(), library.stat().st_mtime_ns
-        make(checkout)
-        assert library.stat().st_mtime_ns == first_time
+def answer_and_reason(checkout, **variables):
+    code = "from rafka import speedups; from rafka.core.sample import answer; print(answer(), speedups.REASON)"
+    return python(checkout, "-B", "-c", code, **variables).stdout.strip()
 
-        source.write_text(source.read_text().replace("#define VERSION ", "#define VERSION 1000 + "))
-        os.utime(library, (0, 0))
-        make(checkout)
-        assert build_speedups.load_library(library).VERSION > 1000
+
+def test_a_changed_source_runs_as_python_until_it_is_compiled_into_a_new_file(checkout):
+    with (checkout / "rafka" / LIBRARY_NAME).open("rb") as in_use:
+        first_build = in_use.read()
+        (checkout / "rafka/core/sample.py").write_text(CODE.replace("1", "2"))
+        assert answer_and_reason(checkout) == "2 rafka/core/sample.py has changed since the build"
+        assert make(checkout) == COMPILING
+        assert answer_and_reason(checkout) == "2"
         in_use.seek(0)
         assert in_use.read() == first_build
 
-    source.write_text("#error damaged\n")
-    os.utime(library, (0, 0))
-    (line,) = make(checkout).splitlines()
-    assert line.startswith(WITHOUT)
-    assert "damaged" in line
-    assert list(source.parent.iterdir()) == [source]
-
 
 @pytest.mark.parametrize(
-    ("variables", "reason"),
+    ("path", "addition", "output"),
     [
-        ({"CC": "", "PATH": ""}, "there is no C compiler"),
-        ({"CC": "absent-cc -m64"}, "the C compiler that CC names, absent-cc, is not installed"),
-        ({"CC": "false"}, "false failed: exit code 1"),
-        ({"CC": "true"}, "cannot open shared object file"),
+        ("rafka/core/sample.py", "", ""),
+        ("rafka/core/sample.py", "def cold(): ...\n", ""),
+        ("tools/speedups/library.py", "# a comment\n", ""),
+        ("tools/speedups/support.h", "static int unused;\n", COMPILING),
+        ("rafka/core/new.py", CODE, COMPILING),
     ],
 )
-def test_without_a_working_compiler_one_line_says_so(
-    compiler, variables, reason, tmp_path, monkeypatch, capsys
-):
-    for name, text in variables.items():
-        monkeypatch.setenv(name, text)
-    assert not build(tmp_path)
-    (line,) = capsys.readouterr().err.splitlines()
-    assert line.startswith(WITHOUT)
-    assert reason in line
-    assert list(tmp_path.iterdir()) == []
-
-
-def test_a_python_without_headers_or_without_a_stable_abi_is_named(tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr(sysconfig, "get_path", lambda _: str(tmp_path))
-    assert not build(tmp_path)
-    assert f"Python's headers are not in {tmp_path}" in capsys.readouterr().err
-    monkeypatch.setattr(sysconfig, "get_config_var", {"Py_GIL_DISABLED": 1}.get)
-    assert not build(tmp_path)
-    assert "free-threaded" in capsys.readouterr().err
-
-
-def run_with(folder, code, *words, pure="0"):
-    """Run code in a process that looks for the C module in `folder` first."""
-    prefix = f"import rafka; rafka.__path__.insert(0, {str(folder)!r})\n"
-    environment = os.environ | {"RAFKA_PURE": pure, "RAFKA_INTERPRETED": "1"}
-    command = [sys.executable, "-c", prefix + code, *words]
-    return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True)
-
-
-@pytest.mark.parametrize(("pure", "status"), [("0", "in use"), ("1", "not in use (RAFKA_PURE is set)")])
-def test_version_and_doctor_say_whether_the_module_is_in_use(library, pure, status, tmp_path):
-    main = "from rafka.cli.main import main; main()"
-    build_line, module_line = run_with(library.parent, main, "--version", pure=pure).stderr.splitlines()
-    assert build_line.split()[:2] == ["build:", "pure"]
-    assert module_line == f"C module: {status}"
-    doctor = run_with(library.parent, main, "doctor", "--json", "--data-dir", tmp_path, pure=pure)
-    report = json.loads(doctor.stdout)
-    assert (report["build"], report["c_module"]) == ("pure", pure == "0")
+def test_only_a_changed_translation_is_compiled(checkout, path, addition, output):
+    with (checkout / path).open("a") as file:
+        file.write(addition)
+    assert make(checkout) == output
+    assert answer_and_reason(checkout) == "1"
 
 
 @pytest.mark.parametrize(
-    ("name", "content", "reason"),
-    [(LIBRARY_NAME, "no library", "it cannot be loaded"), ("_speedups.py", "VERSION = 0", "another version")],
+    ("name", "content"), [(LIBRARY_NAME, b"text"), (MANIFEST_NAME, b"\xff"), (MANIFEST_NAME, b"a b"), (MANIFEST_NAME, b"")]
 )
-def test_a_damaged_or_outdated_module_is_not_used(name, content, reason, tmp_path):
-    (tmp_path / name).write_text(content)
-    status = run_with(tmp_path, "from rafka import speedups; print(speedups.status())").stdout
-    assert status.startswith("C module: not in use")
-    assert reason in status
+def test_a_damaged_build_is_not_used_and_is_repaired(checkout, name, content):
+    (checkout / "rafka" / name).write_bytes(content)
+    assert answer_and_reason(checkout).startswith("1 it cannot be loaded")
+    make(checkout)
+    assert answer_and_reason(checkout) == "1"
+
+
+def test_the_library_of_an_older_version_is_removed(checkout):
+    (stale := checkout / "rafka/_speedups.abi3.so").touch()
+    make(checkout)
+    assert not stale.exists()
+
+
+@pytest.mark.parametrize(("text", "expected"), [("1", "1 RAFKA_PURE is set"), ("0", "1")])
+def test_the_variable_chooses_the_build(built, text, expected):
+    assert answer_and_reason(built, RAFKA_PURE=text) == expected
+
+
+@pytest.mark.parametrize(
+    ("options", "variables", "reason"),
+    [
+        ([], {"CC": "", "PATH": ""}, "there is no C compiler"),
+        ([], {"CC": "absent-cc -m64"}, "the C compiler that CC names, absent-cc, is not installed"),
+        ([], {"CC": "false"}, "false failed: exit code 1"),
+        ([], {"CC": "true"}, "loading the library failed"),
+        (["-S"], {}, "Cython is not installed"),
+    ],
+)
+def test_a_missing_tool_is_named_and_is_an_error_only_on_request(checkout, options, variables, reason):
+    (checkout / "rafka/core/sample.py").write_text(CODE.replace("1", "2"))
+    words = [*options, "-m", "tools.build_speedups"]
+    (line,) = python(checkout, *words, **variables).stderr.removeprefix(COMPILING).splitlines()
+    assert line.startswith(WITHOUT + reason)
+    assert answer_and_reason(checkout).startswith("2 it was not built")
+    assert python(checkout, *words, RAFKA_COMPILE="0", **variables).stderr == ""
+    insisting = run(checkout, sys.executable, *words, RAFKA_COMPILE="1", **variables)
+    assert insisting.returncode == 1
+    assert reason in insisting.stderr
+
+
+def test_missing_headers_are_named(tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(sysconfig, "get_path", lambda _: str(tmp_path))
+    assert not build_speedups.build(tmp_path)
+    assert f"Python's headers are not in {tmp_path}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("patch", "reason"),
+    [
+        ((sysconfig, "get_config_var", {"Py_GIL_DISABLED": 1}.get), "free-threaded"),
+        ((sys, "maxsize", 2**31 - 1), "64-bit"),
+        ((sys, "byteorder", "big"), "little-endian"),
+    ],
+)
+def test_an_unsupported_platform_never_fails_an_installation(patch, reason, tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(*patch)
+    assert not build_speedups.can_compile()
+    assert not build_speedups.build(tmp_path, is_required=True)
+    assert reason in capsys.readouterr().err
+
+
+def test_a_class_that_would_lose_a_value_or_a_base_is_refused(checkout):
+    classes = {"must be a ClassVar": "Valued:\n    limit: int = 5", "cannot derive from": "Derived(Exception): ..."}
+    for number, text in enumerate(classes.values()):
+        (checkout / f"rafka/core/class{number}.py").write_text(f"{CODE}@hot\nclass {text}\n")
+    build(checkout)
+    for number, message in enumerate(classes):
+        assert message in run(checkout, sys.executable, "-c", f"import rafka.core.class{number}").stderr

@@ -1,0 +1,118 @@
+"""Rafka's hot code keeps the rules that the translator cannot check, and patches of it take effect."""
+
+import re
+from graphlib import TopologicalSorter
+from unittest import mock
+
+import pytest
+
+from rafka import speedups
+from rafka.core.record import scan
+from rafka.sim.zoo.registry import Bug, planted
+from tests.speedups.trees import python, small_tree
+from tools.source_tree import ROOT, module_name
+from tools.speedups.library import translate
+from tools.speedups.sources import Class, Package
+
+
+def direct_calls(root) -> dict[str, set[str]]:
+    """Return the C names of the hot functions that each hot function calls directly."""
+    calls = {}
+    for definition in re.split(r"\n(?=cdef )", translate(root).cython):
+        head, _, body = definition.partition("\n")
+        if name := re.search(r" (rafka_\w+)\(", head):
+            calls[name[1]] = set(re.findall(r"\b(rafka_\w+)\(", body))
+    return calls
+
+
+def ancestors(cls: Class):
+    for node in cls.node.bases:
+        base = cls.module.resolve(node) or cls.module.resolve(getattr(node, "value", node))  # Server[Protocol]
+        if isinstance(base, Class):
+            yield base
+            yield from ancestors(base)
+
+
+def bypassed_overrides(root) -> list[str]:
+    """Return the methods that compiled code would skip, because it calls the version of a base class directly."""
+    called, package = set().union(*direct_calls(root).values()), Package(root)
+    files = [file for file in root.glob("rafka/**/*.py") if re.search(rb"class \w+\(", file.read_bytes())]
+    modules = [package.module(module_name(ROOT / file.relative_to(root))) for file in files]
+    return [
+        f"{cls.node.name}.{name}"
+        for module in modules
+        for cls in module.names.values()
+        if isinstance(cls, Class)
+        for base in ancestors(cls)
+        for name in cls.members
+        if base.is_hot and (method := base.method(name)) and method.c_name in called
+    ]
+
+
+def test_no_subclass_overrides_a_method_that_hot_code_calls_directly():
+    assert bypassed_overrides(ROOT) == []
+
+
+def test_such_an_override_is_found(tmp_path):
+    code = (ROOT / "tests/speedups/sample.py").read_text("utf-8")
+    small_tree(tmp_path, f"{code}\nclass Frozen(Interpreted[int]):\n    def add(self): ...\n")
+    assert set(bypassed_overrides(tmp_path)) == {"Frozen.add"}
+
+
+def test_hot_functions_are_not_recursive():
+    """Direct calls have no limit of depth, so runaway recursion would crash the process."""
+    assert list(TopologicalSorter(direct_calls(ROOT)).static_order())
+
+
+def scan_nothing() -> int:
+    return scan.count_items(b"", 0, 1, 0, 1, False)
+
+
+@pytest.fixture
+def unusual():
+    """A constant that compiled code has built in. Afterwards, the code must run compiled again."""
+    assert speedups.MODULE is not None, speedups.REASON
+    original = scan.UNUSUAL
+    yield original
+    scan.UNUSUAL = 7
+    try:
+        assert scan_nothing() == original
+    finally:
+        scan.UNUSUAL = original
+
+
+@pytest.mark.parametrize("target", [(scan, "UNUSUAL"), ("rafka.core.record.scan.UNUSUAL",)])
+def test_hot_code_sees_a_monkeypatch(unusual, target):
+    with pytest.MonkeyPatch.context() as patcher:
+        patcher.setattr(*target, 5)
+        assert scan_nothing() == 5
+
+
+def test_hot_code_sees_a_mock_that_outlasts_an_earlier_one(unusual):
+    later = mock.patch.object(scan, "UNUSUAL", 5)
+    with mock.patch("rafka.core.record.scan.NULL", 6):
+        later.start()
+    result = scan_nothing()
+    later.stop()
+    assert result == 5
+
+
+def test_hot_code_sees_a_planted_bug(unusual):
+    with planted(Bug("X1", "here", "", (), lambda plant: plant.put(scan, "UNUSUAL", 5), "")):
+        assert scan_nothing() == 5
+
+
+@pytest.mark.parametrize("prefix", ["rafka", "rafka.core rafka.net rafka.io rafka.testing rafka.client rafka.hosting rafka.observe rafka.tls"])
+def test_a_broker_works_after_rafka_is_imported_again(prefix):
+    """pytester and `mock.patch.dict(sys.modules)` forget the modules that a test has imported."""
+    code = f"""
+import sys
+for _ in range(2):
+    from rafka.testing import broker
+    with broker() as running:
+        running.produce("topic", b"value")
+        print(len(running.records("topic")))
+    for name in [name for name in sys.modules if name.startswith({tuple(prefix.split())})]:
+        del sys.modules[name]
+"""
+    assert python(ROOT, "-c", code).stdout.split() == ["1", "1"]
