@@ -20,8 +20,7 @@ help:
 	@echo "                   ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
 	@echo "make setup         make .venv with Rafka and its development tools"
 	@echo "make lock          pin new requirements in requirements.lock; UPGRADE=--upgrade takes the newest versions"
-	@echo "make fast          compile the hot modules of this checkout; needs a C compiler"
-	@echo "make fast-sim      also compile the hot modules of the simulator, for long sweeps"
+	@echo "make fast          like make setup, but fail if the C module cannot be compiled"
 	@echo "make docs          build the manual as a site with search, in build/site"
 	@echo "make bench         Rafka and Apache Kafka side by side; needs a JDK, Maven and Go (BENCH=--help lists options)"
 	@echo "make sim           simulate some hundred seeds that .ci/round.toml chooses (SEEDS=300)"
@@ -32,7 +31,7 @@ help:
 	@echo "make test-sim      the simulator's own tests, the planted bugs, and seeds of every workload"
 	@echo "make test-stalls   the tests that use real processes and clocks, while these stall at random"
 	@echo "make test-fallback a short check of the pure Python that runs where nothing can be compiled"
-	@echo "make test-fast     make fast, then tests and simulations on the compiled modules"
+	@echo "make test-fast     make fast, then the tests that compare the compiled build with the pure one"
 	@echo "make test-peers    tests with Java, Go, Node.js, databases, kcat and Chromium, and installations by pip, uv and pipx"
 	@echo "make test-engines  the recipes for PyFlink and Spark, which download about a gigabyte"
 	@echo "make test-share    this round's share of the long tests, or another (SHARE=3/12)"
@@ -99,17 +98,13 @@ lock: | $(BIN)/uv
 	$(BIN)/uv pip compile --quiet pyproject.toml --all-extras --group build --universal --python-version 3.11 \
 		--no-emit-package setuptools --no-annotate --custom-compile-command 'make lock' --output-file $(LOCK) $(UPGRADE)
 
-HINT := ("" if FINDER.modules else "; `make fast` makes the compiled build, which is faster")
 run: $(VENV)/.runs
 	@$(C_MODULE)
-	@$(BIN)/python -c 'from rafka import FINDER, speedups; print(f"build: {FINDER}; {speedups.status()}" + $(HINT))' >&2
+	@$(BIN)/python -c 'from rafka.speedups import status; print(*status().splitlines(), sep="; ")' >&2
 	@exec $(BIN)/rafka run --data-dir ./data $(ARGS)
 
-fast: setup
-	$(BIN)/python -m tools.native.build
-
-fast-sim: setup
-	$(BIN)/python -m tools.native.build --simulator
+fast fast-sim: $(VENV)/.ready
+	@RAFKA_COMPILE=1 $(BUILD)
 
 docs: setup $(VENV)/.docs
 	$(BIN)/python -m tools.site
@@ -139,14 +134,14 @@ $(SUITE_TARGETS): test-%: setup
 test-peers test-share: $(VENV)/.docs
 
 test-fast: fast
-	$(BIN)/python $(call suite,compiled+compiled-long)
+	$(BIN)/python $(call suite,builds)
 
 test-share: setup
 	$(BIN)/python $(call suite,long) --brief $(if $(SHARE),--share $(SHARE))
 
 test-long: setup
 	@$(MAKE) --no-print-directory --keep-going SHARE=1/1 \
-		lint-darwin test-share test-endurance test-slow test-sim test-peers test-fast test-engines
+		lint-darwin test-share test-endurance test-slow test-sim test-peers test-engines
 
 test-stalls: setup
 	$(BIN)/python -m tools.stalls $(BIN)/python $(call suite,stalls)

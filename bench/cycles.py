@@ -65,12 +65,16 @@ class Turns:
                 position = index * SUBMISSION_BYTES % len(submissions)
                 if submissions[position] == FSYNC:
                     submissions[position] = NOP
-            has_completions = words[ring._sq_flags] & SQ_TASKRUN or words[ring._cq_head] != words[ring._cq_tail]
+            has_completions = (
+                words[ring._sq_flags] & SQ_TASKRUN or words[ring._cq_head] != words[ring._cq_tail]
+            )
             if awaited and not submitted and not has_completions:
                 self._client.switch()
             self._turn_start_s = time.thread_time()
             self._toggle_counting()
-            return real_syscall(number, descriptor, submitted, 0, 1, None, None)  # 1 is IORING_ENTER_GETEVENTS
+            return real_syscall(
+                number, descriptor, submitted, 0, 1, None, None
+            )  # 1 is IORING_ENTER_GETEVENTS
 
         ring._syscall = syscall
         return ring
@@ -159,7 +163,9 @@ def measure(options: argparse.Namespace, folder: Path) -> None:
     compiler = ["cc", "-shared", "-fPIC", "-xc", "-", "-o", folder / "counter.so"]
     subprocess.run(compiler, input=COUNTER_SOURCE, text=True, check=True)
     profile = options.profile or folder / "profile"
-    subprocess.run([*CALLGRIND, "--collect-atstart=no", f"--callgrind-out-file={profile}", *command], check=True)
+    subprocess.run(
+        [*CALLGRIND, "--collect-atstart=no", f"--callgrind-out-file={profile}", *command], check=True
+    )
     print(f"{total_of(profile) / options.cycles:,.0f} instructions a cycle")
 
 

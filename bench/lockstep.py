@@ -133,7 +133,9 @@ class Load:
 
     def _fetch(self, consumer: Connection, changed: Iterable[int]) -> None:
         partitions = [
-            FetchPartition(partition=index, fetch_offset=self._end_offsets[index], partition_max_bytes=1 << 20)
+            FetchPartition(
+                partition=index, fetch_offset=self._end_offsets[index], partition_max_bytes=1 << 20
+            )
             for index in changed
         ]
         request = FetchRequest(
@@ -149,7 +151,9 @@ class Load:
 
 
 def load_parser(description: str) -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=description, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--partitions", type=int, default=100)
     parser.add_argument("--records", type=int, default=14, help="records of 1,000 bytes in each cycle")
     parser.add_argument("--consumers", type=int, default=2)
@@ -168,7 +172,10 @@ def main() -> None:
     parser.add_argument("brokers", nargs="+", type=running_broker, metavar="NAME=PORT@PID")
     parser.add_argument("--rounds", type=int, default=5)
     options = parser.parse_args()
-    loads = {name: Load(lambda port=port: Connection(port), options, time.sleep) for name, port, _ in options.brokers}
+    loads = {
+        name: Load(lambda port=port: Connection(port), options, time.sleep)
+        for name, port, _ in options.brokers
+    }
     costs_us = {name: [] for name in loads}
     for _ in range(options.rounds):
         for name, _, pid in options.brokers:

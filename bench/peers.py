@@ -12,12 +12,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-BUILD_VARIABLES = {
-    "default": {"RAFKA_PURE": "0", "RAFKA_INTERPRETED": "1"},
-    "pure": {"RAFKA_PURE": "1"},
-    "compiled": {"RAFKA_PURE": "0", "RAFKA_INTERPRETED": "0"},
-}
-"""default: Python with the C module, as `make run` and pip install it. pure: no C. compiled: `make fast`."""
+BUILD_VARIABLES = {"compiled": {"RAFKA_PURE": "0"}, "pure": {"RAFKA_PURE": "1"}}
+"""`make run` and pip give the compiled build, or the pure build on a machine without a C compiler."""
 
 
 def cpu_seconds(pid: int | str) -> float:

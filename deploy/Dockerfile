@@ -1,5 +1,5 @@
 # From the root of the checkout: docker build --file deploy/Dockerfile --tag rafka .
-# The first stage has a C compiler, for the compiled build. --build-arg COMPILE=0 gives the pure build, much sooner.
+# The first stage has a C compiler, for the compiled build. --build-arg COMPILE=0 gives the pure build.
 # So does a compilation that fails, unless COMPILE is 1.
 FROM python:3.14 AS build
 COPY pyproject.toml README.md LICENSE requirements.lock /source/

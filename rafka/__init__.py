@@ -1,5 +1,1 @@
 """Rafka, a Kafka-compatible streaming platform."""
-
-from rafka.compiled import FINDER
-
-FINDER.install()

@@ -40,13 +40,15 @@ def _load() -> tuple[ModuleType | None, str]:
 
 MODULE, REASON = _load()
 """The C module that this process uses. If it is None, REASON says why."""
+BUILD = "pure" if MODULE is None else "compiled"
+"""The name of the build that this process runs."""
 _open_contexts: list[None] = []
 """One item for each context of `interpreted` that has not ended. They may end in any order."""
 
 
 def status() -> str:
-    """Return a line for the user that says whether the C module is in use."""
-    return f"C module: not in use ({REASON})" if MODULE is None else "C module: in use"
+    """Return two lines for the user that name the build, and say whether the C module is in use."""
+    return f"build: {BUILD}\nC module: {f'not in use ({REASON})' if MODULE is None else 'in use'}"
 
 
 def hot(definition: T) -> T:

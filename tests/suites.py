@@ -16,12 +16,10 @@ ROUND: int = _ROUND_FILE["round"]
 SHARES: int = _ROUND_FILE["shares"]
 
 BUILDS = {
-    # What an ordinary installation runs, also in a checkout that has the modules of `make fast`.
-    "default": {"RAFKA_PURE": "", "RAFKA_INTERPRETED": "1"},
-    # The fallback for machines without a C compiler. Tests can patch all of its code.
-    "pure": {"RAFKA_PURE": "1", "RAFKA_INTERPRETED": ""},
-    # The result of `make fast`.
-    "compiled": {"RAFKA_PURE": "0", "RAFKA_INTERPRETED": ""},
+    # What an ordinary installation runs: the compiled build, if the machine has a C compiler.
+    "default": {"RAFKA_PURE": ""},
+    # The fallback for machines without a C compiler. Tests can mock and inspect all of its classes.
+    "pure": {"RAFKA_PURE": "1"},
 }
 """The environment variables that select each build."""
 
@@ -34,14 +32,13 @@ MARKS_BY_PREFIX = {
     # Tests throughout these folders plant bugs or load snapshots.
     "pure": ("tests/sim/", "tests/cli/sim/", "tests/recording/"),
     "page": ("tests/test_docs.py::test_the_examples_of_a_page_print_what_it_shows",),
-    "compiled": ("tests/package/test_builds.py", "tests/tools/test_build.py"),
     "endurance": (
         "tests/connect/iceberg/test_iceberg_commits.py",
         "tests/jvm/engines/test_engines.py",
         "tests/nemesis/",
         "tests/package/test_image.py",
-        "tests/package/test_simulator_build.py",
         "tests/power_cut/",
+        "tests/speedups/test_sanitizers.py",
     ),
 }
 """The marks that tests get from the beginning of their ids."""
@@ -54,8 +51,6 @@ NOT_ORDINARY = {"long", "sdk", "engines", *NEEDS_PEERS}
 
 def kind_of(marks: set[str]) -> str:
     """Return the kind of a test. A test has exactly one kind, and each kind has a suite, so no test is left out."""
-    if "compiled" in marks:
-        return "compiled-long" if "long" in marks else "compiled"
     if "long" in marks:
         return "endurance" if "endurance" in marks else "long"
     for mark in ("engines", "sdk"):
@@ -102,8 +97,6 @@ class Suite:
     """Options for pytest."""
     paths: str = ""
     """Where to look for the tests. By default, everywhere."""
-    brief_paths: str = ""
-    """Replaces `paths` in a brief run."""
     builds: tuple[str, ...] = ("default", "pure")
     """Tests marked `pure` run only on the pure build. The other tests and the simulations run on the first build."""
     simulations: tuple[str, ...] = ()
@@ -118,10 +111,6 @@ class Suite:
 
 
 ALL_WORKLOADS = "--profile all --time 2000 --min-shares tests/sim/shares.json"
-COMPILED_CODE = (
-    "tests/package/test_builds.py tests/tools/test_build.py tests/net tests/core/test_*.py "
-    "tests/core/log tests/core/record tests/core/replication tests/core/coordinator/transaction"
-)
 
 SUITES = {
     # The two halves of `make test` take about equally long. Each imports only its own files, whereas xdist's workers
@@ -161,7 +150,7 @@ SUITES = {
     "peers": Suite("ci", of_kind("peers"), "-n 3 --dist loadfile"),
     "sdks": Suite("ci", of_kind("sdk"), "-n 2 --dist loadfile"),
     "long": Suite("ci", of_kind("long"), "--timeout 1200", is_shared_out=True),
-    # The next two suites repeat tests on another build. Without --fresh, `rafka sim` would reuse earlier verdicts.
+    # This suite repeats tests on the pure build. Without --fresh, `rafka sim` would reuse earlier verdicts.
     "fallback": Suite(
         "ci",
         without("pure", "slow", *NOT_ORDINARY),
@@ -170,17 +159,9 @@ SUITES = {
         builds=("pure",),
         simulations=(f"{seeds(4)} --time 1000 --fresh", f"{seeds(2)} --nodes 3 --time 1000 --fresh"),
     ),
-    "compiled": Suite(
-        "ci",
-        without("slow", *NOT_ORDINARY),
-        "--brief -n 2 --dist worksteal",
-        paths=f"{COMPILED_CODE} tests/core/node tests/io tests/clients",
-        brief_paths=f"{COMPILED_CODE} tests/core/node tests/io/drivers tests/io/test_connections.py "
-        "tests/io/test_disk_laws.py tests/io/test_faults.py tests/clients/test_restart.py",
-        builds=("compiled",),
-        simulations=(f"{seeds(30)} --time 1000 --fresh", f"{seeds(8)} --nodes 3 --time 1000 --fresh"),
+    "builds": Suite(
+        "on request", without(*NOT_ORDINARY), paths="tests/speedups tests/package/test_builds.py"
     ),
-    "compiled-long": Suite("ci", of_kind("compiled-long"), builds=("compiled",), is_shared_out=True),
     # `make test-python` runs this suite with another interpreter.
     "python": Suite(
         "ci",
@@ -193,7 +174,7 @@ SUITES = {
     # Two tests assert which nodes are stopped, and the end of a stall can undo their own SIGSTOP.
     "stalls": Suite(
         "on request",
-        without("simulator", "compiled", *NOT_ORDINARY),
+        without("simulator", *NOT_ORDINARY),
         "-n 6 --dist worksteal --ignore tests/core --ignore tests/net "
         "-k 'not (looked_at_hurt_and_stopped or followed_with_and_without_proc)'",
     ),

@@ -180,7 +180,4 @@ def test_make_run_names_the_build_in_one_line_on_standard_error(tmp_path):
         check=True,
     )
     assert done.stdout == "run\n"
-    assert re.fullmatch(
-        r"build: pure( \(.*\))?; C module: not in use \(RAFKA_PURE is set\); `make fast` makes .*\n",
-        done.stderr,
-    )
+    assert done.stderr == "build: pure; C module: not in use (RAFKA_PURE is set)\n"

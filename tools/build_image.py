@@ -4,7 +4,7 @@ The image has this Python, this machine's `sh` and the libraries that they load,
 requirements.lock. The same checkout and system packages give the same digest. The file is an OCI archive.
 
 The image gets the compiled build if this machine can compile it, and otherwise the pure build. RAFKA_COMPILE=1
-insists on the compiled build, and RAFKA_COMPILE=0 gives the pure build without the C module.
+insists on the compiled build, and RAFKA_COMPILE=0 gives the pure build.
 deploy/Dockerfile calls this script with --into, so both images contain the same build of Rafka.
 """
 
@@ -94,9 +94,7 @@ def copy(source: Path | str, target: Path) -> None:
 
 def can_compile() -> bool:
     """Whether this machine has a C compiler, and the headers of this Python."""
-    compiler = os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc"
-    has_headers = Path(sysconfig.get_path("include"), "Python.h").exists()
-    return has_headers and shutil.which(compiler.split()[0]) is not None
+    return subprocess.call([sys.executable, "-m", "tools.build_speedups", "--probe"], cwd=ROOT) == 0
 
 
 def build_wheel(folder: Path, choice: str) -> None:
@@ -109,7 +107,7 @@ def build_fastest_wheel(folder: Path) -> None:
     """Build the wheel that RAFKA_COMPILE asks for, or else the fastest one that this machine can make."""
     choice = os.environ.get("RAFKA_COMPILE", "")
     if not choice and can_compile():
-        print("compiling Rafka, which takes some minutes; RAFKA_COMPILE=0 skips that", file=sys.stderr)
+        print("compiling Rafka, which takes about a minute; RAFKA_COMPILE=0 skips that", file=sys.stderr)
         try:
             return build_wheel(folder, "1")
         except subprocess.CalledProcessError:
@@ -118,7 +116,7 @@ def build_fastest_wheel(folder: Path) -> None:
         print(
             "the image gets the slower pure build: compiling needs a C compiler and Python.h", file=sys.stderr
         )
-    return build_wheel(folder, choice)
+    return build_wheel(folder, choice or "0")
 
 
 def install_rafka(extras: list[str], *destination: str | Path) -> None:

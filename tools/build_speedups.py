@@ -218,7 +218,9 @@ def _is_current() -> bool:
 
 
 def _replace_library(folder: Path) -> None:
-    (folder / MANIFEST_NAME).unlink(missing_ok=True)  # a failed build must not leave an outdated library in use
+    (folder / MANIFEST_NAME).unlink(
+        missing_ok=True
+    )  # a failed build must not leave an outdated library in use
     find_headers()
     find_compiler()
     cython_version()
@@ -234,8 +236,10 @@ def _replace_library(folder: Path) -> None:
 
 def build(folder: Path = PACKAGE, *, is_required: bool = False) -> bool:
     """Bring the library in `folder` up to date, and return whether there is one."""
+    # Rafka 0.3 left these two builds in a checkout.
+    shutil.rmtree(folder / "_native", ignore_errors=True)
     with suppress(OSError):
-        (folder / "_speedups.abi3.so").unlink()  # left in a checkout by Rafka 0.3
+        (folder / "_speedups.abi3.so").unlink()
     try:
         if folder != PACKAGE or not _is_current():
             _replace_library(folder)
@@ -250,7 +254,9 @@ def build(folder: Path = PACKAGE, *, is_required: bool = False) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("folder", nargs="?", type=Path, default=PACKAGE, metavar="FOLDER")
-    parser.add_argument("--probe", action="store_true", help="only exit with 0 if Cython would be of use here")
+    parser.add_argument(
+        "--probe", action="store_true", help="only exit with 0 if Cython would be of use here"
+    )
     options = parser.parse_args()
     if options.probe:
         sys.exit(0 if can_compile() else 1)

@@ -93,7 +93,6 @@ Some settings below belong to features that have their own pages:
 |---|---|
 | object store | [Tiered topics](tiering.md), [diskless topics](diskless.md) and [backups](backup.md) |
 | erasure, legal hold | [Erasing personal data](erasure.md) |
-| C module | [The C module](quickstart.md#the-c-module) |
 | pure build, compiled build | [The compiled build](quickstart.md#the-compiled-build) |
 | native protocol | [Rafka's own protocol](native-protocol.md), which is separate from Kafka's |
 | flight recording | [Recording and replaying a broker's inputs](replay.md) |

@@ -8,7 +8,9 @@ RAFKA_COMPILE chooses what a wheel holds besides the Python sources:
 
 - By default, the C module, if this machine can build it.
 - With 0, nothing, so that the wheel suits every platform.
-- With 1, the C module and the modules that mypyc compiles. If mypyc's compilation fails, so does the build.
+- With 1, the C module. If its compilation fails, so does the build.
+
+A wheel with the C module suits one platform and one minor version of Python.
 """
 
 import os
@@ -21,10 +23,13 @@ from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 from hatchling.metadata.plugin.interface import MetadataHookInterface
-from packaging.tags import platform_tags
 
-STABLE_ABI = "cp311-abi3"
-"""The Pythons that can load the C module, as Py_LIMITED_API in rafka/_speedups.c sets them."""
+BUILD_C_MODULE = (
+    sys.executable,
+    "-c",
+    "import sys; sys.path.insert(0, '.'); from tools.build_speedups import main; main()",
+)
+"""With PYTHONSAFEPATH, `-m` would not find the script."""
 RELATIVE_LINK = re.compile(r"(?P<picture>!?)\[(?P<text>[^\]]*)\]\((?!\w+:|#)(?P<path>[^)]+)\)")
 
 
@@ -45,55 +50,29 @@ class IndexMetadata(MetadataHookInterface):
         metadata["urls"] = {name: repository + page for name, page in pages.items()} if repository else {}
 
 
-def local_platform() -> str:
-    """Return this machine's platform tag. Only an audit of a wheel can show that it meets manylinux or musllinux."""
-    return next(tag for tag in platform_tags() if not tag.startswith(("manylinux", "musllinux")))
-
-
 class PackageFiles(BuildHookInterface):
-    @property
-    def compiles(self) -> bool:
-        return self.target_name == "wheel" and os.environ.get("RAFKA_COMPILE", "") not in ("", "0")
-
     def dependencies(self) -> list[str]:
-        # mypyc reads the types of the libraries that Rafka imports.
-        return (
-            [*self.config["compiler"], *self.metadata.config["project"]["dependencies"]]
-            if self.compiles
-            else []
-        )
+        if self.target_name != "wheel" or subprocess.call([*BUILD_C_MODULE, "--probe"], cwd=self.root):
+            return []
+        return [
+            line for line in self.metadata.config["dependency-groups"]["build"] if line.startswith("cython")
+        ]
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         if self.target_name == "sdist":
             self._add_tracked(build_data)
-        elif os.environ.get("RAFKA_COMPILE") != "0":
-            is_editable = version == "editable"
-            self._add_c_module(build_data, is_editable=is_editable)
-            if self.compiles:
-                self._add_compiled(build_data, is_editable=is_editable)
-
-    def _add_c_module(self, build_data: dict[str, Any], *, is_editable: bool) -> None:
-        command = [sys.executable, "tools/build_speedups.py"]
-        if is_editable:
-            subprocess.run(command, cwd=self.root, check=True)
-            return
-        self._c_module_folder = tempfile.TemporaryDirectory()  # it lasts as long as the hook
-        subprocess.run([*command, self._c_module_folder.name], cwd=self.root, check=True)
-        if library := next(Path(self._c_module_folder.name).iterdir(), None):
-            build_data["force_include"][str(library)] = f"rafka/{library.name}"
-            build_data["pure_python"] = False
-            if not self.compiles:  # mypyc's modules suit only this version of Python
-                build_data["tag"] = f"{STABLE_ABI}-{local_platform()}"
-
-    def _add_compiled(self, build_data: dict[str, Any], *, is_editable: bool) -> None:
-        command = [sys.executable, "-m", "tools.native.build"]
-        if not is_editable:
+        elif version == "editable":
+            self._build_c_module()
+        else:
             self._folder = tempfile.TemporaryDirectory()  # it lasts as long as the hook
-            command.append(self._folder.name)
-            build_data["force_include"][self._folder.name] = "rafka/_native"
-            build_data.update(pure_python=False, infer_tag=True)
-        if subprocess.run(command, cwd=self.root, check=False).returncode:
-            sys.exit("The compilation failed. Without RAFKA_COMPILE Rafka is installed without mypyc.")
+            self._build_c_module(self._folder.name)
+            for file in Path(self._folder.name).iterdir():
+                build_data["force_include"][str(file)] = f"rafka/{file.name}"
+                build_data.update(pure_python=False, infer_tag=True)
+
+    def _build_c_module(self, *arguments: str) -> None:
+        if subprocess.call([*BUILD_C_MODULE, *arguments], cwd=self.root):
+            sys.exit("The compilation failed. RAFKA_COMPILE=0 installs Rafka without its C module.")
 
     def _add_tracked(self, build_data: dict[str, Any]) -> None:
         root = Path(self.root)

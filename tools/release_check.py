@@ -59,8 +59,6 @@ def stages() -> dict[str, str]:
                 scripts[f"python-{version}"] = (
                     f'{MAKE} test-python PYTHON="$(.ci/run --python {version})" TESTS="--reports \'$REPORTS\'"'
                 )
-        elif "compiled" in suite.builds:
-            scripts[name] = f"{MAKE} fast\n{command}"
         elif suite.when != "on request":
             scripts[name] = command
     return scripts

@@ -80,19 +80,17 @@ def run_tests(name: str, options: argparse.Namespace, pytest_options: Sequence[s
         f"--hypothesis-seed={ROUND}",
         *shlex.split(suite.options),
     ]
-    patterns = suite.paths
     share = options.share
     if options.brief and suite.is_shared_out:
         share = share or f"{(ROUND - 1) % SHARES + 1}/{SHARES}"
     elif options.brief:
         arguments.append("--brief")
-        patterns = suite.brief_paths or suite.paths
     if share:
         arguments.append(f"--share={share}")
 
     exit_codes = set()
     for build in suite.builds:
-        paths = options.paths or list(expanded(patterns)) or files_with_tests(suite, build, share)
+        paths = options.paths or list(expanded(suite.paths)) or files_with_tests(suite, build, share)
         if not paths:
             continue
         print(f"Suite {name} on the {build} build", flush=True)

@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, test-slow, test-sim, test-fallback, test-fast]
+        target: [test, test-slow, test-sim, test-fallback]
     steps:
       - uses: actions/checkout@v5
         with:

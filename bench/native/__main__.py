@@ -28,9 +28,9 @@ import partition_map
 import traffic
 from peers import Rafka, cpu_seconds
 
-from rafka.compiled import FINDER
 from rafka.hosting.ports import HOST, steady_ports
 from rafka.native import Client
+from rafka.speedups import BUILD
 
 LOADS = {
     "a value, 1 in flight": (traffic.Form(is_sdk=False), 1, 500, 1.0),
@@ -143,7 +143,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="rafka-native-") as temp:
         broker = Broker(Path(temp), args)
         try:
-            print(f"{FINDER.build} build, flush={args.flush}; µs are CPU time for a record")
+            print(f"{BUILD} build, flush={args.flush}; µs are CPU time for a record")
             for name, part in parts.items():
                 if args.only in (None, name):
                     part(broker, args)

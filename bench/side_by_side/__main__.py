@@ -1,11 +1,10 @@
 """Rafka beside Apache Kafka and other servers under the same loads: Markdown tables of ratios and goals.
 
     make bench                                                              # every row and every build
-    make bench BENCH="--rows 'app-*' --no-pure --no-compiled --rounds 2"    # the default build: 12 minutes
+    make bench BENCH="--rows 'app-*' --no-pure --rounds 2"                  # the compiled build: 12 minutes
     make bench BENCH="--rows 'small-*,fsync' --redis 127.0.0.1:6379@PID --nats 127.0.0.1:4222@PID"
 
-Rafka is measured in three builds. The default build is what `make run` and pip install: Python with the small C module.
-The pure build has no C at all, as on a machine without a compiler. The compiled build is that of `make fast`.
+Rafka is measured in both builds. `make run` and pip give the compiled build, or the pure build without a C compiler.
 
 The loads of applications come first, then the cost of fsync with three replicas, then raw requests. Kafka, each build
 of Rafka and a bare C server are started on loopback. Rounds alternate between the servers, so that noise falls on all.
@@ -89,11 +88,9 @@ def arguments() -> argparse.Namespace:
     )
     parser.add_argument("--driver", default="auto")
     parser.add_argument("--no-kafka", action="store_true", help="do not start Apache Kafka")
-    parser.add_argument("--no-default", action="store_true", help="do not measure the default build")
-    parser.add_argument("--no-pure", action="store_true", help="do not measure the build without any C")
-    parser.add_argument(
-        "--no-compiled", action="store_true", help="do not compile or measure the compiled build"
-    )
+    parser.add_argument("--no-default", action="store_true", help="another name for --no-compiled")
+    parser.add_argument("--no-pure", action="store_true", help="do not measure the pure build")
+    parser.add_argument("--no-compiled", action="store_true", help="do not measure the compiled build")
     parser.add_argument(
         "--chart",
         type=Path,
@@ -139,17 +136,12 @@ def arguments() -> argparse.Namespace:
 def available_builds(args: argparse.Namespace) -> list[str]:
     """Make the builds to measure, and return their names in the order of their columns."""
     builds = []
-    if not args.no_default and build_speedups.build():
-        builds.append("default")
+    # Either option alone, together with --no-pure, still leaves a build to measure.
+    skips = [args.no_default, args.no_compiled]
+    if not (all(skips) if args.no_pure else any(skips)) and build_speedups.build():
+        builds.append("compiled")
     if not args.no_pure:
         builds.append("pure")
-    if not args.no_compiled:
-        if machine.compile_rafka():
-            builds.append("compiled")
-        else:
-            print(
-                "The compiled build is left out: it needs a C compiler and Python's headers.", file=sys.stderr
-            )
     if not builds:
         sys.exit("None of the chosen builds can be made. Leave out --no-pure to measure the pure build.")
     return builds

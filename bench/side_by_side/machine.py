@@ -3,7 +3,6 @@
 import os
 import platform
 import shutil
-import subprocess
 import sys
 import sysconfig
 from pathlib import Path
@@ -26,14 +25,6 @@ def missing_tools(needs_java: bool) -> list[str]:
 
 def has_c_compiler() -> bool:
     return shutil.which("cc") is not None
-
-
-def compile_rafka() -> bool:
-    """Bring the compiled build up to date, as `make fast` does. Return whether that has worked."""
-    command = [sys.executable, "-m", "tools.native.build"]
-    return (
-        has_c_compiler() and subprocess.run(command, cwd=ROOT, stdout=sys.stderr, check=False).returncode == 0
-    )
 
 
 def processor() -> str:

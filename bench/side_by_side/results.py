@@ -15,7 +15,7 @@ class Server:
     """A running server. protocol: kafka, floor, redis or nats. pids: comma-separated, or "" if they are unknown.
 
     is_synced: whether it syncs before each response; a row can also ask a Kafka broker for that, by its topic.
-    build: default, pure or compiled, if the run has started this server from the checkout.
+    build: pure or compiled, if the run has started this server from the checkout.
     """
 
     name: str

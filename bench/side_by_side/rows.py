@@ -58,13 +58,12 @@ APPLICATIONS = [
     application("app-replicated", 16, 2000, nodes=3),
 ]
 APPLICATION_GOALS = {
-    "Rafka, default": (1.1, 0.8, 0.4),
+    "Rafka, compiled": (1.1, 0.8, 0.4),
     "Rafka, pure": (None, None, 1),
-    "Rafka, compiled": (1.1, 0.8, 0.5),
     "Rafka, compiled, flush=os": (None, None, 0.35),
 }
 """The most for the median, the 99th percentile and the CPU time. Kafka does not sync."""
-REPLICATED_GOALS = APPLICATION_GOALS | {"Rafka, default": (None, None, 0.5)}
+REPLICATED_GOALS = APPLICATION_GOALS | {"Rafka, compiled": (None, None, 0.5)}
 """The same for an application with three replicas."""
 KEEPS_UP_GOAL = 0.95
 """The least share of the offered rate, counting the time until the last record has arrived."""

@@ -33,16 +33,16 @@ def measure(loads: Sequence[Load], seconds: float) -> Iterator[Measurement]:
 
 def _need_c_module() -> None:
     command = [sys.executable, "-c", "from rafka.speedups import REASON; print(REASON)"]
-    reason = subprocess.check_output(command, cwd=ROOT, env=environment_for("default"), text=True).strip()
+    reason = subprocess.check_output(command, cwd=ROOT, env=environment_for("compiled"), text=True).strip()
     if reason:
-        raise SizingError(f"the default build needs the C module, but {reason}")
+        raise SizingError(f"the compiled build needs the C module, but {reason}")
 
 
 def _measure(load: Load, generator: Path, directory: Path, seconds: float) -> Measurement:
     if load.replicas == 1:
-        brokers = Rafka(directory, "fsync", "auto", build="default")
+        brokers = Rafka(directory, "fsync", "auto", build="compiled")
     else:
-        brokers = Nodes(directory, argparse.Namespace(brokers=load.replicas, flush="fsync"), build="default")
+        brokers = Nodes(directory, argparse.Namespace(brokers=load.replicas, flush="fsync"), build="compiled")
     try:
         loopback_before = _loopback_bytes()
         report = _generate(load, generator, brokers, seconds)

@@ -27,9 +27,9 @@ from peers import Rafka, cpu_seconds
 from rafka.cli.network.connection import BrokerConnection
 from rafka.client.offsets import TopicPartition as Place
 from rafka.client.offsets import offsets_request
-from rafka.compiled import FINDER
 from rafka.core.api.list_offsets_response import ListOffsetsResponse
 from rafka.core.node.requests.partition_queries import EARLIEST_LOCAL
+from rafka.speedups import BUILD
 
 MIB, RECORD_BYTES = 1 << 20, 10_000
 BOTH = ("remote.log.manager.task.interval.ms=1000", "log.retention.check.interval.ms=1000")
@@ -122,7 +122,7 @@ def main() -> None:
         (scratch / "store").mkdir()
         rafka = Rafka(scratch, "os", "auto", (*BOTH, f"remote.storage.url={scratch}/store"))
         stack.callback(rafka.stop)
-        brokers: dict[str, Rafka | Kafka] = {f"Rafka, {FINDER.build}": rafka}
+        brokers: dict[str, Rafka | Kafka] = {f"Rafka, {BUILD}": rafka}
         if not options.no_kafka:
             settings = (*BOTH, *KAFKA, f"rsm.config.dir={scratch}")
             brokers["Kafka"] = Kafka(scratch, "os", 1, settings, plugins=["tiered_storage"])

@@ -24,7 +24,7 @@ from importlib.util import MAGIC_NUMBER, cache_from_source
 from mmap import ACCESS_READ, mmap
 from types import CodeType, ModuleType
 
-from rafka.compiled import FINDER, ROOT
+from rafka.compiled import ROOT
 
 SourceStamp = tuple[int, int]
 """A source's time of change in whole seconds, which archives and container images keep, and its size."""
@@ -58,7 +58,7 @@ def without_collections() -> Iterator[None]:
 @contextmanager
 def _cached(name: str) -> Iterator[None]:
     """Serve the block's imports from the cache of that name. Afterwards, add the modules that it lacked."""
-    path = cache_from_source(os.path.join(ROOT, f"{name}-{FINDER.build}.py"))
+    path = cache_from_source(os.path.join(ROOT, f"{name}-imports.py"))
     finder = CacheFinder(_read(path))
     position = sys.meta_path.index(PathFinder)
     # The list is replaced, not changed: another thread may be going through it.

@@ -16,7 +16,7 @@ from typing import Any
 import click
 
 from rafka.cli.lazy import LazyGroup
-from rafka.compiled import FINDER, PureBuildRequired
+from rafka.compiled import PureBuildRequired
 from rafka.core.errors import RafkaError
 
 VERSION = "0.4.0"
@@ -191,7 +191,7 @@ def show_version(ctx: click.Context, _param: click.Parameter, is_given: bool) ->
         from rafka import speedups
 
         click.echo(f"rafka {VERSION}")
-        click.echo(f"build: {FINDER}\n{speedups.status()}", err=True)
+        click.echo(speedups.status(), err=True)
         ctx.exit()
 
 
@@ -241,7 +241,7 @@ def write_output_whole() -> None:
 
 
 def rerun_pure() -> int:
-    """Run the same command without compiled modules, and return its exit code."""
+    """Run the same command on the pure build, and return its exit code."""
     os.environ["RAFKA_PURE"] = "1"
     command = [sys.executable, *sys.orig_argv[1:]]
     if os.name == "posix":

@@ -21,7 +21,6 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 from rafka import core, net, speedups
-from rafka.compiled import FINDER
 from rafka.core.config.advertised import with_advertised_hosts
 from rafka.core.config.cordoned import ALL, CORDONED, wrong_with_cordon
 from rafka.core.config.log import VALIDATION_BUILD
@@ -460,7 +459,7 @@ def settings_of(
         merged[name] = text
     merged.setdefault("listeners", _listener(listen))
     # That records are scanned in C is stored as a setting, so that a replay in pure Python makes the same decisions.
-    if FINDER.modules or speedups.MODULE is not None:
+    if speedups.MODULE is not None:
         merged.setdefault(VALIDATION_BUILD, "compiled")
     if CORDONED in merged:
         # Paths may be relative to the working directory, but are later compared in absolute form.

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from rafka import testing
-from rafka.compiled import FINDER
 from rafka.testing import log, switches, unfired
 
 if TYPE_CHECKING:
@@ -41,7 +40,7 @@ class _PlainFinder:
     def find_spec(self, name: str, path: Sequence[str] | None, _target: object = None) -> ModuleSpec | None:
         if not name.startswith("rafka."):
             return None
-        return FINDER.find_spec(name) or PathFinder.find_spec(name, path)
+        return PathFinder.find_spec(name, path)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -75,7 +75,7 @@ def test_a_broker_starts_without_the_parts_that_a_first_record_does_not_need():
     assert imported & (unused | libraries) == set()
     # A start imports about 375 modules, at a quarter of a millisecond each. Twice as many mean that optional parts
     # are no longer imported at their first use.
-    assert sum(name.startswith("rafka.") and not name.endswith("__mypyc") for name in imported) <= 750
+    assert sum(name.startswith("rafka.") for name in imported) <= 750
 
 
 def test_a_command_of_clients_imports_neither_the_broker_nor_attrs():

@@ -24,8 +24,8 @@ from tests.test_docs import blocks
 pytestmark = [pytest.mark.install, pytest.mark.timeout(600)]
 DEPLOY = ROOT / "deploy"
 BUILD_STAGE, FINAL_STAGE = (DEPLOY / "Dockerfile").read_text().split("\nFROM ")[1:]
-WITHOUT_BUILDS = shutil.ignore_patterns("__pycache__", "_native", "_speedups*.so")
-"""As in .dockerignore. Other tests and `make fast` create and rename files there during the copy."""
+WITHOUT_BUILDS = shutil.ignore_patterns("__pycache__", "_native", "_speedups.*")
+"""As in .dockerignore. Other tests and builds create and rename files there during the copy."""
 
 
 def instructions(stage, kind):

@@ -25,14 +25,14 @@ def attempts(monkeypatch):
 def test_a_failed_compilation_gives_the_pure_build_and_says_so(attempts, monkeypatch, tmp_path, capsys):
     monkeypatch.setattr(build_image, "can_compile", lambda: True)
     build_image.build_fastest_wheel(tmp_path)
-    assert attempts == ["1", ""]
+    assert attempts == ["1", "0"]
     assert "warning: the compilation failed" in capsys.readouterr().err
 
 
 def test_a_machine_without_a_compiler_gets_the_pure_build(attempts, monkeypatch, tmp_path):
     monkeypatch.setenv("CC", "no-such-compiler")
     build_image.build_fastest_wheel(tmp_path)
-    assert attempts == [""]
+    assert attempts == ["0"]
 
 
 def test_a_compiled_build_that_was_asked_for_is_not_replaced(attempts, monkeypatch, tmp_path):

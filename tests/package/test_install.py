@@ -14,12 +14,15 @@ from pathlib import Path
 
 import pytest
 
+from rafka.compiled import LIBRARY_NAME, MANIFEST_NAME
 from tests.cli.process import ROOT
+from tools.build_speedups import CACHE
 
 pytestmark = [pytest.mark.install, pytest.mark.timeout(600)]
 REPOSITORY = "https://forge.example/team/rafka"
 OUTSIDE = {name: text for name, text in os.environ.items() if not name.startswith(("PYTHON", "RAFKA_"))}
 OUTSIDE["PIP_COMPILE"] = "0"  # most modules are never imported here
+OUTSIDE["SPEEDUPS_CACHE"] = str(CACHE)  # `make setup` has compiled the same translation
 
 
 def run(*words, cwd, **variables):
@@ -109,8 +112,12 @@ def test_a_build_without_an_address_has_no_dead_links(pure_dist):
 
 def test_the_wheel_has_the_c_module_and_a_tag_that_says_so(dist):
     (wheel,) = dist.glob("*.whl")
-    assert wheel.name.endswith(f"-cp311-abi3-linux_{platform.machine()}.whl")
-    assert [name for name in metadata_of(dist)[1] if name.endswith(".so")] == ["rafka/_speedups.abi3.so"]
+    python = f"cp3{sys.version_info.minor}"
+    assert wheel.name.endswith(f"-{python}-{python}-linux_{platform.machine()}.whl")
+    assert {name for name in metadata_of(dist)[1] if "/_speedups" in name} == {
+        f"rafka/{LIBRARY_NAME}",
+        f"rafka/{MANIFEST_NAME}",
+    }
 
 
 @pytest.mark.long

@@ -103,7 +103,13 @@ def constants(number: int) -> object:
 
 @hot
 def comparisons(first: int, second: int) -> object:
-    return first < second, 0 <= first <= second, first in (1, second), min(first, second), max(first, second, 3)
+    return (
+        first < second,
+        0 <= first <= second,
+        first in (1, second),
+        min(first, second),
+        max(first, second, 3),
+    )
 
 
 @hot
@@ -226,9 +232,9 @@ def optional_number(number: int | None) -> int | None:
 
 
 @hot
-def optional_pair(is_set: bool) -> tuple[int, int] | None:
+def optional_pair(is_set: bool) -> tuple[int, str] | None:
     if is_set:
-        return 1, 2
+        return 1, "one"
     return None
 
 

@@ -11,7 +11,12 @@ from itertools import product
 from rafka import speedups
 from rafka.core import sample
 
-EDGES = [sign * (1 << bits) + step for bits in (7, 8, 15, 16, 30, 31, 32, 63, 64) for sign in (1, -1) for step in (-1, 0)]
+EDGES = [
+    sign * (1 << bits) + step
+    for bits in (7, 8, 15, 16, 30, 31, 32, 63, 64)
+    for sign in (1, -1)
+    for step in (-1, 0)
+]
 NUMBERS = [*range(-6, 7), *EDGES, 63, 64, (1 << 64) + 1, 1 << 70]
 DATA = b"\x80\x01\xff\x7f\x00"
 
@@ -45,7 +50,9 @@ def outcomes_of(function) -> Iterator[tuple[str, str]]:
     makers = [VALUES[parameter.annotation] for parameter in signature(function).parameters.values()]
     for choices in product(*(range(len(make())) for make in makers)):
         arguments = [make()[choice] for make, choice in zip(makers, choices, strict=True)]
-        call = repr([argument.tolist() if isinstance(argument, memoryview) else argument for argument in arguments])
+        call = repr(
+            [argument.tolist() if isinstance(argument, memoryview) else argument for argument in arguments]
+        )
         try:
             yield call, repr(function(*arguments))
         except Exception as error:

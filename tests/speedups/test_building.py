@@ -41,7 +41,9 @@ def make(checkout, **variables):
 
 
 def answer_and_reason(checkout, **variables):
-    code = "from rafka import speedups; from rafka.core.sample import answer; print(answer(), speedups.REASON)"
+    code = (
+        "from rafka import speedups; from rafka.core.sample import answer; print(answer(), speedups.REASON)"
+    )
     return python(checkout, "-B", "-c", code, **variables).stdout.strip()
 
 
@@ -74,7 +76,8 @@ def test_only_a_changed_translation_is_compiled(checkout, path, addition, output
 
 
 @pytest.mark.parametrize(
-    ("name", "content"), [(LIBRARY_NAME, b"text"), (MANIFEST_NAME, b"\xff"), (MANIFEST_NAME, b"a b"), (MANIFEST_NAME, b"")]
+    ("name", "content"),
+    [(LIBRARY_NAME, b"text"), (MANIFEST_NAME, b"\xff"), (MANIFEST_NAME, b"a b"), (MANIFEST_NAME, b"")],
 )
 def test_a_damaged_build_is_not_used_and_is_repaired(checkout, name, content):
     (checkout / "rafka" / name).write_bytes(content)
@@ -138,7 +141,10 @@ def test_an_unsupported_platform_never_fails_an_installation(patch, reason, tmp_
 
 
 def test_a_class_that_would_lose_a_value_or_a_base_is_refused(checkout):
-    classes = {"must be a ClassVar": "Valued:\n    limit: int = 5", "cannot derive from": "Derived(Exception): ..."}
+    classes = {
+        "must be a ClassVar": "Valued:\n    limit: int = 5",
+        "cannot derive from": "Derived(Exception): ...",
+    }
     for number, text in enumerate(classes.values()):
         (checkout / f"rafka/core/class{number}.py").write_text(f"{CODE}@hot\nclass {text}\n")
     build(checkout)

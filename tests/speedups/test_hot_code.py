@@ -27,7 +27,9 @@ def direct_calls(root) -> dict[str, set[str]]:
 
 def ancestors(cls: Class):
     for node in cls.node.bases:
-        base = cls.module.resolve(node) or cls.module.resolve(getattr(node, "value", node))  # Server[Protocol]
+        base = cls.module.resolve(node) or cls.module.resolve(
+            getattr(node, "value", node)
+        )  # Server[Protocol]
         if isinstance(base, Class):
             yield base
             yield from ancestors(base)
@@ -102,7 +104,13 @@ def test_hot_code_sees_a_planted_bug(unusual):
         assert scan_nothing() == 5
 
 
-@pytest.mark.parametrize("prefix", ["rafka", "rafka.core rafka.net rafka.io rafka.testing rafka.client rafka.hosting rafka.observe rafka.tls"])
+@pytest.mark.parametrize(
+    "prefix",
+    [
+        "rafka",
+        "rafka.core rafka.net rafka.io rafka.testing rafka.client rafka.hosting rafka.observe rafka.tls",
+    ],
+)
 def test_a_broker_works_after_rafka_is_imported_again(prefix):
     """pytester and `mock.patch.dict(sys.modules)` forget the modules that a test has imported."""
     code = f"""

@@ -29,7 +29,14 @@ def test_valid_and_damaged_requests_are_treated_alike(workload, kinds):
 
 @pytest.mark.parametrize(
     ("profile", "nodes", "seeds"),
-    [("default", 1, 8), ("default", 3, 3), ("protocol", 1, 1), ("transactions", 1, 2), ("share", 1, 2), ("native", 1, 2)],
+    [
+        ("default", 1, 8),
+        ("default", 3, 3),
+        ("protocol", 1, 1),
+        ("transactions", 1, 2),
+        ("share", 1, 2),
+        ("native", 1, 2),
+    ],
 )
 def test_a_seed_has_the_same_trace_hash_on_both_builds(profile, nodes, seeds):
     assert len(common_outcomes("simulations", seeds, profile, nodes)) == seeds

@@ -73,8 +73,8 @@ def test_nothing_is_compared_without_figures_of_kafka(others):
 @pytest.mark.parametrize(
     ("row", "build", "ratios"),
     [
-        (ONE_PARTITION, "default", ["1.00 ≤ 1.1: met", "0.90 ≤ 0.8: **missed**", "0.45 ≤ 0.4: **missed**"]),
-        (REPLICATED, "default", ["1.00", "0.90", "0.45 ≤ 0.5: met"]),
+        (ONE_PARTITION, "compiled", ["1.00 ≤ 1.1: met", "0.90 ≤ 0.8: **missed**", "0.45 ≤ 0.4: **missed**"]),
+        (REPLICATED, "compiled", ["1.00", "0.90", "0.45 ≤ 0.5: met"]),
         (ONE_PARTITION, "pure", ["1.00", "0.90", "0.45 ≤ 1: met"]),
     ],
 )
@@ -135,9 +135,9 @@ def test_the_command_names_the_missing_tools(tmp_path):
 def test_each_row_that_misses_a_goal_is_listed_with_the_cores_that_it_keeps_busy():
     slow, fast = Sample(10, 60, 20, 0, 10, 10_000, 35), Sample(5, 15, 5, 0, 10, 10_000, 35)
     results = {
-        ONE_PARTITION: {kafka(): [sample(5, 20, 60)], rafka("default"): [slow]},
-        MANY_PARTITIONS: {kafka(): [sample(5, 20, 60)], rafka("default"): [fast]},
+        ONE_PARTITION: {kafka(): [sample(5, 20, 60)], rafka("compiled"): [slow]},
+        MANY_PARTITIONS: {kafka(): [sample(5, 20, 60)], rafka("compiled"): [fast]},
     }
     assert list(report.causes(results))[2:] == [
-        f"| {ONE_PARTITION.title} | Rafka, default | median, CPU time | 0.60 | 0.20 | 0.35 | 0.00 |"
+        f"| {ONE_PARTITION.title} | Rafka, compiled | median, CPU time | 0.60 | 0.20 | 0.35 | 0.00 |"
     ]

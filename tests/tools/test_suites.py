@@ -90,6 +90,6 @@ def test_the_rounds_take_the_long_tests_in_turn(run_suites):
 
 def test_a_file_that_cannot_be_imported_fails_the_suite(run_suites, tmp_path):
     (tmp_path / "tests/test_new.py").write_text("import absent_module")
-    done, _ = run_suites("compiled-long", "--brief")
+    done, _ = run_suites("long", "--brief")
     assert done.returncode == 1
     assert "FAILED in collect: tests/test_new.py" in done.stdout

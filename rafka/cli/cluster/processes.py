@@ -23,7 +23,6 @@ from typing import Any, Final
 
 import attrs
 
-from rafka.compiled import SWITCHES
 from rafka.core.errors import RafkaError
 from rafka.hosting.python_process import start_python
 
@@ -117,7 +116,8 @@ class LocalCluster:
         command += ["--data-dir", str(self.data_dir(node))]
         command += ["--ready-file", str(self._ready(node))]
         environment = {name: text for name, text in os.environ.items() if not name.startswith("RAFKA_")}
-        environment |= {name: os.environ[name] for name in SWITCHES if name in os.environ}
+        if "RAFKA_PURE" in os.environ:
+            environment["RAFKA_PURE"] = os.environ["RAFKA_PURE"]
         with (self.directory / f"node-{node.id}.log").open("ab") as log:
             process = start_python(command, environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         state_and_start = _process(process.pid)

@@ -19,7 +19,6 @@ from rafka import speedups
 from rafka.cli.command import Command
 from rafka.cli.options import directories
 from rafka.cli.terminal.output import show_json, show_table
-from rafka.compiled import FINDER
 from rafka.syncs import sync_data
 
 BLOCK = bytes(4096)
@@ -75,7 +74,7 @@ def examine(data_dir: Path) -> DoctorReport:
     return {
         "platform": f"{platform.system()} {platform.release()} {platform.machine()}",
         "python": platform.python_version(),
-        "build": FINDER.build,
+        "build": speedups.BUILD,
         "c_module": speedups.MODULE is not None,
         "cpus": os.cpu_count(),
         "driver": choice.name,
@@ -94,9 +93,9 @@ def meaning(report: DoctorReport, name: str) -> str:
     fact = report[name]
     match name, fact:
         case "build", "pure":
-            return FINDER.reason or "the compiled build needs less CPU per request (docs/quickstart.md)"
+            return "the compiled build needs less CPU per request (docs/quickstart.md)"
         case "c_module", True:
-            return "records are checked and requests are split in C"
+            return "producing and fetching run as native code"
         case "c_module", False:
             return f"more CPU per record: {speedups.REASON}"
         case "driver", "uring":

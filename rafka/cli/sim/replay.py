@@ -23,7 +23,6 @@ from rafka.cli.command import Command
 from rafka.cli.options import refuse_idle, with_json
 from rafka.cli.terminal.output import show_json
 from rafka.cli.timestamps import read_moment
-from rafka.compiled import FINDER
 from rafka.core.errors import RafkaError
 from rafka.formats.units import counted
 
@@ -129,7 +128,6 @@ def replay(  # noqa: PLR0913 – one parameter for each option
 
     With --fork the node then continues in the simulator, from where the replay ended, under the faults of a seed.
     """
-    FINDER.require_pure("a replay")
     from rafka.core.recording.format import RecordingError
     from rafka.sim.profile import ProfileError
     from rafka.sim.replay.replayer import Replay, life_in

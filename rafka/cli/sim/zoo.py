@@ -17,7 +17,6 @@ import click
 from rafka.cli.command import Command
 from rafka.cli.options import need_writable, refuse_idle, with_json
 from rafka.cli.terminal.output import show_json
-from rafka.compiled import FINDER
 from rafka.core.errors import RafkaError
 
 if TYPE_CHECKING:
@@ -84,7 +83,6 @@ def zoo(  # noqa: PLR0913 – one parameter for each option
 
     The mutation score is the share of bugs found. Each seed that finds a bug is run again without it, and must pass.
     """
-    FINDER.require_pure("planting a bug")
     from rafka.sim.workloads.table import TABLE, workload_named
     from rafka.sim.zoo.all import BUGS
     from rafka.sim.zoo.hunt import hunt_all, record

@@ -185,8 +185,8 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         ConfigType.STRING,
         "pure",
         "How record.validation=auto behaves. With compiled, the broker checks all produced records; with "
-        "pure, it checks a sample under high load. A broker that has Rafka's C module, or is the compiled "
-        "build, sets this to compiled automatically. Rafka only.",
+        "pure, it checks a sample under high load. A broker that runs the compiled "
+        "build sets this to compiled automatically. Rafka only.",
         choices=("pure", "compiled"),
     ),
     Setting(

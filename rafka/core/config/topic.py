@@ -327,7 +327,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         ConfigType.STRING,
         "auto",
         "Which produced batches the broker checks record by record. With full, the broker checks every "
-        "batch. With auto, the broker checks every batch if it has Rafka's C module or is the compiled build, "
+        "batch. With auto, the broker checks every batch if it runs the compiled build, "
         "and otherwise as many as it can in 3 % of one core's time. With header, the broker checks a batch "
         "only if another setting needs the check, or if the batch's header looks wrong, for example in its "
         "timestamps. Rafka only.",

@@ -5,8 +5,7 @@ bounded size start in the middle of a process's life.
 
 A machine is plain data except for its scripts, the generators that do sequential work on files, which cannot be
 serialised. While a script runs, `freeze` fails, and the recorder tries again a few turns of the event loop later.
-The source of randomness is left out and supplied again by `thaw`. A snapshot of objects that mypyc has compiled
-names only their classes and fields, and is thawed by the pure Python build.
+The source of randomness is left out and supplied again by `thaw`. Either build loads the snapshots of the other.
 
 A recording is untrusted input. `thaw` builds only classes of `rafka.core` and `rafka.net` and the containers listed
 here, and calls only the listed functions, so a recording cannot run code of its own.
@@ -14,7 +13,6 @@ here, and calls only the listed functions, so a recording cannot run code of its
 
 import pickle
 from collections import Counter, OrderedDict, deque
-from collections.abc import Generator
 from enum import Enum
 from struct import Struct
 from types import BuiltinMethodType, GeneratorType, MethodType
@@ -22,7 +20,6 @@ from typing import Any
 
 from rafka.core.machine import Entropy, Machine
 from rafka.core.recording.format import RecordingError
-from rafka.core.script import StartedScript
 
 RINGS = ("rafka.core.", "rafka.net.")
 """The packages whose classes a snapshot may contain."""
@@ -142,14 +139,6 @@ class _Pickler(pickle.Pickler):
             if obj.gi_frame is not None:
                 raise FreezeError("a script is under way")
             return (FinishedScript, ())
-        if hasattr(obj_class, "__mypyc_attrs__"):
-            fields = obj.__getstate__()
-            if obj_class is StartedScript and obj.finished:
-                fields["script"] = FinishedScript()
-            # Pickle's long form: create the object, and then call `set_fields(object, fields)`.
-            return (instance_of, (obj_class,), fields, None, None, set_fields)
-        if isinstance(obj, Generator):  # a compiled one, which does not tell whether it has ended
-            raise FreezeError("a script is under way")
         return NotImplemented
 
 
@@ -188,7 +177,7 @@ def _is_part(kind: type) -> bool:
 
 
 def instance_of(kind: type) -> object:
-    """Rebuild an object that was compiled when it was frozen, without its fields."""
+    """Rebuild an object without its fields. The compiled builds up to Rafka 0.3 wrote their objects in this way."""
     return object.__new__(kind)
 
 

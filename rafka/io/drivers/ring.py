@@ -29,7 +29,6 @@ from collections.abc import Callable
 from struct import Struct
 from typing import Protocol
 
-from rafka.compiled import FINDER
 from rafka.core.time_units import SECOND
 from rafka.speedups import hot
 
@@ -106,12 +105,7 @@ class Linux:
 
 
 def _syscall_function() -> Callable[..., int]:
-    """Return `RingKernel.syscall`. A compiled build has its own (tools/native/shortcuts.c), which bypasses libffi."""
-    if spec := FINDER.find_spec(__name__):
-        find = ctypes.PyDLL(spec.origin).rafka_syscall_function
-        find.restype = ctypes.py_object
-        direct: Callable[..., int] = find()
-        return direct
+    """Return `RingKernel.syscall`."""
     # `argtypes` is not set: it would take 1.5 us of 2.6 us per call. Plain ints are passed as 32 bits, so wider
     # arguments must be ctypes objects.
     function = ctypes.CDLL(None, use_errno=True).syscall

@@ -1,8 +1,4 @@
-"""The broker of a simulated cluster, which reports each turn of its event loop to the run's oracles.
-
-The class has a module of its own so that `make fast-sim` can compile it. If it were interpreted, all calls between
-the methods that it inherits from the compiled server would go through the interpreter.
-"""
+"""The broker of a simulated cluster, which reports each turn of its event loop to the run's oracles."""
 
 from collections.abc import Callable
 

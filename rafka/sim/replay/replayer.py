@@ -24,7 +24,6 @@ from struct import pack
 
 import attrs
 
-from rafka.compiled import FINDER
 from rafka.core.config.broker import AUTO_UPGRADE
 from rafka.core.config.observability import LAG_INTERVAL
 from rafka.core.config.settings import Settings
@@ -357,7 +356,6 @@ class Replay:
         """Make the machine from a snapshot. `source` identifies the code that took it; known older ones are
         migrated.
         """
-        FINDER.require_pure("loading a snapshot")
         # A snapshot hides the secrets of its settings.
         recorded = None if self.chain.cipher is None else Settings.from_pairs(self.chain.header.settings)
         if source in MIGRATED_SOURCES:

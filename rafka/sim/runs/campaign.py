@@ -18,7 +18,6 @@ from typing import Any
 import attrs
 
 import rafka
-from rafka.compiled import FINDER
 from rafka.core.shape import evolve, value
 from rafka.sim.fault_profiles import OF_CLUSTERS
 from rafka.sim.knobs import Knobs
@@ -30,6 +29,7 @@ from rafka.sim.runs.process_pool import spread
 from rafka.sim.runs.single_node import SITE
 from rafka.sim.shrink import entity_of
 from rafka.sim.workloads.table import TABLE, switched_on, workload_named
+from rafka.speedups import BUILD
 
 RESULTS_FILES_MAX = 20
 """The number of results files kept in a folder."""
@@ -216,7 +216,7 @@ def results_file_in(folder: Path, job: Job) -> Path:
 
 def _header(job: Job) -> str:
     turns = [attrs.asdict(turn) | {"profile": attrs.asdict(turn.found())} for turn in job.turns()]  # type: ignore[arg-type]
-    return json.dumps({"rafka": source_digest(), "build": FINDER.build, "turns": turns})
+    return json.dumps({"rafka": source_digest(), "build": BUILD, "turns": turns})
 
 
 def _resume(results_file: Path, job: Job) -> dict[int, Verdict]:

@@ -14,7 +14,6 @@ from collections import deque
 from collections.abc import Hashable
 from typing import Any
 
-from rafka.speedups import require_python_classes
 from rafka.core.api import APIS
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.api.api_versions_request import ApiVersionsRequest
@@ -92,6 +91,7 @@ from rafka.sim.snapshots.fetches import renew_fetches
 from rafka.sim.snapshots.produces import renew_produces
 from rafka.sim.snapshots.senders import renew_senders
 from rafka.sim.snapshots.stand_ins import StandIn, read_stand_ins
+from rafka.speedups import require_python_classes
 
 RELEASED_SOURCE = "00630aa9a074c476b4e1f18a5e69093c"
 """The source hash in the recordings of release d79be88."""

@@ -21,7 +21,6 @@ from typing import Any
 import attrs
 
 from rafka import speedups
-from rafka.compiled import FINDER
 from rafka.core.shape import value
 
 Mutation = Callable[..., Any]
@@ -165,7 +164,6 @@ def family(
 @contextmanager
 def planted(bug: Bug) -> Iterator[Plant]:
     """Plant a bug for as long as the context lasts."""
-    FINDER.require_pure("planting a bug")
     plant = Plant()
     with speedups.interpreted():
         try:

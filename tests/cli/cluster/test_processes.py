@@ -36,7 +36,7 @@ def test_a_node_gets_the_variables_that_choose_the_build_and_no_others_of_rafka(
         return SimpleNamespace(pid=os.getpid())
 
     monkeypatch.setattr(processes, "start_python", start_python)
-    switches = {"RAFKA_PURE": "1", "RAFKA_INTERPRETED": "0"}
+    switches = {"RAFKA_PURE": "1"}
     for name, text in {**switches, "RAFKA_LISTEN": "127.0.0.1:0"}.items():
         monkeypatch.setenv(name, text)
     node = processes.NodeProcess(1, 0, 0, 0, 0)
