@@ -13,19 +13,16 @@ refuses nothing: it leaves whatever is unusual or wrong to the `CommandReader`.
 
 import re
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.plain_produce import PlainHead
 from rafka.core.shape import value
 from rafka.net.native.arguments import PartitionName
 from rafka.net.native.connection import NativeConnection
-from rafka.net.native.primitives import has_at
 from rafka.net.native.scanned_records import NO_TIME, ScannedRecord
 from rafka.net.native.syntax import EPOCH_MAX, ITEMS_MAX, RECORDS_MAX, TAG
-
-if TYPE_CHECKING:
-    from mypy_extensions import i64  # an int that mypyc keeps in a register
+from rafka.speedups import hot
 
 COMMAND_BYTES_MAX: Final = 128 << 10
 _DIGITS_MAX: Final = 18
@@ -48,6 +45,7 @@ class _Unusual(Exception):
     """The command is not for the scanner."""
 
 
+@hot
 @value
 class AppendTarget:
     """The partition and the producer that a client's APPENDs repeat."""
@@ -62,6 +60,7 @@ class AppendTarget:
     epoch: int
 
 
+@hot
 @value
 class ScannedAppend:
     """One APPEND command that the scanner has read."""
@@ -75,6 +74,7 @@ class ScannedAppend:
     """The command's bytes on the wire."""
 
 
+@hot
 class AppendScanner:
     """The scanner of one connection."""
 
@@ -91,6 +91,7 @@ class AppendScanner:
         self._buffer = b""
         self._at = self._end_max = self._items = 0
 
+    @hot
     def scan(self, buffer: bytes, start: int, bytes_max: int) -> ScannedAppend | None:
         """Return the command at a position, if it is a whole and usual APPEND."""
         self._buffer, self._at, self.is_cut = buffer, start, False
@@ -108,6 +109,7 @@ class AppendScanner:
         self._buffer = b""
         return append
 
+    @hot
     def _tag_and_known_target(self) -> bytes | None:
         """Return the tag if the previous target follows it, and None otherwise.
 
@@ -116,7 +118,7 @@ class AppendScanner:
         buffer, target = self._buffer, self.target
         if target is None:
             return None
-        start: i64 = self._at
+        start = self._at
         position = start
         while position < start + 32 and _IN_TAG[buffer[position]]:
             position += 1
@@ -124,7 +126,7 @@ class AppendScanner:
         if (
             position == start
             or not _ZERO <= buffer[position - 1] <= _NINE
-            or not has_at(buffer, position, target.text)
+            or not buffer.startswith(target.text, position)
         ):
             return None
         if target.producer < 0 and buffer[end] != _OPEN and buffer[end] != _BRACE:
@@ -147,6 +149,7 @@ class AppendScanner:
         self._at = match.end()
         return tag
 
+    @hot
     def _rest(self, tag: bytes, start: int) -> ScannedAppend:
         """Read what follows the target: the sequence, the records and the line end."""
         target, sequence = self.target, -1
@@ -164,6 +167,7 @@ class AppendScanner:
         self._expect(b"\r\n")
         return ScannedAppend(tag, target, sequence, records, self._at - start)
 
+    @hot
     def _record(self, *, needs_time: bool) -> ScannedRecord:
         record = ScannedRecord()
         self._count(_RECORD_ITEMS)
@@ -177,6 +181,7 @@ class AppendScanner:
             record.time = self.wall_ms
         return record
 
+    @hot
     def _fields(self, record: ScannedRecord) -> None:
         """Read the parenthesised fields of a record."""
         buffer, seen_bits = self._buffer, 0
@@ -204,6 +209,7 @@ class AppendScanner:
                 self._expect(b")")
                 return
 
+    @hot
     def _headers(self) -> list[tuple[bytes, bytes | None]]:
         headers: list[tuple[bytes, bytes | None]] = []
         while self._buffer[self._at] == (_SPACE if headers else _OPEN):
@@ -219,12 +225,14 @@ class AppendScanner:
         self._expect(b")")
         return headers
 
+    @hot
     def _literal_or_nil(self) -> bytes | None:
         if self._buffer[self._at] == _BRACE:
             return self._literal()
         self._expect(b"NIL")
         return None
 
+    @hot
     def _literal(self) -> bytes:
         self._expect(b"{")
         size = self._number()
@@ -236,9 +244,10 @@ class AppendScanner:
         self._at += size
         return self._buffer[start : self._at]  # if the input ends early, the next step fails
 
+    @hot
     def _number(self) -> int:
-        start: i64 = self._at
-        number: i64 = 0
+        start = self._at
+        number = 0
         buffer, position = self._buffer, start
         while _ZERO <= (byte := buffer[position]) <= _NINE and position - start < _DIGITS_MAX:
             number = 10 * number + byte - _ZERO
@@ -248,11 +257,13 @@ class AppendScanner:
         self._at = position
         return number
 
+    @hot
     def _expect(self, word: bytes) -> None:
-        if not has_at(self._buffer, self._at, word):
+        if not self._buffer.startswith(word, self._at):
             raise _Unusual
         self._at += len(word)
 
+    @hot
     def _count(self, items: int) -> None:
         self._items += items
         if self._items > ITEMS_MAX:

@@ -19,6 +19,7 @@ from rafka.net.native.command_reader import CommandReader
 from rafka.net.native.connection import NativeConnection
 from rafka.net.native.scanned_records import ScannedRecord, batch_of
 from rafka.net.native.shared_batches import SHARED_BYTES_MAX, SharedBatches, UnbatchedProduce
+from rafka.speedups import hot
 
 CUTS_MAX: Final = 8
 """How often an incomplete command is scanned again as more of it arrives.
@@ -31,6 +32,7 @@ _BATCH_OVERHEAD: Final = 128
 """The header, and what encryption adds."""
 
 
+@hot
 class PlainAppender:
     """The fast path of APPEND on one connection."""
 
@@ -51,6 +53,7 @@ class PlainAppender:
         self._cuts = 0
         self._time, self._time_digits = 0, b"0"
 
+    @hot
     def take(self, reader: CommandReader, count_max: int, work_max: int) -> bool:
         """Start the APPENDs at the reader's position; return False if there is none."""
         self.is_waiting = False
@@ -87,6 +90,7 @@ class PlainAppender:
         self._scanner.target = None
         self._cuts = 0
 
+    @hot
     def acknowledge(self, run: list[ScannedAppend], offset: int, stamped: int) -> None:
         """Complete the APPENDs of a batch that was committed at `offset`. `stamped` is the log append time, or -1."""
         connection = self._connection
@@ -113,6 +117,7 @@ class PlainAppender:
             )
             offset = last_offset + 1
 
+    @hot
     def _next(self, reader: CommandReader) -> ScannedAppend | None:
         """Scan and consume the next APPEND; None if the input has no whole and usual one."""
         if reader.position == len(reader.buffer):
@@ -130,11 +135,13 @@ class PlainAppender:
         reader.work += 2 + 2 * len(append.records) + (append.size >> 7)
         return append
 
+    @hot
     def _submit(self, run: list[ScannedAppend]) -> None:
         target = run[0].target
         batch = batch_of(_records_of(run), target.producer, target.epoch, run[0].sequence)
         self._connection.produce(target.head, target.index, batch, self._open(run))
 
+    @hot
     def _share(self, run: list[ScannedAppend], size: int) -> None:
         produce = self._unbatched = UnbatchedProduce()
         produce.conn = self._connection.conn
@@ -143,12 +150,14 @@ class PlainAppender:
         produce.scanned, produce.size, produce.is_waiting = _records_of(run), size, True
         self._shared.add(produce)
 
+    @hot
     def _stop_sharing(self) -> None:
         """Send the APPENDs that wait for other connections, before a later request can overtake them."""
         produce, self._unbatched = self._unbatched, None
         if produce is not None and produce.is_waiting:
             self._connection.requests.append(produce.alone())
 
+    @hot
     def _open(self, run: list[ScannedAppend]) -> int:
         """Count the APPENDs of a produce as running, and return its correlation."""
         connection = self._connection
@@ -158,6 +167,7 @@ class PlainAppender:
         self.runs[connection.last_correlation] = run
         return connection.last_correlation
 
+    @hot
     def _sharing_config(self, first: ScannedAppend) -> LogConfig | None:
         """Return the partition's settings if other APPENDs may join this one."""
         target = first.target
@@ -173,6 +183,7 @@ class PlainAppender:
                 return None
         return config if self._is_faultless(first, config) else None
 
+    @hot
     def _is_faultless(self, append: ScannedAppend, config: LogConfig) -> bool:
         """Return whether the topic will accept the APPEND's timestamps and keys, so that it cannot fail a shared
         batch.
@@ -185,19 +196,28 @@ class PlainAppender:
         return True
 
 
+@hot
 def _follows(append: ScannedAppend, last: ScannedAppend) -> bool:
     return append.target is last.target and (
         append.sequence < 0 or append.sequence == (last.sequence + len(last.records)) % SEQUENCES
     )
 
 
+@hot
 def _records_of(run: list[ScannedAppend]) -> list[ScannedRecord]:
-    return run[0].records if len(run) == 1 else [record for append in run for record in append.records]
+    if len(run) == 1:
+        return run[0].records
+    records: list[ScannedRecord] = []
+    for append in run:
+        records += append.records
+    return records
 
 
+@hot
 def _size_of(append: ScannedAppend) -> int:
     return append.size + _RECORD_OVERHEAD * len(append.records)
 
 
+@hot
 def _fits(size: int, config: LogConfig) -> bool:
     return size + _BATCH_OVERHEAD <= min(config.max_message_bytes, config.segment_bytes)

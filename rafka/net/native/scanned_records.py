@@ -4,13 +4,15 @@ The results are those of `build_batch` and `record_hash`, whose modules describe
 clients' values of any type, and cost several times as much.
 """
 
+from binascii import hexlify
+from hashlib import sha256
 from struct import Struct
 from typing import Final
 
 from rafka.core.record.batch import CRC_STARTS, LENGTH_OVERHEAD, MAGIC
 from rafka.core.record.crc32c import summed
 from rafka.core.record.varint import write_varint
-from rafka.net.native.primitives import sha256_digits
+from rafka.speedups import hot
 
 NO_TIME: Final = -1
 _TABLED: Final = 1024
@@ -23,11 +25,13 @@ _hashed_start = Struct(">bqqi").pack
 _int32 = Struct(">i").pack
 
 
+@hot
 class ScannedRecord:
     """One record of an APPEND."""
 
     __slots__ = ("headers", "key", "time", "value")
 
+    @hot
     def __init__(self) -> None:
         self.time = NO_TIME
         self.key: bytes | None = None
@@ -35,6 +39,7 @@ class ScannedRecord:
         self.headers: list[tuple[bytes, bytes | None]] | None = None
         """The names and values of its headers, or None if it has none."""
 
+    @hot
     def encoded(self, time_delta: int, offset_delta: int) -> bytes:
         """Return the record as it is encoded in a batch."""
         key, content, headers = self.key, self.value, self.headers
@@ -49,6 +54,7 @@ class ScannedRecord:
         )  # fmt: skip
         return _varint(len(fields)) + fields
 
+    @hot
     def hash_digits(self, offset: int, time: int) -> bytes:
         """Return its hash in hexadecimal."""
         key, content, headers = self.key, self.value, self.headers
@@ -60,9 +66,10 @@ class ScannedRecord:
         fields = b"%b%b%b%b%b" % (
             _hashed_start(0, offset, time, _length(key)), _data(key), _int32(_length(content)), _data(content), tail,
         )  # fmt: skip
-        return sha256_digits(fields)
+        return hexlify(sha256(fields).digest())
 
 
+@hot
 def batch_of(records: list[ScannedRecord], producer: int, epoch: int, sequence: int) -> bytearray:
     """Return an uncompressed batch."""
     count, first_time, max_time = len(records), records[0].time, 0
@@ -79,18 +86,22 @@ def batch_of(records: list[ScannedRecord], producer: int, epoch: int, sequence: 
     return bytearray(_uncovered(0, length, -1, MAGIC, summed(covered, 0)) + covered)
 
 
+@hot
 def _length(data: bytes | None) -> int:
     return -1 if data is None else len(data)
 
 
+@hot
 def _data(data: bytes | None) -> bytes:
     return b"" if data is None else data
 
 
+@hot
 def _stored(data: bytes | None) -> bytes:
     return _varint(_length(data)) + _data(data)
 
 
+@hot
 def _hashed(data: bytes | None) -> bytes:
     return _int32(_length(data)) + _data(data)
 
@@ -104,5 +115,6 @@ def _written(number: int) -> bytes:
 _VARINTS: Final = [_written(number) for number in range(-1, _TABLED)]
 
 
+@hot
 def _varint(number: int) -> bytes:
     return _VARINTS[number + 1] if -1 <= number < _TABLED else _written(number)

@@ -29,6 +29,7 @@ from rafka.net.native.plain_append import PlainAppender
 from rafka.net.native.shared_batches import SharedBatches
 from rafka.net.native.syntax import TAG, Item, sentence
 from rafka.net.session import ClientRequest
+from rafka.speedups import hot
 
 WORK_MAX: Final = 2_000
 """The most work in one receive, counted in parsed items."""
@@ -37,6 +38,7 @@ COMMAND_WORK: Final = 20
 _is_tag: Final = re.compile(TAG.decode(), re.ASCII).fullmatch
 
 
+@hot
 class NativeSession:
     """The `Session` of a native listener, and its own `Admission`."""
 
@@ -70,6 +72,7 @@ class NativeSession:
         return 0
 
     @property
+    @hot
     def unanswered(self) -> int:
         """The number of running commands, or MANY to have the server pause the connection."""
         connection = self._connection
@@ -81,11 +84,13 @@ class NativeSession:
         """Let every request start: the commands are in order already."""
         return True
 
+    @hot
     def receive(self, data: memoryview, requests_max: int) -> Sequence[ClientRequest]:
         """See `Session`. A protocol violation is answered with BYE, so nothing is raised."""
         connection, reader = self._connection, self.frames
         connection.heard_ns, reader.work = self.now, 0
-        self._has_input_ended |= not data
+        if not data:
+            self._has_input_ended = True
         if self._context.gate is not None:
             self._context.gate.shut_if_expired()
         try:
@@ -113,6 +118,7 @@ class NativeSession:
             answer_run(self._context, self._appender, correlation, body)
         return self._requests()
 
+    @hot
     def acknowledge(self, produce: PlainProduce) -> Sequence[ClientRequest]:
         """See `Session`."""
         run = self._appender.runs.pop(produce.correlation, None)
@@ -125,6 +131,7 @@ class NativeSession:
     def error_for(self, _correlation: int) -> None:
         """See `Session`. No response is encoded, so none fails."""
 
+    @hot
     def drain(self) -> Sequence[Piece]:
         """See `Session`."""
         self.has_answers = False
@@ -141,6 +148,7 @@ class NativeSession:
         connection.cancel_timers()
         return self._requests()
 
+    @hot
     def _requests(self) -> Sequence[ClientRequest]:
         if self._has_input_ended and not (self._connection.has_ended or self.unanswered):
             is_cut = self.frames.has_part
@@ -153,6 +161,7 @@ class NativeSession:
         self._connection.requests = []
         return requests
 
+    @hot
     def _take(self, data: memoryview, appends_max: int) -> memoryview | None:
         """Process the input, and return the bytes to give back to the driver, if any."""
         if self._has_given_back:
@@ -164,6 +173,7 @@ class NativeSession:
         self._transport.receive(data)
         return data[-1:] if self._read(appends_max) else None
 
+    @hot
     def _read(self, appends_max: int) -> bool:
         """Start commands until the input is used up; return True if it stops before that."""
         connection, reader = self._connection, self.frames
@@ -193,6 +203,7 @@ class NativeSession:
             owner.resume(then, line)
         return line is not None
 
+    @hot
     def _take_command(self, appends_max: int) -> bool:
         connection, reader, gate = self._connection, self.frames, self._context.gate
         if connection.others and gate is not None and not gate.is_open:
