@@ -106,6 +106,8 @@ def _completed(compiled: Any, source: type, field_names: list[str]) -> Any:
         if name in compiled.__field_names__:
             if not isinstance(attribute, MemberDescriptorType):
                 raise TypeError(f"{source.__name__}.{name} must be a ClassVar, or get its value in __init__")
+        elif name == "__slots__":
+            compiled.__slots__ = tuple(slot for slot in attribute if slot != "__weakref__")
         elif name not in ("__dict__", "__weakref__"):
             setattr(compiled, name, attribute)
             _redirect_super(attribute, source, compiled)

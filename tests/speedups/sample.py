@@ -160,6 +160,11 @@ def scanned_item(data: bytes, index: int) -> int:
 
 
 @hot
+def prefixes(data: bytes, position: int) -> object:
+    return [data.startswith(word, position) for word in (b"", b"\x01\xff", b"\0", b"\0\0", (b"\x80", b"a"))]
+
+
+@hot
 def array_item(index: int) -> int:
     return array("q", [LOWEST, 5])[index]
 
@@ -232,9 +237,9 @@ def optional_number(number: int | None) -> int | None:
 
 
 @hot
-def optional_pair(is_set: bool) -> tuple[int, str] | None:
+def optional_pair(is_set: bool) -> tuple[int, int] | None:
     if is_set:
-        return 1, "one"
+        return 1, 2
     return None
 
 
@@ -276,6 +281,17 @@ def order_of_operands(account: Account) -> object:
 
 
 @hot
+def _with_new_entries(account: Account) -> list[int]:
+    account.entries = [5]
+    return account.entries
+
+
+@hot
+def order_of_objects(account: Account) -> object:
+    return account.entries + _with_new_entries(account), account.entries is _with_new_entries(account)
+
+
+@hot
 def order_of_an_update(account: Account) -> int:
     account.total += account.add()
     return account.total
@@ -288,7 +304,7 @@ def order_of_arguments(account: Account) -> object:
 
 @hot
 def order_of_keywords(account: Account) -> object:
-    return _pair(second=account.add(), first=account.add())
+    return _pair(first=account.total, second=account.add()), _pair(second=account.add(), first=1)
 
 
 @hot

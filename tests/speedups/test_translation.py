@@ -55,8 +55,17 @@ def test_each_build_loads_what_the_other_has_pickled(tree, is_compiled):
     assert result_of(tree, "sample_calls.py", "unpickled", digits, is_compiled=is_compiled) == [True, "kept"]
 
 
-@pytest.mark.parametrize("statement", ["yield 1", "return lambda: 1", "first, *others = []", "global name"])
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "yield 1",
+        "return lambda: 1",
+        "first, *others = []",
+        "global name",
+        "function(second=input(), first=input())",
+    ],
+)
 def test_unsupported_code_is_refused_with_its_line(statement, tmp_path):
-    small_tree(tmp_path, f"@hot\ndef function() -> object:\n    {statement}\n")
+    small_tree(tmp_path, f"@hot\ndef function(first, second) -> object:\n    {statement}\n")
     with pytest.raises(UnsupportedSource, match=r"rafka/core/sample\.py:3: hot code cannot have"):
         translate(tmp_path)

@@ -88,7 +88,7 @@ class AppendScanner:
         self.wall_ms = 0
         """The timestamp for records without one, which the caller sets."""
         self._connection = connection
-        self._buffer = b""
+        self._buffer: bytes = b""
         self._at = self._end_max = self._items = 0
 
     @hot

@@ -16,6 +16,7 @@ from rafka.core.shape import value
 from rafka.core.types import Buffer
 from rafka.net.frame import START_BYTES
 from rafka.net.native.syntax import BadCommand, Item, ItemParser
+from rafka.speedups import hot
 
 LINE_BYTES_MAX: Final = 64 << 10
 _LITERAL: Final = re.compile(rb"\{(\d{1,19})(\+?)\}\Z")
@@ -32,6 +33,7 @@ class ParsedCommand:
     """The syntax error because of which `items` is incomplete, or ""."""
 
 
+@hot
 class CommandReader:
     """The `ReceiveBuffer` of a native session: it holds the unread input and the command that is being parsed."""
 
@@ -66,11 +68,13 @@ class CommandReader:
         """The size of the current command so far, including the whole of an announced literal."""
 
     @property
+    @hot
     def is_between_commands(self) -> bool:
         """Whether `position` is at the beginning of a command."""
         return self._parser is None
 
     @property
+    @hot
     def has_part(self) -> bool:
         """Whether it holds a part of a command."""
         return self._parser is not None or self.position < len(self.buffer)
@@ -94,6 +98,7 @@ class CommandReader:
         """Lend no buffer."""
         return None
 
+    @hot
     def feed(self, data: Buffer) -> None:
         """Add input."""
         is_used_up = self.position == len(self.buffer)

@@ -31,6 +31,7 @@ from rafka.core.types import ZERO_UUID, ConnId, MonoNs, Now
 from rafka.net.native.arguments import PartitionName
 from rafka.net.native.syntax import sentence
 from rafka.net.session import ClientRequest
+from rafka.speedups import hot
 
 TIMEOUT_MS: Final = 30_000
 _PRODUCE_VERSION: Final = 12
@@ -78,6 +79,7 @@ class CommandOutcomes:
         return self.others + Counter({("APPEND", "OK"): self.appended})
 
 
+@hot
 @mutable(repr=False)
 class NativeConnection:
     """The state of one client of the native protocol."""
@@ -129,6 +131,7 @@ class NativeConnection:
         topic_image = self.node.image.topic(self.client.tenant + topic)
         return [] if topic_image is None else topic_image.partitions
 
+    @hot
     def hosted(self, topic: str, number: int) -> Partition | None:
         """Return the local replica of a partition that the client has named, once its tenant is known."""
         tenants = services_of(self.node)["tenants"]
@@ -167,6 +170,7 @@ class NativeConnection:
             options=_AT_END if expected_offset is None else evolve(_AT_END, expected_offset=expected_offset),
         )
 
+    @hot
     def produce(self, head: PlainHead, index: int, batch: bytearray, correlation: int) -> None:
         """Send a Produce to the node."""
         produce = PlainProduce()

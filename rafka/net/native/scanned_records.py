@@ -48,10 +48,10 @@ class ScannedRecord:
             tail = _varint(len(headers)) + b"".join(
                 [_stored(name) + _stored(header_value) for name, header_value in headers]
             )
-        fields = b"\0%b%b%b%b%b%b%b" % (
-            _varint(time_delta), _varint(offset_delta),
+        fields = b"".join((
+            b"\0", _varint(time_delta), _varint(offset_delta),
             _varint(_length(key)), _data(key), _varint(_length(content)), _data(content), tail,
-        )  # fmt: skip
+        ))  # fmt: skip
         return _varint(len(fields)) + fields
 
     @hot
@@ -63,9 +63,9 @@ class ScannedRecord:
             tail = _int32(len(headers)) + b"".join(
                 [_hashed(name) + _hashed(header_value) for name, header_value in headers]
             )
-        fields = b"%b%b%b%b%b" % (
+        fields = b"".join((
             _hashed_start(0, offset, time, _length(key)), _data(key), _int32(_length(content)), _data(content), tail,
-        )  # fmt: skip
+        ))  # fmt: skip
         return hexlify(sha256(fields).digest())
 
 

@@ -7,6 +7,7 @@ from rafka.core.errors import RemoteProtocolError
 from rafka.core.types import Buffer
 from rafka.net.native.command_reader import CommandReader
 from rafka.net.native.websocket import WebSocket
+from rafka.speedups import hot
 
 PIECE_BYTES: Final = 64 << 10
 """The most that is inflated at a time. Input can grow a thousandfold, so it is inflated only as the reader needs
@@ -18,6 +19,7 @@ _RAW_DEFLATE: Final = -15
 _LEVEL: Final = 1
 
 
+@hot
 class NativeTransport:
     """Unwraps a connection's input for its `CommandReader`, and wraps its output."""
 
@@ -50,6 +52,7 @@ class NativeTransport:
         self._deflater = zlib.compressobj(_LEVEL, wbits=_RAW_DEFLATE)
         self._pass_on(self._reader.take_unread())
 
+    @hot
     def receive(self, data: Buffer) -> None:
         """Take received bytes."""
         if self._websocket is None:
@@ -57,6 +60,7 @@ class NativeTransport:
         else:
             self._websocket.feed(data)
 
+    @hot
     def refill(self) -> bool:
         """Give the reader a little more; return False if there is nothing left. Raises RemoteProtocolError."""
         if self._may_inflate:
@@ -68,6 +72,7 @@ class NativeTransport:
         self._reader.work += PIECE_WORK
         return True
 
+    @hot
     def wrap(self, output: list[bytes], *, is_last: bool) -> list[bytes]:
         """Return the pieces to send. The output is taken, unless a WebSocket's handshake has yet to come."""
         websocket = self._websocket
@@ -86,6 +91,7 @@ class NativeTransport:
         pieces, websocket.output = websocket.output, []
         return [b"".join(pieces)] if pieces else []
 
+    @hot
     def _pass_on(self, data: Buffer) -> None:
         if self._inflater is None:
             self._reader.feed(data)
