@@ -11,18 +11,15 @@ from functools import cache
 from random import Random
 from struct import pack_into
 
-from attrs import evolve
-
 from fuzz.memory import bounded
 from rafka.core.config import LogConfig
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.compaction.record_filter import OffsetMap, compact
-from rafka.core.record.batch import HEADER_BYTES, Header, check, split
+from rafka.core.record.batch import HEADER_BYTES, check, split
 from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.record.compression import CODEC_NAMES, NONE, ZSTD
 from rafka.core.record.crc32c import crc32c
-from rafka.core.record.scan import scan_batch
-from rafka.core.record.stream import HEADERS_MAX, Bounds, finish
+from rafka.core.record.stream import Bounds, finish
 from rafka.core.record.validate import BatchRejection, check_header, check_records, check_usual
 from rafka.core.record.varint import write_varint
 from rafka.core.types import Buffer, WallMs
@@ -175,7 +172,6 @@ def a_config(rng: Random) -> LogConfig:
 
 def produced(data: bytearray, config: LogConfig) -> None:
     """Run the produce path."""
-    scanned(data, config)
     for view, header in split(memoryview(data)):
         rejection = check_header(header, config)
         is_usual = not rejection and check_usual((view, header), config, CODECS, NOW) > 0
@@ -189,16 +185,6 @@ def produced(data: bytearray, config: LogConfig) -> None:
         found = check(batch)
         assert found.size_bytes == len(batch) <= config.max_message_bytes
         assert (claimed.count, claimed.codec) == (found.count, found.codec)
-
-
-def scanned(data: bytearray, config: LogConfig) -> None:
-    """Run the scan of the produce fast path, which must confirm only what the general checks accept."""
-    timestamp_max = NOW + config.message_timestamp_after_max_ms
-    if scan_batch(data, config.max_message_bytes, timestamp_max, HEADERS_MAX, config.cleanup_compact) > 0:
-        batch = memoryview(data), Header(data)
-        assert check_header(batch[1], config) is None
-        taken = finish(check_records(batch, evolve(config, compression_type="producer"), CODECS, NOW, BOUNDS))
-        assert not isinstance(taken, BatchRejection)
 
 
 def stored(data: bytearray, rng: Random) -> None:

@@ -22,7 +22,7 @@ from rafka.core.effects import Close, Effect, Fill, Note, Pause, Reply, Resume, 
 from rafka.core.events import Connected, Disconnected, Event, Filled, Received, Requested
 from rafka.core.message import Message, encode
 from rafka.core.message.wire import put_uvarint
-from rafka.core.node.requests.fetch_results import served_partition
+from rafka.core.node.datapath.fetch_results import served_partition
 from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, PlainProduce
 from rafka.core.time_units import MS
 from rafka.core.types import ConnId, File, FileSlice, MonoNs, Now, WallMs

@@ -25,9 +25,11 @@ class AppendOptions:
     compares_repeats: bool = False
     """The sender compares a repeat with the stored records, so the node does not."""
 
-    def allows_plain(self) -> bool:
-        """Return whether the fast path can honour these options. It always appends at the end, and takes no repeat."""
-        return self.expected_offset is None
+    def result_of(self, index: int, *, is_repeat: bool) -> "AppendResult":
+        """Return the entry of a partition in the response, without an error."""
+        result = AppendResult(index=index)
+        result.is_repeat = is_repeat
+        return result
 
     def append_of(self, index: int, records: Buffer) -> "Append":
         """Return the entry of a partition in a Produce."""
@@ -41,12 +43,6 @@ class Append(PartitionProduceData):
 
     __slots__: tuple[str, ...] = ("options",)
     options: AppendOptions
-
-    def new_result(self) -> "AppendResult":
-        """Return its entry in the response, without an error."""
-        result = AppendResult(index=self.index)
-        result.is_repeat = False
-        return result
 
 
 class AppendResult(PartitionProduceResponse):

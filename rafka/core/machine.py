@@ -427,15 +427,6 @@ class OffsetWaiters(Generic[W]):
         queue.append((max(reached, queue[-1][0]) if queue else reached, waiter))
 
     @hot
-    def extend(self, reached: int, waiter: W) -> bool:
-        """Move a waiter's offset up to `reached` if it is the last in the queue; return whether it is."""
-        queue = self._queue
-        if not queue or queue[-1][1] is not waiter:
-            return False
-        queue[-1] = (reached, waiter)
-        return True
-
-    @hot
     def reach(self, offset: int) -> list[W]:
         """Release every waiter for `offset` or less."""
         released: list[W] = []

@@ -1,10 +1,10 @@
-"""The fast path of Produce: one object from the session to the log and back, instead of a dozen.
+"""The form in which a session hands over the usual Produce: one object to the node and back, instead of a dozen.
 
 Nearly every Produce is *plain*: it is for partitions of one topic, and differs from the previous request only in
 those partitions and their batches. The repeated fields are decoded once into a shared `PlainHead`. The request is a
 `PlainProduce`. The session creates it as its slot in the response queue; the node takes it as an event, fills in the
-offsets and returns it in `Acknowledge`. An unusual request, or one for a partition in an unusual state, is served as
-a `Requested` with the same result (tests/core/node/test_plain.py compares both paths).
+offsets and returns it in `Acknowledge`. A response with errors is an ordinary `Reply`. Only the decoding and encoding
+differ from those of a `Requested`: the same code validates and appends both.
 """
 
 from collections.abc import Sequence
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 PRODUCE = 0
 PLAIN_FROM = 7
 """The first version of Produce that may be plain: in earlier ones zstd is refused."""
-PLAIN_PARTITIONS_MAX = 300
-"""The most partitions of a plain produce. The general path spreads a wider request over several turns."""
+PLAIN_PARTITIONS_MAX = 2000
+"""The most partitions of a plain produce."""
 
 PlainBatch = tuple[int, memoryview]
 """A partition's index, and a writable view of its records, which the node owns."""
@@ -52,9 +52,9 @@ class PlainHead:
 
 @hot
 class PlainProduce:
-    """A Produce on the fast path, the counterpart of `Requested`. The node fills in the last two fields."""
+    """A plain Produce, the counterpart of `Requested`. The node fills in `results`."""
 
-    __slots__ = ("batches", "conn", "correlation", "head", "missing", "results")
+    __slots__ = ("batches", "conn", "correlation", "head", "results")
     __match_args__ = ("conn", "correlation", "head", "batches")
 
     api_key: ClassVar[int] = PRODUCE
@@ -65,8 +65,6 @@ class PlainProduce:
     batches: list[PlainBatch]
     results: list[PlainResult]
     """One for each batch, in the same order."""
-    missing: int
-    """The number of batches whose commit is still awaited."""
 
     @property
     def size_bytes(self) -> int:

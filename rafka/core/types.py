@@ -32,6 +32,8 @@ WallMs = NewType("WallMs", int)
 """Milliseconds since 1970-01-01 UTC; may jump either way."""
 Uuid = NewType("Uuid", bytes)
 """Sixteen raw bytes, as Kafka's topic ids and directory ids."""
+BitSet = int
+"""An integer with any number of bits. Compiled code keeps it as a Python object."""
 TopicIdPartition = tuple[Uuid, int]
 
 ZERO_UUID = Uuid(bytes(16))

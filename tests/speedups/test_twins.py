@@ -14,7 +14,7 @@ from rafka.core.api.fetch_response import AbortedTransaction, EpochEndOffset, Le
 from rafka.core.log.formats import chain  # noqa: F401 – the import registers its twin
 from rafka.core.message import encode
 from rafka.core.message.wire import put_uvarint
-from rafka.core.node.requests.fetch_results import served_partition
+from rafka.core.node.datapath.fetch_results import served_partition
 from rafka.core.pieces import sizes_of  # noqa: F401 – the import registers its twin
 from rafka.core.record import scan
 from rafka.core.record.batch import HEADER_BYTES, Header

@@ -1,14 +1,10 @@
-"""The typed settings of one partition's log, which `resolve.py` builds, and the shortcuts that they allow.
-
-A shortcut is a faster way to append that skips some checks, and so is correct only under certain settings. Every
-field of `LogConfig` must be classified here: in SHORTCUTS, `_OBEYED` or `_APPLIED_ELSEWHERE`. Otherwise all
-shortcuts are off, so that a new setting cannot be bypassed by accident.
-"""
+"""The typed settings of one partition's log, which `resolve.py` builds."""
 
 from typing import TYPE_CHECKING
 
 from rafka.core.config.throttled import Quota
 from rafka.core.shape import field, value
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.config.security.erasures import Erasures
@@ -25,47 +21,6 @@ UNPACK_RATIO = 32
 UNPACK_BYTES_HIGH = 256 << 20
 INDEX_BYTES = 10 << 20
 VALIDATION_BUILD = "record.validation.build"
-
-SHORTCUTS: dict[str, dict[str, tuple[object, ...]]] = {
-    "allows_plain": {"is_read_only": (False,)},
-    "stores_unchanged": {
-        "compression_type": ("producer",),
-        "is_read_only": (False,),
-        "message_timestamp_before_max_ms": (INT64_MAX,),
-        "message_timestamp_type": ("CreateTime",),
-    },
-    "shares_batches": {
-        "is_read_only": (False,),
-        "key_schema_validation": (False,),
-        "message_timestamp_before_max_ms": (INT64_MAX,),
-        "message_timestamp_type": ("CreateTime",),
-        "value_schema_validation": (False,),
-    },
-    "has_roll_limits": {"encryption_key_ids": ((),)},
-    "is_served_as_stored": {
-        "encryption_key_ids": ((),),
-        "erasures": (None,),
-        "is_mirrored": (False,),
-        "is_restoring": (False,),
-    },
-}
-"""For each shortcut, which is a flag of `LogConfig`: the settings that it depends on, and the values that allow it."""
-_OBEYED = """
-    cleanup_compact index_interval_bytes is_reading_cheap max_compaction_lag_ms max_decompressed_message_bytes
-    max_message_bytes message_timestamp_after_max_ms record_validation segment_bytes segment_index_bytes
-    segment_jitter_ms segment_ms
-"""
-"""The settings that the shortcuts themselves check a batch against."""
-_APPLIED_ELSEWHERE = """
-    is_diskless is_in_drill is_preserved
-    cleanup_delete compression_gzip_level compression_lz4_level compression_zstd_level delete_retention_ms
-    file_delete_delay_ms flush_fsync follower_quota leader_quota min_cleanable_dirty_ratio min_compaction_lag_ms
-    min_insync_racks preferred_leader_rack
-    min_insync_replicas receipts retention_bytes retention_ms tiering unpack_bytes_max
-"""
-"""The settings that concern neither appends nor fetches, or only concern code that no shortcut bypasses."""
-CLASSIFIED = frozenset((_OBEYED + _APPLIED_ELSEWHERE).split()).union(*SHORTCUTS.values())
-"""While `LogConfig` has a setting that is not among these, no topic allows any shortcut."""
 
 
 @value
@@ -114,6 +69,7 @@ class Tiering:
     """A closed segment is also uploaded once this many bytes follow it. With -1, that size does not count."""
 
 
+@hot
 @value
 class LogConfig:
     """A log's configuration: topic settings, resolved against the broker's defaults.
@@ -173,7 +129,7 @@ class LogConfig:
     unpack_bytes_max: int = UNPACK_BYTES
     """The broker's UNPACK_LIMIT. It is fixed at the start, so no client can raise a running broker's bounds."""
     is_reading_cheap: bool = False
-    """Whether reading every record is cheap, because records are scanned in C (the broker's VALIDATION_BUILD)."""
+    """Whether reading every record is cheap, because the scan of records is compiled (the broker's VALIDATION_BUILD)."""
     is_read_only: bool = False
     is_mirrored: bool = False
     """Whether the leader copies the log from another cluster, with its leader epochs and start. It is then
@@ -192,20 +148,12 @@ class LogConfig:
     """The records of every produced batch are read, whatever its header says."""
     checks_schemas: bool = field(init=False, repr=False)
     """The schema id of every produced key or value is checked."""
-    batch_bytes_max: int = field(init=False, repr=False)
-    """The largest batch that both max.message.bytes and segment.bytes allow."""
-    scans_with_header: bool = field(init=False, repr=False)
-    """The records of a batch are read in the same pass as its header, which is cheap and checks all that is needed."""
-    allows_plain: bool = field(init=False, repr=False)
-    """A produce may take the fast path at all."""
-    stores_unchanged: bool = field(init=False, repr=False)
-    """The fast path may store a faultless batch as it came."""
+    stamps_time: bool = field(init=False, repr=False)
+    """Batches get the broker's time (LogAppendTime)."""
+    keeps_codec: bool = field(init=False, repr=False)
+    """Batches are stored in their producer's compression."""
     shares_batches: bool = field(init=False, repr=False)
     """A connection's native APPENDs may share a batch, because the session can tell which of them would be refused."""
-    has_roll_limits: bool = field(init=False, repr=False)
-    """The log may append a batch unchanged after comparing it with `RollLimits`."""
-    is_served_as_stored: bool = field(init=False, repr=False)
-    """The fast path of Fetch may send batches straight from their files."""
 
     @property
     def holds(self) -> tuple[Hold, ...]:
@@ -225,15 +173,15 @@ class LogConfig:
 
     def __attrs_post_init__(self) -> None:
         modes = ("full", "auto") if self.is_reading_cheap else ("full",)
-        object.__setattr__(self, "reads_all", self.cleanup_compact or self.record_validation in modes)
-        object.__setattr__(self, "checks_schemas", self.key_schema_validation or self.value_schema_validation)
-        segment_bytes = max(self.segment_bytes, SEGMENT_BYTES_MIN)
-        object.__setattr__(self, "batch_bytes_max", min(self.max_message_bytes, segment_bytes))
-        scans_with_header = self.is_reading_cheap and self.reads_all and not self.checks_schemas
-        object.__setattr__(self, "scans_with_header", scans_with_header)
-        is_classified = CLASSIFIED.issuperset(self.__match_args__)
-        for shortcut, needs in SHORTCUTS.items():
-            is_allowed = is_classified and all(
-                getattr(self, name) in values for name, values in needs.items()
-            )
-            object.__setattr__(self, shortcut, is_allowed)
+        checks_schemas = self.key_schema_validation or self.value_schema_validation
+        stamps_time = self.message_timestamp_type == "LogAppendTime"
+        limits_age = self.message_timestamp_before_max_ms != INT64_MAX
+        derived = {
+            "reads_all": self.cleanup_compact or self.record_validation in modes,
+            "checks_schemas": checks_schemas,
+            "stamps_time": stamps_time,
+            "keeps_codec": self.compression_type == "producer",
+            "shares_batches": not (self.is_read_only or checks_schemas or stamps_time or limits_age),
+        }
+        for name, is_set in derived.items():
+            object.__setattr__(self, name, is_set)

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.history.kinds import HistoryKind
 from rafka.core.log.log import Log
+from rafka.core.shape import mutable
 from rafka.core.types import ConnId, Now
 from rafka.speedups import hot
 
@@ -36,9 +37,6 @@ _pack: Final = _ENTRY.pack
 _APPENDED: Final = int(HistoryKind.APPENDED)
 _SYNCED: Final = int(HistoryKind.SYNCED)
 _REPLICATED: Final = int(HistoryKind.REPLICATED)
-
-AppendStart = tuple[Log, int, int]
-"""A log, its leader epoch, and the first offset of an append."""
 
 
 class HistoryActor(NamedTuple):
@@ -74,6 +72,21 @@ class DeliveryChange(NamedTuple):
 
 
 @hot
+@mutable(repr=False)
+class _Writer:
+    """The client that has appended last, and where. Its next batch there in the same turn needs no entry."""
+
+    conn: ConnId
+    client_id: str | None
+    acks: int
+    number: int
+    at_ns: int
+    log: Log | None = None
+    epoch: int = -1
+    end_offset: int = -1
+
+
+@hot
 class HistoryStore:
     """The history of one node. `clients` is the router's table of connections."""
 
@@ -87,47 +100,49 @@ class HistoryStore:
         """The number of each actor, oldest first."""
         self._actors: dict[int, HistoryActor] = {}
         self._last_number = 0
+        self._writer: _Writer | None = None
 
     def forget(self, log: Log) -> None:
         """Drop the entries of a partition that has left this node."""
+        self._writer = None
         if log in self._entries:
             self._room += len(self._entries.pop(log))
 
+    @hot
     def appended(
         self, log: Log, epoch: int, offset: int, conn: ConnId, client_id: str | None, acks: int, now: Now
     ) -> None:
-        """Note that a client has written the records from an offset on."""
-        self.appended_to([(log, epoch, offset)], conn, client_id, acks, now)
-
-    @hot
-    def appended_to(
-        self, starts: list[AppendStart], conn: ConnId, client_id: str | None, acks: int, now: Now
-    ) -> None:
-        """Like `appended`, for all logs to which one request has written."""
+        """Note that a client has just written the records from an offset to the end of the log."""
         if not self.bytes_max:
             return
-        number = self._numbers.get((conn, client_id)) or self._producer(conn, client_id)
-        for log, epoch, offset in starts:
-            entries = self._entries.get(log)
-            if entries is None:
-                entries = self._entries[log] = bytearray()
-            entries += _pack(_APPENDED, acks, epoch, offset, number, now.mono, now.wall)
-        self._room -= len(starts) * ENTRY_BYTES
-        if self._room < 0:
-            self._trim()
+        writer = self._writer
+        if (
+            writer is None
+            or writer.at_ns != now.mono
+            or writer.conn != conn
+            or writer.client_id != client_id
+            or writer.acks != acks
+        ):
+            number = self._numbers.get((conn, client_id)) or self._producer(conn, client_id)
+            writer = self._writer = _Writer(conn, client_id, acks, number, now.mono)
+        if writer.log is not log or writer.end_offset != offset or writer.epoch != epoch:
+            self._add(log, _pack(_APPENDED, acks, epoch, offset, writer.number, now.mono, now.wall))
+        writer.log = log
+        writer.epoch = epoch
+        writer.end_offset = log.log_end_offset
 
     @hot
     def advanced(self, log: Log, epoch: int, high_watermark: int, now: Now) -> None:
         """Note a leader's durable offset and high watermark."""
-        entries = self._entries.get(log)
-        if entries is not None:
-            entries += _pack(
-                _SYNCED, log.config.flush_fsync, epoch, log.durable_offset, 0, now.mono, high_watermark
+        if log in self._entries:
+            self._add(
+                log,
+                _pack(
+                    _SYNCED, log.config.flush_fsync, epoch, log.durable_offset, 0, now.mono, high_watermark
+                ),
             )
-            self._room -= ENTRY_BYTES
-            if self._room < 0:
-                self._trim()
 
+    @hot
     def replicated(self, log: Log, epoch: int, node_id: int, end_offset: int, now: Now) -> None:
         """Note that a follower has stored the records below an offset."""
         if log in self._entries:
@@ -190,6 +205,7 @@ class HistoryStore:
             ):
                 yield RememberedEvent(HistoryKind(kind), wall_ms * 1000, count, self._actors[number])
 
+    @hot
     def _add(self, log: Log, entry: bytes) -> None:
         entries = self._entries.get(log)
         if entries is None:

@@ -14,7 +14,6 @@ from rafka.core.log.formats.chain import chained
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState, PendingWrite
 from rafka.core.record.batch import CODEC_MASK, ENCRYPTED, TRANSACTIONAL, Batch, Header, place
-from rafka.core.record.compression import ZSTD
 from rafka.core.types import Now
 from rafka.speedups import hot
 
@@ -37,51 +36,27 @@ def append(log: LogState, batches: Sequence[Batch], leader_epoch: int, now: Now)
     caller has checked `refuses`, `lacks_key` and, for idempotence, `producers.check`.
     """
     assert log.refuses(now) is None
-    log.is_copying = False
-    first_offset = offset = log.log_end_offset
-    if leader_epoch > log.epochs.latest:
-        _begin_epoch(log, leader_epoch, offset)
-    for batch in batches:
-        view, header = batch
-        place(view, offset, leader_epoch)
-        if log.config.encryption_key_ids and not header.is_control:
-            view, header = log.encrypt(view)
-        _enqueue(log, roll.segment_for(log, header, offset, now.wall), view, header, offset, now)
-        if header.attributes & TRANSACTIONAL:
-            log.track_transactions().update(view, header, offset)
-        offset = log.log_end_offset
+    first_offset = log.log_end_offset
+    for view, header in batches:
+        append_batch(log, view, header, leader_epoch, now)
     return first_offset
 
 
 @hot
-def append_plain(log: LogState, view: memoryview, header: Header, leader_epoch: int, now: Now) -> bool:
-    """Append one batch on the fast path. Its bytes already have the log end offset and the leader epoch.
-
-    The caller has made the same checks as for `append`. The result is False if the batch is unusual, or if it may
-    need a new segment or a new leader epoch. Nothing has changed then, and the caller must take the general path.
-    """
-    if not 0 <= header.attributes <= ZSTD:  # it has an attribute other than a codec
-        return False
-    limits = log.roll_limits
-    if limits is None or limits.segment is not log.active or limits.config is not log.config:
-        limits = log.roll_limits = roll.limits_of(log.active, log.config, log.epochs.latest)
-        if limits is None:
-            return False
-    segment = limits.segment
+def append_batch(log: LogState, view: memoryview, header: Header, leader_epoch: int, now: Now) -> int:
+    """Like `append`, for one batch."""
+    log.is_copying = False
     offset = log.log_end_offset
-    if (
-        segment.size_bytes + len(view) > limits.end
-        or not 0 <= header.max_timestamp <= limits.latest
-        or offset + header.last_offset_delta > limits.last_offset_max
-        or leader_epoch != limits.epoch
-    ):
-        log.roll_limits = None
-        return False
-    segment.modified_ms = now.wall
-    _enqueue(log, segment, view, header, offset, now)
-    return True
+    if leader_epoch > log.epochs.latest:
+        _begin_epoch(log, leader_epoch, offset)
+    place(view, offset, leader_epoch)
+    if log.config.encryption_key_ids and not header.is_control:
+        view, header = log.encrypt(view)
+    _enqueue(log, roll.segment_for(log, header, offset, now.wall), view, header, offset, now)
+    return offset
 
 
+@hot
 def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_leader: bool = False) -> None:
     """Append validated batches from the leader with their offsets, leader epochs and bytes unchanged.
 
@@ -96,10 +71,6 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_
     log.is_copying = not is_leader
     for batch in batches:
         view, header = batch
-        # The usual batch follows the last one without a gap, and has all its records.
-        is_usual = header.base_offset == log.log_end_offset and header.count == header.last_offset_delta + 1
-        if is_usual and append_plain(log, view, header, header.leader_epoch, now):
-            continue
         if is_leader and log.config.encryption_key_ids and header.count and not header.is_control:
             view, header = log.encrypt(view)
         offset, log_end_offset = header.base_offset, log.log_end_offset
@@ -111,7 +82,7 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_
         if header.attributes & CODEC_MASK == ENCRYPTED:
             log.has_copied_encrypted = True
         # A gap or a batch with missing records shows that compaction got here before this replica did.
-        if log.needs_originals and (offset > log_end_offset or not header.is_intact):
+        if (offset > log_end_offset or not header.is_intact) and log.needs_originals:
             log.mark_altered(max(log.altered_offset, offset if header.is_intact else header.last_offset + 1))
         if not is_leader:
             log.removals.appended(header, log_end_offset)
@@ -119,8 +90,6 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_
             log.tail.truncate(0)
             segment.dense = None  # both assume that a batch begins at the offset after the previous one
         _enqueue(log, segment, view, header, offset, now)
-        if header.attributes & TRANSACTIONAL:
-            log.track_transactions().update(view, header, offset)
 
 
 @hot
@@ -142,6 +111,8 @@ def _enqueue(
     if segment.size_bytes >= segment.link_at:
         segment.link(end_offset)
     log.producers.update(header, offset, now.wall)
+    if header.attributes & TRANSACTIONAL:
+        log.track_transactions().update(view, header, offset)
     queue = log.queue
     if queue and (write := queue[-1]).segment is segment:
         write.buffers.append(view)

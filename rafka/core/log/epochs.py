@@ -5,7 +5,10 @@ Source: KIP-101; Kafka's `LeaderEpochFileCache`.
 
 from bisect import bisect_left, bisect_right
 
+from rafka.speedups import hot
 
+
+@hot
 class Epochs:
     """The leader epoch cache of one log: a list of (epoch, first offset), in which both increase strictly."""
 
@@ -17,6 +20,7 @@ class Epochs:
         """The epoch of the last deleted record below all entries; -1: unknown."""
 
     @property
+    @hot
     def latest(self) -> int:
         """The newest epoch; -1 when there is none."""
         return self.entries[-1][0] if self.entries else -1
@@ -57,6 +61,7 @@ class Epochs:
         """Return whether `epoch` has an entry or is the epoch of the last deleted record."""
         return epoch == self.before or any(entry_epoch == epoch for entry_epoch, _ in self.entries)
 
+    @hot
     def end(self, epoch: int, log_end_offset: int) -> tuple[int, int]:
         """Answer OffsetForLeaderEpoch: return the largest epoch <= `epoch` and its end offset; (-1, -1) if unknown."""
         if epoch > self.latest or epoch < 0:

@@ -62,7 +62,7 @@ class Log(LogState):
     # Any number of appends in a turn, then one flush. A node flushes all its logs with `flush_all`.
     lead = appender.lead
     append = appender.append
-    append_plain = appender.append_plain
+    append_batch = appender.append_batch
     append_as_follower = appender.append_as_follower
     flush = writer.flush
     end_write_behind = writer.end_write_behind

@@ -17,19 +17,17 @@ from rafka.core.log.formats.chain import BEGINS_ANEW, TIMES_VALIDATED
 from rafka.core.log.formats.index import OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX, Segment
-from rafka.core.log.state import LogState, RollLimits
-from rafka.core.record.batch import HEADER_BYTES, Header
+from rafka.core.log.state import LogState
+from rafka.core.record.batch import Header
 from rafka.core.types import MonoNs, Now
+from rafka.speedups import hot
 
 
+@hot
 def segment_for(log: LogState, header: Header, offset: int, wall_ms: int) -> Segment:
     """Return the segment that takes the batch at `offset`, after a roll if one is due."""
     segment = log.active
-    if segment is not None and segment.size_bytes:
-        overflows_index = offset + header.last_offset_delta - segment.base_offset > RELATIVE_OFFSET_MAX
-        if overflows_index or must_roll(segment, header, log.config, wall_ms):
-            segment = None
-    if segment is None:
+    if segment is None or (segment.size_bytes and _must_roll(segment, header, offset, log.config, wall_ms)):
         segment = _begin_segment(log, log.log_end_offset)
         log.out.alarms.set(log.tick, MonoNs(0))
     if header.lacks_max_timestamp:
@@ -111,45 +109,24 @@ def _begin_segment(log: LogState, offset: int) -> Segment:
     return segment
 
 
-def must_roll(segment: Segment, header: Header, config: LogConfig, wall_ms: int) -> bool:
-    """Return whether a batch needs a new segment; `segment` is active and not empty."""
-    assert segment.size_bytes > 0
-    if segment.size_bytes + header.size_bytes > config.segment_bytes:
-        return True
-    return _age_ms(segment, header.max_timestamp, wall_ms) > roll_ms(segment, config) or _is_full(
-        segment, config
+@hot
+def _must_roll(segment: Segment, header: Header, offset: int, config: LogConfig, wall_ms: int) -> bool:
+    """Return whether the batch at `offset` needs a new segment; `segment` is active and not empty."""
+    if segment.first_timestamp >= 0:
+        age_ms = header.max_timestamp - segment.first_timestamp
+    else:
+        age_ms = wall_ms - segment.begun_ms if segment.begun_ms >= 0 else 0
+    return (
+        segment.size_bytes + header.size_bytes > config.segment_bytes
+        or age_ms > roll_ms(segment, config)
+        or offset + header.last_offset_delta - segment.base_offset > RELATIVE_OFFSET_MAX
+        or segment.offset_bytes > config.segment_index_bytes - OFFSET_ENTRY_BYTES
+        # The last entry of the time index is reserved for the roll.
+        or segment.time_bytes > config.segment_index_bytes - 2 * TIME_ENTRY_BYTES
     )
 
 
-def limits_of(segment: Segment | None, config: LogConfig, epoch: int) -> RollLimits | None:
-    """Compute the bounds within which the active segment takes batches without a roll, for `append_plain`.
-
-    The result is None if the segment is new, if the topic's settings rule out such bounds, or if the segment's age
-    depends on the wall clock.
-    """
-    if not config.has_roll_limits:
-        return None
-    if segment is None or segment.size_bytes == 0 or segment.first_timestamp < 0 or segment.begun_ms < 0:
-        return None
-    index_bytes_max = config.segment_index_bytes
-    free_offset_entries = (index_bytes_max - OFFSET_ENTRY_BYTES - segment.offset_bytes) // OFFSET_ENTRY_BYTES
-    free_time_entries = (index_bytes_max - 2 * TIME_ENTRY_BYTES - segment.time_bytes) // TIME_ENTRY_BYTES
-    entry_distance = max(config.index_interval_bytes, HEADER_BYTES)  # the least distance between two entries
-    # Neither index can fill up before the segment has this size, even if entries come as densely as possible.
-    size_bytes_max = min(
-        config.segment_bytes,
-        segment.size_bytes + (min(free_offset_entries, free_time_entries) - 1) * entry_distance,
-    )
-    return RollLimits(
-        segment,
-        config,
-        epoch,
-        size_bytes_max,
-        segment.first_timestamp + roll_ms(segment, config),
-        segment.base_offset + RELATIVE_OFFSET_MAX,
-    )
-
-
+@hot
 def roll_ms(segment: Segment, config: LogConfig) -> int:
     """Return the age at which a segment is rolled.
 
@@ -161,19 +138,4 @@ def roll_ms(segment: Segment, config: LogConfig) -> int:
         age_ms = min(age_ms, config.max_compaction_lag_ms)
     return (
         age_ms - segment.start % min(config.segment_jitter_ms, age_ms) if config.segment_jitter_ms else age_ms
-    )
-
-
-def _age_ms(segment: Segment, timestamp: int, wall_ms: int) -> int:
-    if segment.first_timestamp >= 0:
-        return timestamp - segment.first_timestamp
-    return wall_ms - segment.begun_ms if segment.begun_ms >= 0 else 0
-
-
-def _is_full(segment: Segment, config: LogConfig) -> bool:
-    """Return whether an index is full. The last entry of the time index is reserved for the roll."""
-    index_bytes_max = config.segment_index_bytes
-    return (
-        segment.offset_bytes > index_bytes_max - OFFSET_ENTRY_BYTES
-        or segment.time_bytes > index_bytes_max - 2 * TIME_ENTRY_BYTES
     )

@@ -20,7 +20,7 @@ from rafka.core.log.formats.index import INDEX, OFFSET_ENTRY_BYTES, TIME_ENTRY_B
 from rafka.core.log.formats.producer_snapshot import SNAPSHOT
 from rafka.core.record.batch import Header
 from rafka.core.shape import value
-from rafka.core.types import Buffer, File
+from rafka.core.types import BitSet, Buffer, File
 from rafka.speedups import hot
 
 SUFFIX = ".log"
@@ -139,7 +139,7 @@ class Segment:
         self.links_saved = 0
         self.trusted_from = 0
         """The position from which all batches were recently written or checked (`read/trust.py`)."""
-        self.checked = 0
+        self.checked: BitSet = 0
         """One bit per link: the batches since the previous link were recently checked against it."""
         self.check_ends: tuple[tuple[int, int], ...] = ()
         """The position and the chain at which each of the latest checks after the last link ended."""
@@ -157,11 +157,13 @@ class Segment:
         """
 
     @property
+    @hot
     def offset_bytes(self) -> int:
         """The size of the offset index."""
         return OFFSET_ENTRY_BYTES * (self.first_entry + len(self.offsets))
 
     @property
+    @hot
     def time_bytes(self) -> int:
         """The size of the time index."""
         return TIME_ENTRY_BYTES * (self.first_time + len(self.times))

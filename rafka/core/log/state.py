@@ -106,24 +106,6 @@ class KeptWrite:
     data: bytes
 
 
-@hot
-@value
-class RollLimits:
-    """The bounds within which `segment` takes a batch without a check of the rules in `roll.py`.
-
-    They hold only for this segment, these settings and this leader epoch.
-    """
-
-    segment: Segment
-    config: LogConfig
-    epoch: int
-    end: int
-    """The largest size, in bytes, that the segment may reach."""
-    latest: int
-    """The largest timestamp that a batch may have."""
-    last_offset_max: int
-
-
 @mutable
 class RecoveryPoint:
     """The state of a segment when it reached `end_offset`. Once that is saved, a recovery reads only later batches."""
@@ -236,7 +218,6 @@ class LogState:
         "generation": "Grows when offsets are reused or files are replaced, which makes earlier lookups stale.",
         # ---- appends ---------------------------------------------------------------------------------
         "active": "The segment that takes the next batch if it fits; None: the next batch starts a segment.",
-        "roll_limits": "Cached for the active segment; None: not computed.",
         "retry_at": "Appends are refused until this time.",
         "is_copying": "Whether the appended batches come from a leader, which has counted them as traffic.",
         "is_followed": "Whether followers fetch written batches, so that `out.moved` must report every write.",
@@ -320,7 +301,6 @@ class LogState:
         self.log_start_offset = self.durable_offset = self.written_offset = self.log_end_offset = 0
         self.generation = 0
         self.active: Segment | None = None
-        self.roll_limits: RollLimits | None = None
         self.retry_at = 0
         self.is_copying = False
         self.is_followed = False
@@ -381,6 +361,7 @@ class LogState:
     # ---- queries -------------------------------------------------------------------------------------
 
     @property
+    @hot
     def earliest_offset(self) -> int:
         """The first offset that clients can read, in the object store or here; -1: not known yet."""
         start = self.log_start_offset
@@ -461,6 +442,7 @@ class LogState:
         )
 
     @property
+    @hot
     def latest_epoch(self) -> int:
         """The leader epoch of the newest batch; -1 when there is none."""
         return self.epochs.latest
@@ -539,6 +521,7 @@ class LogState:
             return ErrorCode.KAFKA_STORAGE_ERROR
         return None
 
+    @hot
     def epoch_end(self, epoch: int) -> tuple[int, int]:
         """Return (the largest epoch <= `epoch`, its end offset); (-1, -1) when unknown. Source: KIP-101."""
         return self.epochs.end(epoch, self.log_end_offset)
@@ -669,7 +652,6 @@ class LogState:
         """Forget all but the first `count` segments. The last of those becomes the active segment."""
         del self.segments[count:]
         self.active = self.segments[-1] if self.segments else None
-        self.roll_limits = None
 
     def rewind(self, end: int) -> None:
         """Lower the offsets, the tail, the leader epochs and the transactions to `end`, which is written."""

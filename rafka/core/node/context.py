@@ -15,12 +15,12 @@ from rafka.core.machine import Entropy, Outbox
 from rafka.core.metadata.image import Image
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.datapath.fetch import FetchHandler
+from rafka.core.node.datapath.produce import ProduceHandler
 from rafka.core.node.hooks import Hooks
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.controller import ControllerRuntime
-from rafka.core.node.requests.fetch import FetchHandler
-from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.routing.router import Router
 from rafka.core.node.supervisor import ServiceSupervisor, SupervisedHook
 from rafka.core.record.compression import Codecs

@@ -49,12 +49,13 @@ write-behind may already be acknowledged, and its partition is then offline unti
 UNLIMITED: Final = 1 << 61
 
 
+@hot
 @mutable(repr=False)
 class FreeSpaceGuard:
     """The account of the disk space that producers may still use on one node.
 
     Before it appends a producer's batch, the caller asks `has_room`, and calls `refused` if there is none.
-    `Partitions.append_each` accounts for the batches that it appends, and followers and mirrors call `spend`.
+    After an append, leaders, followers and mirrors call `spend`.
     """
 
     out: Outbox
@@ -94,20 +95,15 @@ class FreeSpaceGuard:
         if self.is_enabled:
             self._measure(now)
 
+    @hot
     def has_room(self, log: Log, size_bytes: int) -> bool:
         """Return whether a producer's batch may be appended."""
         return space_for(log, size_bytes) <= self._room_bytes
 
-    def has_plenty(self, batch_count: int, size_bytes: int) -> bool:
-        """Return whether some batches of this total size find room, whatever their logs are."""
-        return 2 * size_bytes + batch_count * NEW_LOG_BYTES <= self._room_bytes
-
+    @hot
     def spend(self, log: Log, size_bytes: int, now: Now) -> None:
         """Account for batches that a leader or a follower has just appended."""
-        self.spend_space(space_for(log, size_bytes), now)
-
-    def spend_space(self, space_bytes: int, now: Now) -> None:
-        """Like `spend`, for the sum of `space_for` over the batches of several logs."""
+        space_bytes = space_for(log, size_bytes)
         self._room_bytes -= space_bytes
         self._unmeasured_bytes += space_bytes
         # Without room, the alarm of `_on_measured` measures often enough.

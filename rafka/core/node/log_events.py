@@ -6,14 +6,14 @@ The log adds itself to `Outbox.moved`, and the node then calls `LogEvents.moved`
 from typing import TYPE_CHECKING
 
 from rafka.core.log.log import Log
+from rafka.core.node.datapath.fetch import FetchHandler
+from rafka.core.node.datapath.produce import ProduceHandler
 from rafka.core.node.hooks import Hooks
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.replicas.manager import ReplicaManager
 from rafka.core.node.replicas.reopener import LogReopener
-from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.partition_queries import PartitionQueries
-from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.restart.end_recorder import EndRecorder
 from rafka.core.types import Now
 from rafka.speedups import hot
@@ -74,8 +74,8 @@ class LogEvents:
                 if not log.out.contains(error):
                     raise
         # Produces that wait for proof that this broker still leads the partition.
-        if partition.doubts:
-            self._produces.leadership_proven(partition)
+        if len(partition.doubts):
+            self._produces.leadership_proven(partition, now)
         if log.failed is not None:
             code = log.failed
             for waiter in partition.give_up():

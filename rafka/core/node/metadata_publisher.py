@@ -11,18 +11,18 @@ Source: Kafka's `BrokerMetadataPublisher`.
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.effects import Reply
 from rafka.core.machine import Outbox
 from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.node.config.dynamic import DynamicConfig
 from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.datapath.delayed_produce import DelayedProduce
 from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.replicas.manager import ReplicaManager
 from rafka.core.node.services import ServiceBuilder
 from rafka.core.shape import field, mutable
-from rafka.core.types import MonoNs, Now, TopicIdPartition
+from rafka.core.types import MonoNs, Now, TopicIdPartition, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
@@ -122,16 +122,12 @@ class MetadataPublisher:
     def _continue(self, now: Now) -> None:
         self._step(LOGS_A_TURN, DELETIONS_A_TURN, now)
 
-    def open_for(self, request: ProduceRequest, now: Now) -> None:
+    def open_for(self, produce: DelayedProduce, now: Now) -> None:
         """Open all waiting logs, if a Produce is about to need one."""
-        for topic_data in request.topic_data:
-            topic = self.image.topic(topic_data.name) or self.image.topic_by_id(topic_data.topic_id)
-            if topic is None:
-                continue
-            if any(
-                self.partitions.find(topic.name, partition.index) is None
-                for partition in topic_data.partition_data
-            ):
+        for part in produce.parts:
+            key = part.topic
+            topic = self.image.topic(key) if isinstance(key, str) else self.image.topic_by_id(Uuid(key))
+            if topic is not None and self.partitions.find(topic.name, part.index) is None:
                 self._step(len(self.partitions.unopened), 0, now)
                 return
 

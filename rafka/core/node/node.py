@@ -16,7 +16,6 @@ memory: a restart reads everything from the logs again.
 from collections import Counter
 from typing import TYPE_CHECKING, get_args
 
-from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api_rules import FORWARDED, RULES
 from rafka.core.client_identity import ClientIdentity, identify
 from rafka.core.config.settings import Settings
@@ -51,6 +50,9 @@ from rafka.core.node.clock_guard import ClockGuard
 from rafka.core.node.config.dynamic import DynamicConfig
 from rafka.core.node.context import NodeContext, PolicyContext
 from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.datapath.delayed_produce import DelayedProduce
+from rafka.core.node.datapath.fetch import FetchHandler
+from rafka.core.node.datapath.produce import ProduceHandler
 from rafka.core.node.disk_watchdog import DiskWatchdog
 from rafka.core.node.hooks import Hooks
 from rafka.core.node.log_events import LogEvents
@@ -70,11 +72,9 @@ from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.replicas.manager import replicas_of
 from rafka.core.node.replicas.reopener import LogReopener
 from rafka.core.node.requests.controller import ControllerRuntime
-from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.groups import GroupCoordinatorService
 from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.partition_queries import PartitionQueries
-from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.routes import add_routes
 from rafka.core.node.routing.router import Router
 from rafka.core.node.routing.stages import RequestStages
@@ -223,8 +223,10 @@ class Node:
         )
         controller = self._controller(self.entropy)
         self.control = ControllerRuntime(out, controller, self.quorum, self.hooks, stage, self._reply_decided)
-        try_plain = self.produces.fast_path.try_plain
-        self.router = Router(try_plain, stages, clients, settings, is_holding=self.quorum.has_peers)
+        self.router = Router(
+            self.produces.handle_plain, stages, clients, settings, is_holding=self.quorum.has_peers
+        )
+        self.produces.waiters.on_plain_failed = self.router.translate_errors
 
     def _context(self, codecs: Codecs) -> NodeContext:
         return NodeContext(
@@ -362,8 +364,8 @@ class Node:
     def _reply_decided(self, replies: list[Reply]) -> None:
         self.publisher.reply(replies)
 
-    def _open_logs(self, request: ProduceRequest, now: Now) -> None:
-        self.publisher.open_for(request, now)
+    def _open_logs(self, produce: DelayedProduce, now: Now) -> None:
+        self.publisher.open_for(produce, now)
 
     def _serve_local(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
         """Pass this broker's own request to its handler, unless the node is starting or stopping."""

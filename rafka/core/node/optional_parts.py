@@ -21,7 +21,7 @@ from rafka.core.types import ConnId, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
-    from rafka.core.node.requests.replica_selector import RackAwareSelector
+    from rafka.core.node.datapath.replica_selector import RackAwareSelector
     from rafka.core.node.security.authorization.stage import AuthorizationStage
 
 
@@ -58,7 +58,7 @@ def replica_selector(settings: Settings, image: Image) -> "RackAwareSelector | N
     """Return the selector that sends consumers to followers; None if all read from the leader."""
     if settings.replica_selector_class is None:
         return None
-    from rafka.core.node.requests.replica_selector import RackAwareSelector
+    from rafka.core.node.datapath.replica_selector import RackAwareSelector
 
     return RackAwareSelector(image)
 

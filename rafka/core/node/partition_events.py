@@ -2,9 +2,9 @@
 
 from rafka.core.errors import ErrorCode
 from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.datapath.fetch import FetchHandler
 from rafka.core.node.hooks import Hooks
 from rafka.core.node.replicas.manager import LeadershipChange
-from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.replication.partition import Partition
 from rafka.core.types import Now

@@ -17,9 +17,8 @@ from rafka.core.log.journal.journal import Journal
 from rafka.core.log.log import IndexCache, Log, flush_all
 from rafka.core.log.traffic import TenantTraffic, Traffic
 from rafka.core.machine import Outbox
-from rafka.core.node.free_space import FreeSpaceGuard, space_for
-from rafka.core.plain_produce import PlainResult
-from rafka.core.record.batch import LOG_APPEND_TIME, Batch, Header, place
+from rafka.core.node.free_space import FreeSpaceGuard
+from rafka.core.record.batch import Batch, Header
 from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import NO_KEYS, Keyring
 from rafka.core.replication.partition import Partition
@@ -29,9 +28,6 @@ from rafka.core.shape import field, mutable
 from rafka.core.tenant.names import prefix_of
 from rafka.core.types import ConnId, File, Now, Uuid
 from rafka.speedups import hot
-
-CheckedBatch = tuple[Partition, memoryview, Header]
-"""A partition, and a batch that may be appended to it, with the batch's header."""
 
 
 def directory_of(topic: str, index: int) -> File:
@@ -100,6 +96,12 @@ class Partitions:
     def by_name_or_id(self, topic: str | bytes) -> dict[int, Partition] | None:
         """Return a topic's partitions by index."""
         return self._by_name.get(topic) if isinstance(topic, str) else self._by_id.get(Uuid(topic))
+
+    @hot
+    def by_key(self, topic: str | bytes, index: int) -> Partition | None:
+        """Return one partition, given its topic's name or id."""
+        partitions = self._by_name.get(topic) if isinstance(topic, str) else self._by_id.get(Uuid(topic))
+        return None if partitions is None else partitions.get(index)
 
     def find(self, topic: str, index: int) -> Partition | None:
         """Return one partition."""
@@ -191,42 +193,30 @@ class Partitions:
             partition.policy = policy
 
     def append(self, partition: Partition, batches: Sequence[Batch], now: Now) -> int:
-        """Append checked batches, to be flushed at the end of the turn; return the first record's offset."""
-        self._unflushed[partition.log] = None
-        config = partition.log.config
-        if config.is_restoring and config.is_mirrored:  # the batches keep their offsets and leader epochs
-            partition.log.append_as_follower(batches, now, is_leader=True)
-            partition.wake_watchers()
-            return batches[0][1].base_offset
-        offset = partition.append(batches, now)
+        """Append batches that the node has built; return the first record's offset."""
+        log = partition.log
+        assert log.refuses(now) is None
+        offset = log.log_end_offset
+        for view, header in batches:
+            self.append_batch(partition, view, header, now)
         # The history attributes an offset to the last recorded writer, and a marker is not that client's.
         if batches[0][1].is_control:
-            self.history.appended(partition.log, partition.leader_epoch, offset, ConnId(0), None, -1, now)
+            self.history.appended(log, partition.leader_epoch, offset, ConnId(0), None, -1, now)
         return offset
 
     @hot
-    def append_each(self, batches: list[CheckedBatch], now: Now) -> list[PlainResult]:
-        """Like `append`, for a request with one batch for each partition. Also deduct the bytes from the free space."""
-        results: list[PlainResult] = []
-        space_bytes = 0
-        for partition, view, header in batches:
-            log = partition.log
-            offset = log.log_end_offset
-            is_appended = False
-            if not log.config.is_restoring:  # a restored batch may keep its offset
-                place(view, offset, partition.leader_epoch)
-                is_appended = log.append_plain(view, header, partition.leader_epoch, now)
-            if not is_appended:
-                offset = self.append(partition, [(view, header)], now)
-            elif partition.role is not None:
-                # Only followers fetch uncommitted records. The commit wakes the sessions of consumers.
-                partition.wake_watchers()
-            self._unflushed[log] = None
-            space_bytes += space_for(log, len(view))
-            log_append_time_ms = header.max_timestamp if header.attributes & LOG_APPEND_TIME else -1
-            results.append((partition.index, offset, log_append_time_ms, log.log_start_offset))
-        self.space.spend_space(space_bytes, now)
-        return results
+    def append_batch(self, partition: Partition, view: memoryview, header: Header, now: Now) -> int:
+        """Append a checked batch, to be flushed at the end of the turn; return its offset."""
+        assert partition.following is None, "a follower appends only fetched batches"
+        log = partition.log
+        self._unflushed[log] = None
+        # Only followers fetch uncommitted records. The commit wakes the sessions of consumers.
+        if partition.role is not None:
+            partition.wake_watchers()
+        if log.config.is_restoring and log.config.is_mirrored:  # the batch keeps its offsets and leader epoch
+            log.append_as_follower([(view, header)], now, is_leader=True)
+            return header.base_offset
+        return log.append_batch(view, header, partition.leader_epoch, now)
 
     def copied(self, partition: Partition) -> None:
         """Schedule the flush of a follower's append for the end of the turn."""

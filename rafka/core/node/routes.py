@@ -10,11 +10,11 @@ from rafka.core.api_rules import RULES, Family
 from rafka.core.config.settings import Settings
 from rafka.core.machine import bind
 from rafka.core.node.coordinators.runtime import CoordinatorRuntime
+from rafka.core.node.datapath.fetch import FetchHandler
+from rafka.core.node.datapath.produce import ProduceHandler
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.requests.controller import ControllerRuntime
-from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.partition_queries import PartitionQueries
-from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.requests.quorum import QuorumHandler
 from rafka.core.node.routing.router import CheckChain, RequestHandler, Router
 from rafka.core.node.services import ServiceBuilder

@@ -12,10 +12,10 @@ from rafka.core.effects import Stop
 from rafka.core.errors import StorageError
 from rafka.core.log.log import Log
 from rafka.core.machine import Outbox
+from rafka.core.node.datapath.fetch import FetchHandler
 from rafka.core.node.hooks import Hooks
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.requests.controller import ControllerRuntime
-from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.restart.clean_shutdown import NO_EPOCH, write_clean_shutdown
 from rafka.core.node.restart.end_recorder import EndRecorder
 from rafka.core.node.restart.epochs import LeaderEpochs

@@ -114,6 +114,7 @@ class Header:
         ) = _header.unpack_from(data, position)
 
     @property
+    @hot
     def size_bytes(self) -> int:
         """The whole batch, with its first twelve bytes."""
         return self.length + LENGTH_OVERHEAD
@@ -134,16 +135,19 @@ class Header:
         return self.attributes & LOG_APPEND_TIME != 0
 
     @property
+    @hot
     def lacks_max_timestamp(self) -> bool:
         """Whether max_timestamp is unset although the records have timestamps, as Sarama before 1.45.1 sends it."""
         return self.max_timestamp < 0 <= self.base_timestamp
 
     @property
+    @hot
     def is_intact(self) -> bool:
         """Whether compaction has left it as it was appended."""
         return self.count == self.last_offset_delta + 1 and self.attributes & DELETE_HORIZON == 0
 
     @property
+    @hot
     def is_transactional(self) -> bool:
         """Whether it belongs to a transaction."""
         return self.attributes & TRANSACTIONAL != 0
@@ -163,6 +167,7 @@ Batch = tuple[memoryview, Header]
 """One whole batch and its header."""
 
 
+@hot
 def check(data: memoryview, position: int = 0) -> Header:
     """Check the batch that begins at `position` – length, magic, CRC – and return its header.
 

@@ -3,55 +3,31 @@
 `batch.py` describes the format of the header, and `builder.py` that of the records.
 """
 
-from rafka.core.record.batch import HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, fields
-from rafka.core.record.compression import ZSTD
 from rafka.core.types import Buffer
 from rafka.speedups import hot
 
 UNUSUAL = -1
 """The result for a batch that this pass cannot confirm to be valid."""
-UNREAD = 0
-"""The result for a batch with a usual header, whose records this pass has not confirmed."""
 NULL = 1
 """The varint of -1, the length of a null field."""
 
 
 @hot
-def scan_batch(data: Buffer, size_max: int, timestamp_max: int, items_max: int, needs_keys: bool) -> int:
-    """Check a producer's batch, except for its CRC, and return the number of its records and record headers.
-
-    The result is UNUSUAL if the header gives a reason to refuse or change the batch, or if `data` is not exactly one
-    batch. It is UNREAD if the records are compressed, or if `count_items` does not confirm them.
-    """
-    if not HEADER_BYTES <= len(data) <= size_max:
-        return UNUSUAL
-    offset, length, _, magic, _, attributes, last_delta, base_time, max_time, producer, _, sequence, count = (
-        fields(data)
-    )
-    if not (
-        magic == MAGIC
-        and length + LENGTH_OVERHEAD == len(data)
-        and offset == 0
-        and 0 <= attributes <= ZSTD  # neither LogAppendTime nor transactional, nor control
-        and 0 < count == last_delta + 1
-        and (producer < 0 or sequence >= 0)
-        and max_time <= timestamp_max
-        and (base_time == max_time or (base_time < max_time and count > 1))
-    ):
-        return UNUSUAL
-    if attributes or base_time < 0 or count > items_max:
-        return UNREAD
-    return max(count_items(data, HEADER_BYTES, count, max_time - base_time, items_max, needs_keys), UNREAD)
-
-
-@hot
-def count_items(data: Buffer, start: int, count: int, latest: int, items_max: int, needs_keys: bool) -> int:
+def count_items(
+    data: Buffer,
+    start: int,
+    count: int,
+    latest: int,
+    items_max: int,
+    needs_keys: bool,
+    earliest: int = -(1 << 63),
+) -> int:
     """Return the number of records and record headers from `start` to the end of `data`.
 
     The result is UNUSUAL unless all of the following hold:
 
     - There are `count` readable records, and their offset deltas count up from 0.
-    - Their largest timestamp delta is `latest`.
+    - Their largest timestamp delta is `latest`, and none is below `earliest`.
     - Every record has a key, if `needs_keys` is true.
     - No varint has more than five bytes.
     - The number is at most `items_max`.
@@ -86,7 +62,7 @@ def count_items(data: Buffer, start: int, count: int, latest: int, items_max: in
                 at += value >> 1
             if (time := time >> 1 ^ -(time & 1)) == latest:
                 has_latest = True
-            if time > latest or delta != offset or size & 1 or (value & 1 and value != NULL):
+            if not earliest <= time <= latest or delta != offset or size & 1 or (value & 1 and value != NULL):
                 return UNUSUAL
             if key & 1 and (needs_keys or key != NULL):
                 return UNUSUAL

@@ -148,29 +148,6 @@ class RecordStream:
             raise TooLarge(0, f"a record decompresses to more than {self._bounds.record_bytes} bytes")
 
 
-def read_at_once(data: bytes, count: int, spare_ns: int) -> tuple[list[RecordLayout], int]:
-    """Return the records of a small, uncompressed batch, and the cost that a `RecordStream` gives for them.
-
-    Raises CorruptRecord unless there are exactly `count` readable records, and TooLarge beyond a cost of `spare_ns`.
-    """
-    records: list[RecordLayout] = []
-    cost, position, needed_bytes = PIECE_NS + (len(data) >> 3), 0, 0
-    while not needed_bytes:
-        run, position, needed_bytes, items = _next_run(data, position)
-        records += run
-        cost += items * ITEM_NS
-        if cost > spare_ns:
-            raise TooLarge(position, "the batch takes more than one turn")
-    if position < len(data) or len(records) != count:
-        raise CorruptRecord(position, f"expected {count} records")
-    return records, cost
-
-
-def compression_ns(size_bytes: int) -> int:
-    """Return the cost that `compressed` gives for a single piece."""
-    return PIECE_NS + size_bytes * COMPRESSED_BYTE_NS
-
-
 def compressed(
     source: Callable[[], Iterable[Buffer]],
     codec: int,

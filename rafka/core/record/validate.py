@@ -5,9 +5,8 @@
     needs_records    whether a setting or a doubtful header requires the next step
     check_usual      whether the next step would return a batch as it is: the usual case, at a fraction of the cost
     check_records    the rules for each record; it corrects max_timestamp and recompresses
-                     (`check_records_at_once` is its form for a small batch, without steps and without reasons)
 
-Kafka reads the records of every batch. `core/node/validation` decides when this broker reads them although
+Kafka reads the records of every batch. `core/node/datapath/validator.py` decides when this broker reads them although
 `needs_records` does not require it.
 
 Sources: Kafka's `LogValidator` and `UnifiedLog.append`, and the answers of Kafka 4.4; KIP-32 (timestamp types),
@@ -41,19 +40,17 @@ from rafka.core.record.stream import (
     DECOMPRESSED_BYTE_NS,
     HEADERS_MAX,
     ITEM_NS,
-    PIECE_NS,
     RUN_ITEMS,
     Bounds,
     CpuSteps,
     RecordLayout,
     RecordStream,
     compressed,
-    compression_ns,
-    read_at_once,
 )
 from rafka.core.record.varint import read_varint
 from rafka.core.shape import value
 from rafka.core.types import Buffer, WallMs
+from rafka.speedups import hot
 
 BATCH_TO_RECORD = 4
 """A batch is read in pieces, so it may decompress to this multiple of the largest record."""
@@ -66,10 +63,10 @@ ENTRY_BYTES_MIN = 26
 """The smallest entry of a log in any format: an empty message of magic 0."""
 USUAL_PACKED_BYTES = 64 << 10
 """`check_usual` unpacks no larger batch: it would probably exceed PIECE_BYTES, and be unpacked again."""
-TWIN_BATCH_NS, TWIN_ITEM_NS = 500, 10
+COMPILED_BATCH_NS, COMPILED_ITEM_NS = 500, 10
 """The estimated cost of `check_usual` with the C module, per batch and per record or header."""
 SCAN_BATCH_NS = 3_000
-"""The estimated cost of `scan_usual` without the C module, per batch. The general path costs PIECE_NS instead."""
+"""The estimated cost of `check_usual` without the C module, per batch."""
 
 _length = Struct(">i")
 _attributes = Struct(">h")
@@ -85,6 +82,7 @@ class BatchRejection:
     """For each invalid record, its index in the batch and the reason."""
 
 
+@hot
 def one_batch(data: memoryview) -> Batch | BatchRejection:
     """Return the one batch that a request has for a partition. An incomplete batch after it is cut off."""
     try:
@@ -95,14 +93,19 @@ def one_batch(data: memoryview) -> Batch | BatchRejection:
         if _is_whole(data[size:]):
             return _invalid("a request must have one batch per partition, but has several")
     except CorruptRecord as error:
-        if len(data) > MAGIC_AT and data[MAGIC_AT] != MAGIC:
-            return _invalid(f"a batch must have magic {MAGIC}, not {data[MAGIC_AT]}")
-        if len(data) < LENGTH_OVERHEAD or size_at(data, 0)[1] > len(data):
-            return _invalid("a request must have one batch per partition, but has no complete one")
-        return BatchRejection(ErrorCode.CORRUPT_MESSAGE, str(error))
+        return _unreadable(data, error)
     return data[:size], header
 
 
+def _unreadable(data: memoryview, error: CorruptRecord) -> BatchRejection:
+    if len(data) > MAGIC_AT and data[MAGIC_AT] != MAGIC:
+        return _invalid(f"a batch must have magic {MAGIC}, not {data[MAGIC_AT]}")
+    if len(data) < LENGTH_OVERHEAD or size_at(data, 0)[1] > len(data):
+        return _invalid("a request must have one batch per partition, but has no complete one")
+    return BatchRejection(ErrorCode.CORRUPT_MESSAGE, str(error))
+
+
+@hot
 def check_header(header: Header, config: LogConfig) -> BatchRejection | None:
     """Check the size of a batch and the fields of its header."""
     size, attributes, count = header.length + LENGTH_OVERHEAD, header.attributes, header.count
@@ -126,10 +129,14 @@ def check_header(header: Header, config: LogConfig) -> BatchRejection | None:
             ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"codec {attributes & CODEC_MASK} is unknown"
         )
     if attributes & LOG_APPEND_TIME and config.message_timestamp_type == "LogAppendTime":
-        reason = "only the broker may mark a batch of this topic as LogAppendTime"
-        errors = tuple((index, reason) for index in range(min(count, RECORD_ERRORS_MAX)))
-        return BatchRejection(ErrorCode.INVALID_TIMESTAMP, reason, errors)
+        return _marked_by_client(count)
     return None
+
+
+def _marked_by_client(count: int) -> BatchRejection:
+    reason = "only the broker may mark a batch of this topic as LogAppendTime"
+    errors = tuple((index, reason) for index in range(min(count, RECORD_ERRORS_MAX)))
+    return BatchRejection(ErrorCode.INVALID_TIMESTAMP, reason, errors)
 
 
 def _keeps_offsets(config: LogConfig) -> bool:
@@ -177,54 +184,48 @@ def changes_codec(header: Header, config: LogConfig) -> bool:
     return _stored_codec(header, config) != header.codec
 
 
+@hot
 def check_usual(batch: Batch, config: LogConfig, codecs: Codecs, now: WallMs, topic: str = "") -> int:
     """Read every record of a batch that passed `check_header` in one go, and return the estimated cost in ns.
 
     A positive result means that the batch may be stored as it is. The result is 0 if only `check_records` can tell.
     """
+    if not config.keeps_codec and changes_codec(batch[1], config):
+        return 0
+    return _scan(batch, config, codecs, now, topic)
+
+
+@hot
+def _scan(batch: Batch, config: LogConfig, codecs: Codecs, now: WallMs, topic: str) -> int:
+    """Like `check_usual`, whatever the topic's compression.type is."""
     view, header = batch
+    base_timestamp = header.base_timestamp
+    is_cheap = config.is_reading_cheap
+    items_max = HEADERS_MAX if is_cheap else RUN_ITEMS - 1
     if (
-        not config.stores_unchanged
-        or header.attributes & LOG_APPEND_TIME
-        or not header.base_timestamp <= header.max_timestamp <= now + config.message_timestamp_after_max_ms
+        header.attributes & LOG_APPEND_TIME
+        or not 0 <= base_timestamp <= header.max_timestamp <= now + config.message_timestamp_after_max_ms
+        or header.count > items_max
     ):
         return 0
-    return scan_usual(view, header, config, codecs, topic, PIECE_NS)
-
-
-def scan_usual(
-    view: memoryview,
-    header: Header,
-    config: LogConfig,
-    codecs: Codecs,
-    topic: str,
-    batch_ns: int = SCAN_BATCH_NS,
-) -> int:
-    """The part of `check_usual` that reads the records, for a caller that has made its checks of the header.
-
-    `batch_ns` is the fixed part of the cost without the C module.
-    """
-    base_timestamp, codec, is_cheap = (
-        header.base_timestamp,
-        header.attributes & CODEC_MASK,
-        config.is_reading_cheap,
-    )
-    items_max = HEADERS_MAX if is_cheap else RUN_ITEMS - 1
-    if base_timestamp < 0 or header.count > items_max:
-        return 0
+    codec = header.attributes & CODEC_MASK
     data: Buffer | None
     if codec == NONE:
-        data, start, cost = view, HEADER_BYTES, 0 if is_cheap else len(view) - HEADER_BYTES >> 3
+        data, start = view, HEADER_BYTES
+        cost = 0 if is_cheap else len(view) - HEADER_BYTES >> 3
     else:
         data, start = _unpacked(view[HEADER_BYTES:], codec, config, codecs, topic), 0
         if data is None:
             return 0
         cost = len(data) * DECOMPRESSED_BYTE_NS
     latest = header.max_timestamp - base_timestamp
-    items = count_items(data, start, header.count, latest, items_max, config.cleanup_compact)
+    earliest = now - config.message_timestamp_before_max_ms - base_timestamp
+    items = count_items(data, start, header.count, latest, items_max, config.cleanup_compact, earliest)
     if items < 0:
         return 0
-    return cost + (TWIN_BATCH_NS + items * TWIN_ITEM_NS if is_cheap else batch_ns + items * ITEM_NS)
+    return cost + (
+        COMPILED_BATCH_NS + items * COMPILED_ITEM_NS if is_cheap else SCAN_BATCH_NS + items * ITEM_NS
+    )
 
 
 def _unpacked(body: memoryview, codec: int, config: LogConfig, codecs: Codecs, topic: str) -> bytes | None:
@@ -255,9 +256,13 @@ def check_records(
     try:
         if codec == LZ4:
             _check_lz4(view[HEADER_BYTES:])
-        for data, records, cost in stream:
-            rules.check(data, records)
+        if codec == NONE != target and (cost := _scan(batch, config, codecs, now, topic)):
+            rules.max_timestamp = header.max_timestamp
             yield cost
+        else:
+            for data, records, cost in stream:
+                rules.check(data, records)
+                yield cost
         if rules.errors:
             return BatchRejection(rules.error_code, rules.errors[0][1], tuple(rules.errors))
         if target != codec:
@@ -274,33 +279,6 @@ def check_records(
     except CorruptRecord as error:
         return _invalid(f"the records cannot be read: {error.reason}")
     return _corrected(batch, rules.max_timestamp)
-
-
-def check_records_at_once(
-    batch: Batch, config: LogConfig, codecs: Codecs, now: WallMs, spare_ns: int, topic: str = ""
-) -> tuple[Batch | None, int]:
-    """Return the result of `check_records` and the sum of its costs, for an uncompressed batch of at most
-    PIECE_BYTES.
-
-    The batch in the result is None if `check_records` would refuse it, or would cost more than `spare_ns`.
-    """
-    view, header = batch
-    target, data = _stored_codec(header, config), bytes(view[HEADER_BYTES:])
-    rules = _RecordRules(header, config, now, target)
-    cost = 0 if target == NONE else compression_ns(len(data))
-    try:
-        records, reading_ns = read_at_once(data, header.count, spare_ns - cost)
-        rules.check(data, records)
-    except CorruptRecord:
-        return None, 0
-    if rules.errors:
-        return None, 0
-    if target == NONE:
-        return _corrected(batch, rules.max_timestamp), reading_ns
-    body = codecs.compress(target, data, _level(target, config), topic)
-    if HEADER_BYTES + len(body) > config.max_message_bytes:
-        return None, 0
-    return _rewritten(batch, target, body, rules.max_timestamp), cost + reading_ns
 
 
 class _RecordRules:

@@ -76,33 +76,6 @@ class SessionEntry:
     """The partition's version, and below its log end offset, when the entry became idle."""
     log_end_offset: int = 0
 
-    def is_caught_up(self, partition: Partition) -> bool:
-        """Return whether a read of a partition with a single replica would tell a consumer's session nothing new."""
-        log, wanted = partition.log, self.wanted
-        return (
-            partition.role is None
-            and wanted.fetch_offset == self.high_watermark == log.durable_offset
-            and self.log_start_offset == log.log_start_offset
-            and self.session is not None
-            and wanted.last_fetched_epoch < 0
-            and not log.is_offline
-            and partition.epoch_refusal(wanted.current_leader_epoch) is None
-        )
-
-    @hot
-    def served(self, high_watermark: int, log_start_offset: int) -> None:
-        """Record a result with records, which moves the entry to the end of its session."""
-        session = self.session
-        assert session is not None
-        self.high_watermark, self.log_start_offset = high_watermark, log_start_offset
-        self.rank = session.last_rank = session.last_rank + 1
-
-    def tell(self, high_watermark: int, log_start_offset: int) -> bool:
-        """Record a result without records, and return whether its offsets are new to the client."""
-        is_new = self.high_watermark != high_watermark or self.log_start_offset != log_start_offset
-        self.high_watermark, self.log_start_offset = high_watermark, log_start_offset
-        return is_new
-
     @hot
     def rest(self, partition: Partition, copy: RemoteReplica | None) -> None:
         """Become idle, and have the partition wake this entry when it changes."""
@@ -249,6 +222,7 @@ class FetchContext:
         session = self._shared()
         return session is not None and not session.awake
 
+    @hot
     def __len__(self) -> int:
         session = self._shared()
         return len(self.own) if session is None else len(session.partitions)
@@ -303,6 +277,7 @@ class FetchContext:
         if session is not None:
             session.current = None
 
+    @hot
     def _cached(self, entry: SessionEntry) -> SessionEntry | None:
         """Return the session's entry for the same partition. A later, pipelined fetch may have removed it."""
         if entry.session is not None:
@@ -314,6 +289,7 @@ class FetchContext:
         cached = self._cached(entry)
         return cached is None or cached.high_watermark == high_watermark
 
+    @hot
     def is_answered(
         self,
         entry: SessionEntry,
@@ -503,6 +479,7 @@ def _is_too_large(request: FetchRequest, unknown: int) -> bool:
     return unknown > UNKNOWN_PARTITIONS_MAX
 
 
+@hot
 def _entries(request: FetchRequest, *, uses_topic_ids: bool) -> list[SessionEntry]:
     """Return an entry for each partition of a full fetch. Of one that is named twice, the last parameters count."""
     entries: dict[SessionKey, SessionEntry] = {}

@@ -152,6 +152,7 @@ class Partition:
         return self.log.durable_offset if role is None else role.high_watermark
 
     @property
+    @hot
     def last_stable_offset(self) -> int:
         """The end offset for read_committed consumers. No open transaction has a record below it."""
         log, end = self.log, self.high_watermark
@@ -285,6 +286,7 @@ class Partition:
 
     # ---- fencing -----------------------------------------------------------------------------------
 
+    @hot
     def epoch_refusal(self, epoch: int) -> ErrorCode | None:
         """Check a request's leader epoch (-1: not given) against the current one. Source: KIP-320."""
         if epoch in (-1, self.leader_epoch):
@@ -321,6 +323,7 @@ class Partition:
         follower = None if self.leading is None else self.leading.copies.get(verified_for)
         return self.log.lookup(offset) if follower is None else follower.verified_lookup(self.log, offset)
 
+    @hot
     def visible_offsets(self, *, to_follower: bool) -> tuple[int, ...]:
         """Return the offsets that bound a fetch. While they stay the same, a healthy leader has nothing new for it."""
         if to_follower:
@@ -329,6 +332,7 @@ class Partition:
         stable_offset = high_watermark if log.transactions is None else self.last_stable_offset
         return log.log_start_offset, stable_offset, high_watermark
 
+    @hot
     def diverging_epoch(self, last_epoch: int, offset: int) -> tuple[int, int] | ErrorCode | None:
         """Find where a fetcher's log, which ends at `offset` in `last_epoch`, diverges from this log.
 
@@ -337,10 +341,12 @@ class Partition:
         """
         return _divergence(self.log.epoch_end(last_epoch), last_epoch, offset)
 
+    @hot
     def consumer_diverging_epoch(self, last_epoch: int, offset: int) -> tuple[int, int] | ErrorCode | None:
         """Like `diverging_epoch`, for a consumer, which may have an epoch without records from ListOffsets."""
         return _divergence(self.epoch_end(last_epoch), last_epoch, offset)
 
+    @hot
     def epoch_end(self, epoch: int) -> tuple[int, int]:
         """Like `Log.epoch_end`, but a leader also knows the epochs since its last record, as Kafka's does."""
         latest = self.log.latest_epoch
@@ -348,6 +354,7 @@ class Partition:
             return self.log.epoch_end(epoch)
         return (latest if latest >= 0 and epoch < self.leader_epoch else epoch), self.log.log_end_offset
 
+    @hot
     def is_unproven(self, last_epoch: int, offset: int) -> bool:
         """Whether a follower's log ends where this log starts, in an epoch that this log cannot verify.
 
@@ -424,6 +431,7 @@ class Partition:
             assert not len(self.kept)
 
 
+@hot
 def _divergence(
     epoch_and_end: tuple[int, int], last_epoch: int, offset: int
 ) -> tuple[int, int] | ErrorCode | None:

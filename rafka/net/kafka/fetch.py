@@ -31,7 +31,7 @@ from rafka.core.errors import LocalProtocolError
 from rafka.core.message import codec, decode_prefix
 from rafka.core.message.base import Records
 from rafka.core.message.wire import ARRAY_LENGTH_MAX, put_uvarint, read_uvarint
-from rafka.core.node.requests.fetch_results import (
+from rafka.core.node.datapath.fetch_results import (
     NO_CURRENT_LEADER,
     NO_DIVERGING_EPOCH,
     NO_SNAPSHOT_ID,

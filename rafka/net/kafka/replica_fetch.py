@@ -18,7 +18,7 @@ from rafka.core.api.fetch_request import FetchRequest
 from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, PartitionData
 from rafka.core.message import Message, decode, encode
 from rafka.core.message.wire import ARRAY_LENGTH_MAX, read_uvarint
-from rafka.core.node.requests.fetch_results import NO_CURRENT_LEADER, NO_DIVERGING_EPOCH, NO_SNAPSHOT_ID
+from rafka.core.node.datapath.fetch_results import NO_CURRENT_LEADER, NO_DIVERGING_EPOCH, NO_SNAPSHOT_ID
 from rafka.core.types import ZERO_UUID, Uuid
 from rafka.net.kafka.fetch import (
     HIGH_WATERMARK_UNSUPPORTED,

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.fetch_response import AbortedTransaction
 from rafka.core.errors import CorruptRecord
-from rafka.core.node.requests.fetch_results import READ_COMMITTED
+from rafka.core.node.datapath.fetch_results import READ_COMMITTED
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.record.compression import NONE, Codecs
 from rafka.core.record.hashing import record_hash

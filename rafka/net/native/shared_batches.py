@@ -88,7 +88,7 @@ class SharedBatches:
                 produce.is_waiting, produce.batches = False, [(produce.index, batch)]
                 offset_deltas.append(records_before)
                 records_before += len(produce.scanned)
-            if self._node.produces.fast_path.try_shared(sharing, offset_deltas, now):
+            if self._node.produces.try_shared(sharing, offset_deltas, now):
                 return
         for produce in sharing:
             self._node.router.route_plain(produce.alone(), now)

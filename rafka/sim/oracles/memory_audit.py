@@ -17,8 +17,8 @@ from rafka.core.log.formats.log_ends import LOG_ENDS
 from rafka.core.log.log import Log
 from rafka.core.log.producers import BATCHES_KEPT, BatchMetadata, Producers
 from rafka.core.log.segment import base_offset_of
+from rafka.core.node.datapath.delayed_fetch import DelayedFetch
 from rafka.core.node.node import Node
-from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.replication.fetch_session import SessionEntry
 from rafka.core.replication.partition import Partition

@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from rafka.core.node.requests.delayed_fetch import DelayedFetch
-from rafka.core.node.requests.fetch import FetchHandler
+from rafka.core.node.datapath.delayed_fetch import DelayedFetch
+from rafka.core.node.datapath.fetch import FetchHandler
 from rafka.core.replication.fetch_session import SessionEntry, _Session
 from rafka.core.replication.partition import Partition
 from rafka.sim.snapshots.converter import Converter

@@ -48,17 +48,17 @@ from rafka.core.node.cluster.broker_lifecycle import BrokerLifecycle
 from rafka.core.node.cluster.controller_registration import ControllerRegistration
 from rafka.core.node.coordinators.fan_out import SplitRequest
 from rafka.core.node.coordinators.runtime import _Continuation, _Load, _StableRead, _Write
+from rafka.core.node.datapath.delayed_fetch import DelayedFetch
+from rafka.core.node.datapath.loaded_replies import SliceLoad
+from rafka.core.node.datapath.produce import DelayedProduce, PartitionAppend
 from rafka.core.node.node import Node
 from rafka.core.node.quota.stage import _QUOTA_KEYS, _OpenRequest
 from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
 from rafka.core.node.replicas.fetcher import ReplicaFetcher
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
-from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.node.requests.groups import GroupCoordinatorService
 from rafka.core.node.requests.leader_hints import LeaderHints
-from rafka.core.node.requests.loaded_replies import SliceLoad
 from rafka.core.node.requests.partition_queries import DelayedDeleteRecords
-from rafka.core.node.requests.produce import DelayedProduce, PartitionAppend
 from rafka.core.node.services import SERVICES
 from rafka.core.node.share.dead_letters import DeadLetterWriter
 from rafka.core.node.share.handler import ShareFetchHandler

@@ -4,8 +4,8 @@ cohort.
 
 from typing import Any
 
+from rafka.core.node.datapath.produce_waiters import Arrivals, Cohort, ProduceWaiters
 from rafka.core.node.node import Node
-from rafka.core.node.requests.produce_waiters import Arrivals, Cohort, ProduceWaiters
 from rafka.core.plain_produce import PlainProduce
 from rafka.net.kafka.plain_produce import PrefixCache, ProduceTemplate
 from rafka.net.native.append_scanner import AppendTarget

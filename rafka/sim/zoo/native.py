@@ -10,7 +10,7 @@ the bug's source, a description, the checkers that may report it (such as "LO1")
 
 from typing import Any
 
-from rafka.core.node.requests.produce_fast_path import ProduceFastPath
+from rafka.core.node.datapath.produce import ProduceHandler
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.share.acknowledgements import ACCEPT, RELEASE
 from rafka.core.types import Now
@@ -163,9 +163,9 @@ def _never_expires(plant: Plant) -> None:
 @bug("N11", "KIP-98", "all clients of a shared batch are told its first offset", "LO2")
 def _shares_one_offset(plant: Plant) -> None:
     def try_shared(
-        original: Any, path: ProduceFastPath, produces: list[PlainProduce], _: Any, now: Now
+        original: Any, path: ProduceHandler, produces: list[PlainProduce], _: Any, now: Now
     ) -> Any:
         plant.hit()
         return original(path, produces, [0] * len(produces), now)
 
-    plant.patch(ProduceFastPath, "try_shared", try_shared)
+    plant.patch(ProduceHandler, "try_shared", try_shared)

@@ -18,7 +18,7 @@ from rafka.core.log.formats import producer_snapshot
 from rafka.core.log.producers import SEQUENCES, Duplicate, Producers
 from rafka.core.log.recovery import loader
 from rafka.core.metadata.producer_ids import BLOCK, ProducerIds
-from rafka.core.node.requests.produce import ProduceHandler
+from rafka.core.node.datapath.batch_appender import BatchAppender
 from rafka.sim.zoo.registry import Plant, family
 
 BUGS, bug = family("producers")
@@ -151,29 +151,15 @@ def _ids_twice(plant: Plant) -> None:
     client_timeout_ms=300,
 )
 def _early_duplicate(plant: Plant) -> None:
-    def append(original: Any, produces: Any, part: Any, *others: Any) -> Any:
-        partition = part.partition
-        seen: list[Any] = []
-
-        def check(producers: Any, header: Any) -> Any:
-            seen.append(genuine(producers, header))
-            return seen[0]
-
-        # Watch the sequence check during the append. If it finds a duplicate, cancel the wait for the commit.
-        genuine = Producers.check
-        waited = len(partition.acks)
-        Producers.check = check  # type: ignore[method-assign, assignment]
-        try:
-            original(produces, part, *others)
-        finally:
-            Producers.check = genuine  # type: ignore[method-assign]
-        if seen and isinstance(seen[0], Duplicate) and len(partition.acks) > waited:
+    def await_original(original: Any, appender: Any, part: Any, partition: Any, *others: Any) -> None:
+        waiter_count = len(partition.acks)
+        original(appender, part, partition, *others)
+        if len(partition.acks) > waiter_count:
             plant.hit()
             partition.acks._queue.pop()
-            part.request.missing -= 1
-            part.request.parts.remove(part)
+            part.committed(others[-1])
 
-    plant.patch(ProduceHandler, "_append", append)
+    plant.patch(BatchAppender, "_await_original", await_original)
 
 
 @bug("T30", "here", "producer state is lost at every segment roll", "TX1", "LO2", "LO5")

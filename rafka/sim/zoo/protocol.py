@@ -7,16 +7,14 @@ the bug's source, a description, the checkers that may report it (such as "LO1")
 
 from typing import Any
 
-from rafka.core.effects import Reply, Resume
+from rafka.core.effects import Resume
 from rafka.core.errors import ErrorCode
 from rafka.core.log import writer
 from rafka.core.log.log import Log
 from rafka.core.machine import Decision, OffsetWaiters
+from rafka.core.node.datapath.fetch import FetchHandler
+from rafka.core.node.datapath.produce_waiters import ProduceWaiters
 from rafka.core.node.requests.controller import ControllerRuntime
-from rafka.core.node.requests.fetch import FetchHandler
-from rafka.core.node.requests.produce import ProduceHandler
-from rafka.core.node.requests.produce_fast_path import ProduceFastPath
-from rafka.core.node.requests.produce_waiters import ProduceWaiters
 from rafka.core.replication.fetch_session import FetchSessions
 from rafka.core.types import Now
 from rafka.net.kafka.session import KafkaSession
@@ -74,7 +72,6 @@ def _answers_twice(plant: Plant) -> None:
             plant.hit()
             produces.out.effects.append(produces.out.effects[-1])
 
-    plant.patch(ProduceHandler, "committed", answer)
     plant.patch(ProduceWaiters, "answer", answer)
 
 
@@ -109,27 +106,14 @@ def _not_woken(plant: Plant) -> None:
 
 @bug("P06", "here", "acks=1 is answered once the batch is in memory", "LO1")
 def _acks_one_early(plant: Plant) -> None:
-    def handle(original: Any, produces: Any, event: Any, client: Any, now: Now) -> None:
-        if event.body.acks != 1:
-            original(produces, event, client, now)
-            return
-        parked = produces.purgatory.all()
-        original(produces, event, client, now)
-        for request in produces.purgatory.all():
-            if request not in parked:
-                plant.hit()
-                produces.purgatory.finish(request.ticket)
-                produces.out.effects.append(Reply(request.conn, request.correlation, request.response))
+    def wait(original: Any, waiters: Any, produce: Any, now: Now) -> None:
+        if produce.head.acks == 1 and produce.missing:
+            plant.hit()
+            waiters.answer(produce)
+        else:
+            original(waiters, produce, now)
 
-    def try_plain(original: Any, produces: Any, produce: Any, now: Now) -> Any:
-        return produce.head.acks != 1 and original(produces, produce, now)
-
-    def try_topics(original: Any, produces: Any, event: Any, request: Any, now: Now) -> Any:
-        return request.acks != 1 and original(produces, event, request, now)
-
-    plant.patch(ProduceHandler, "handle", handle)
-    plant.patch(ProduceFastPath, "try_plain", try_plain)
-    plant.patch(ProduceFastPath, "try_topics", try_topics)
+    plant.patch(ProduceWaiters, "wait", wait)
 
 
 @bug("P07", "here", "a batch larger than the fetch limit is never returned", "LV", fetch_bytes=1)

@@ -15,11 +15,11 @@ from rafka.core.log.log import Log
 from rafka.core.log.recovery import loader
 from rafka.core.machine import bind
 from rafka.core.metadata.nodes import brokers
+from rafka.core.node.datapath.partition_reader import PartitionReader
 from rafka.core.node.replicas import fetcher
 from rafka.core.node.replicas.alter_partition import AlterPartitionManager
 from rafka.core.node.replicas.fetcher import ReplicaFetcher, Truncation
 from rafka.core.node.replicas.manager import ReplicaManager
-from rafka.core.node.requests.partition_reader import PartitionReader
 from rafka.core.replication.follower import NO_EPOCH, FollowerState, RestartAt
 from rafka.core.replication.isr import Isr, IsrProposal
 from rafka.core.replication.leader import LeaderState
@@ -119,24 +119,23 @@ def _no_fencing(plant: Plant) -> None:
     copy_backoff_ms=20,
 )
 def _counts_the_past(plant: Plant) -> None:
-    def copy(
-        original: Any, fetches: Any, fetch: Any, key: Any, partition: Any, wanted: Any, *rest: Any
-    ) -> Any:
+    def copy(original: Any, reader: Any, fetch: Any, entry: Any, partition: Any, attempt: Any) -> Any:
+        wanted = entry.wanted
         if 0 <= wanted.current_leader_epoch < partition.leader_epoch:
-            _count_fetch(plant, fetch, partition, wanted, rest[-1])
-        return original(fetches, fetch, key, partition, wanted, *rest)
+            _count_fetch(plant, fetch, partition, wanted, attempt)
+        return original(reader, fetch, entry, partition, attempt)
 
     plant.patch(PartitionReader, "read_for_follower", copy)
 
 
-def _count_fetch(plant: Plant, fetch: Any, partition: Any, wanted: Any, now: Now | None) -> None:
+def _count_fetch(plant: Plant, fetch: Any, partition: Any, wanted: Any, attempt: Any) -> None:
     """Count a fetch as progress although it proves nothing about this log."""
     leading, state = partition.leading, fetch.request.replica_state
-    if now is None or leading is None or fetch.replica_id not in leading.copies:
+    if not attempt.is_first or leading is None or fetch.replica_id not in leading.copies:
         return
     plant.hit()
     offset = min(wanted.fetch_offset, partition.log.log_end_offset)
-    if leading.fetched(fetch.replica_id, state.replica_epoch, offset, wanted.log_start_offset, now):
+    if leading.fetched(fetch.replica_id, state.replica_epoch, offset, wanted.log_start_offset, attempt.at):
         partition.log.out.moved.append(partition.log)
 
 
@@ -281,16 +280,15 @@ def _watermark_before_cut(plant: Plant) -> None:
     faults=HIDDEN_LEADER,
 )
 def _counts_the_diverged(plant: Plant) -> None:
-    def copy(
-        original: Any, fetches: Any, fetch: Any, key: Any, partition: Any, wanted: Any, *rest: Any
-    ) -> Any:
+    def copy(original: Any, reader: Any, fetch: Any, entry: Any, partition: Any, attempt: Any) -> Any:
+        wanted = entry.wanted
         is_current = wanted.current_leader_epoch == partition.leader_epoch and wanted.last_fetched_epoch >= 0
         if (
             is_current
             and partition.diverging_epoch(wanted.last_fetched_epoch, wanted.fetch_offset) is not None
         ):
-            _count_fetch(plant, fetch, partition, wanted, rest[-1])
-        return original(fetches, fetch, key, partition, wanted, *rest)
+            _count_fetch(plant, fetch, partition, wanted, attempt)
+        return original(reader, fetch, entry, partition, attempt)
 
     plant.patch(PartitionReader, "read_for_follower", copy)
 

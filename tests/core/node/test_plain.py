@@ -20,7 +20,7 @@ from rafka.core.api.produce_request import PartitionProduceData
 from rafka.core.effects import Send, Write
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Failed
-from rafka.core.node.requests.produce_waiters import Arrivals
+from rafka.core.node.datapath.produce_waiters import Arrivals
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import LZ4

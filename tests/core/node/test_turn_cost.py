@@ -10,9 +10,9 @@ from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffset
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.produce_request import PartitionProduceData
 from rafka.core.node import metadata_publisher
+from rafka.core.node.datapath.fetch import FetchHandler
 from rafka.core.node.replicas import fetcher
 from rafka.core.node.requests import fetch, produce_fast_path
-from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.validation import backlog, division
 from rafka.core.record import stream
 from rafka.core.record.builder import Record, build_batch

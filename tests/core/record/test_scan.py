@@ -10,7 +10,13 @@ from rafka.core.record.builder import Record
 from rafka.core.record.compression import GZIP, LZ4, NONE, PIECE_BYTES, SNAPPY, ZSTD
 from rafka.core.record.scan import UNUSUAL, count_items
 from rafka.core.record.stream import HEADERS_MAX, RUN_ITEMS
-from rafka.core.record.validate import TWIN_BATCH_NS, TWIN_ITEM_NS, bounds_of, check_records, check_usual
+from rafka.core.record.validate import (
+    COMPILED_BATCH_NS,
+    COMPILED_ITEM_NS,
+    bounds_of,
+    check_records,
+    check_usual,
+)
 from rafka.net.compression import Compression
 from tests.core.record.test_validate import NOW, batch_of, sealed, timed, with_body, with_max
 
@@ -50,7 +56,9 @@ def test_the_cost_follows_from_the_number_of_items(records, splices, is_compacte
     latest = header.max_timestamp - header.base_timestamp
     items = count_items(view, HEADER_BYTES, header.count, latest, HEADERS_MAX, is_compacted)
     config = LogConfig(is_reading_cheap=True, cleanup_compact=is_compacted)
-    assert usual_cost(view, config) == (0 if items == UNUSUAL else TWIN_BATCH_NS + items * TWIN_ITEM_NS)
+    assert usual_cost(view, config) == (
+        0 if items == UNUSUAL else COMPILED_BATCH_NS + items * COMPILED_ITEM_NS
+    )
     if not splices and not is_compacted:
         assert items == sum(1 + len(record.headers) for record in records)
 

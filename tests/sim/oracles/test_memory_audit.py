@@ -5,7 +5,7 @@ from rafka.client.script import call
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.fetch_response import FetchResponse
 from rafka.core.errors import ErrorCode
-from rafka.core.node.requests.fetch import RETRIES_MAX, FetchHandler
+from rafka.core.node.datapath.fetch import RETRIES_MAX, FetchHandler
 from rafka.net.server import Server
 from rafka.sim.oracles.memory_audit import check_readers
 from tests.core.node.requests.test_fetch import Topic

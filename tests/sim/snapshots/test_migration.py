@@ -15,8 +15,8 @@ from rafka.core.effects import Note, Send, Write
 from rafka.core.log.segment import Segment
 from rafka.core.metadata.features import RELEASE
 from rafka.core.metadata.nodes import releases
+from rafka.core.node.datapath.fetch import FetchHandler
 from rafka.core.node.free_space import FreeSpaceGuard
-from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.recording.digest import digests
 from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import SnapshotUnpickler, freeze

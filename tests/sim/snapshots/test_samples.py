@@ -8,7 +8,7 @@ import pytest
 
 from rafka.core.events import Unanswered
 from rafka.core.log.segment import Segment
-from rafka.core.node.requests.produce import DelayedProduce
+from rafka.core.node.datapath.produce import DelayedProduce
 from rafka.core.recording.frozen import SnapshotUnpickler, freeze
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.replay.replayer import ReplayEntropy

@@ -4,7 +4,7 @@ import sys
 from collections import deque
 
 from rafka.core.events import Received
-from rafka.core.node.validation.backlog import _Queue
+from rafka.core.node.datapath.backlog import _Queue
 from rafka.core.recording.frozen import freeze
 from tests.core.node.world import WALL_MS
 from tests.net.native.world import NativeWorld

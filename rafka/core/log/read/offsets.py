@@ -112,15 +112,9 @@ def slices(
 def newest_slice(log: LogState, offset: int, end_offset: int, now: Now) -> FileSlice | None:
     """Return all batches from the one that begins at `offset` up to `end_offset`, as `find` and `slices` would.
 
-    The result is None unless they lie in the tail of the last segment, are trusted, and need neither loading nor
-    filtering. Only if the log has transactions must the caller still ask `may_have_fillers`.
+    The result is None unless they lie in the tail of the last segment, and are trusted.
     """
-    if (
-        not log.log_start_offset <= offset < end_offset <= log.written_offset
-        or log.is_damaged
-        or not log.config.is_served_as_stored
-        or (log.config.cleanup_compact and _may_end_with_empty_batch(log, offset))
-    ):
+    if not log.log_start_offset <= offset < end_offset <= log.written_offset:
         return None
     if now.mono >= log.trust_review_at:  # saves a call for each read
         review_trust(log, now)
@@ -132,6 +126,7 @@ def newest_slice(log: LogState, offset: int, end_offset: int, now: Now) -> FileS
     return FileSlice(segment.file, start, end - start)
 
 
+@hot
 def needs_load(log: LogState, offset: int) -> bool:
     """Return whether the batches from `offset` on must be read into memory, instead of being sent straight from a
     file.
@@ -143,6 +138,7 @@ def needs_load(log: LogState, offset: int) -> bool:
     return offset < log.log_start_offset or log.is_damaged or needs_conversion
 
 
+@hot
 def may_have_fillers(log: LogState, offset: int, fetch_version: int) -> bool:
     """Return whether the local batches from `offset` on may include fillers, which a consumer must not get.
 
@@ -176,6 +172,7 @@ def _may_end_with_empty_batch(log: LogState, offset: int) -> bool:
     return log.segment_before(end_offset).base_offset <= offset < end_offset
 
 
+@hot
 def hides_erased(log: LogState, offset: int) -> bool:
     """Return whether batches from `offset` on may have erased records, which readers must not get."""
     return log.config.erasures is not None and has_erased_records(log) and offset < covered_offset(log)

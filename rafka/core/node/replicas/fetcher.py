@@ -17,7 +17,7 @@ SOON_MS and doubles up to the setting. A throttled replica that is far behind is
 (`core/replication/throttle.py`).
 
 A Fetch that has all partitions and lists no change may offer the leader a longer wait. The fetcher then interrupts
-it if a partition is added or changes its leader epoch (`core/node/requests/idle_followers.py`).
+it if a partition is added or changes its leader epoch (`core/node/datapath/idle_followers.py`).
 
 Sources: KIP-73, KIP-227; Kafka's `AbstractFetcherThread`, `FetchSessionHandler`, `RemoteLeaderEndPoint`.
 """
@@ -467,7 +467,7 @@ class ReplicaFetcher:
         """Handle one partition of a response: an error, a diverging epoch, or records."""
         partition, following = entry.partition, entry.following
         # With the leader's offsets, this error means that the follower has missed tombstones or markers, and must
-        # copy the log again (`requests/outdated_logs.py`).
+        # copy the log again (`datapath/outdated_logs.py`).
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and data.high_watermark >= 0:
             following.is_outdated = True
             self.followed[partition] = None

@@ -3,7 +3,7 @@
 A *stage* is an optional feature that sees every request and may change or refuse it, such as quotas, tenants or
 ACLs. A *check* applies only to the APIs that it names, so the chain of an API is computed once and a request pays
 for no other check. `core/api_rules.py` says which *family* an API belongs to; each family has one handler. A
-*plain* produce is for partitions of one topic, and takes a fast path.
+*plain* produce is one that its session has recognised without decoding it in full.
 
 A cluster node listens before it can serve; until then it holds all requests but those that the cluster needs to
 form.
@@ -21,7 +21,7 @@ from rafka.core.config.settings import Settings
 from rafka.core.events import Requested
 from rafka.core.node.quorum.config import is_replica_fetch
 from rafka.core.node.routing.produce_messages import requested
-from rafka.core.node.routing.stages import RequestStages
+from rafka.core.node.routing.stages import RequestStages, StageOrder
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.shape import evolve
 from rafka.core.types import ConnId, Now
@@ -41,11 +41,11 @@ CheckChain = Sequence[tuple[RequestCheck, Callable[[ApiRule], bool]]]
 
 @hot
 class Router:
-    """Routes the requests of one node. `try_plain` serves a plain produce on the fast path, or returns False."""
+    """Routes the requests of one node. `handle_plain` is the handler of plain produces."""
 
     def __init__(
         self,
-        try_plain: Callable[[PlainProduce, Now], bool],
+        handle_plain: Callable[[PlainProduce, Now], None],
         stages: RequestStages,
         clients: dict[ConnId, ClientIdentity],
         settings: Settings,
@@ -54,7 +54,7 @@ class Router:
     ) -> None:
         self.settings = settings
         self.stages = stages
-        self.try_plain = try_plain
+        self.handle_plain = handle_plain
         self.is_holding = is_holding
         """Whether the node cannot serve yet, so that requests are held until `open`."""
         self.clients = clients
@@ -155,16 +155,23 @@ class Router:
         """Pass a request to its handler: it has passed the checks, or is the node's own."""
         self.routes[request.api_key][1](request, client, now)
 
+    @hot
     def route_plain(self, produce: PlainProduce, now: Now) -> None:
-        """Serve a plain produce. The fast path runs no checks, so it is only for connections that pass them all."""
+        """Serve a plain produce. It becomes a message only if a stage or a check may have to refuse or change it."""
         if self.is_holding:
             self._held.append(produce)
-            return
-        if not (
-            self.try_plain(produce, now) if self.needs_no_stage(produce) else self._try_staged(produce, now)
-        ):
+        elif self.needs_no_stage(produce):
+            self.handle_plain(produce, now)
+        elif not self._try_staged(produce, now):
             self.route(requested(produce), now)
 
+    def translate_errors(self, produce: PlainProduce) -> None:
+        """Have the response to a tenant's failed plain produce translated: its messages and hints contain names."""
+        client = self.clients.get(produce.conn)
+        if client is not None and client.tenant:
+            self.stages.admit_at([StageOrder.TENANT], requested(produce), client, self.stages.now)
+
+    @hot
     def needs_no_stage(self, produce: PlainProduce) -> bool:
         """Return whether a plain produce may go straight to its handler."""
         if self.is_holding or produce.conn in self._on_controller_listener:
@@ -178,15 +185,14 @@ class Router:
         )
 
     def _try_staged(self, produce: PlainProduce, now: Now) -> bool:
-        """Serve a plain produce on the fast path if every stage allows that; return whether it was served."""
+        """Serve a plain produce if no stage needs it as a message; return whether it was served."""
         client = self.clients.get(produce.conn)
         if client is None or produce.conn in self._on_controller_listener:
             return False
         for stage in self.stages.ordered:
             if not stage.allows_plain(produce, client, now):
                 return False
-        if not self.try_plain(produce, now):
-            return False
+        self.handle_plain(produce, now)
         for observer in self.stages.plain_observers:
             observer(produce, client, now)
         return True

@@ -21,8 +21,8 @@ from rafka.core.events import Requested
 from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.features import SHARE_FEATURE, disabled_message
 from rafka.core.node.context import NodeContext
+from rafka.core.node.datapath.loaded_replies import LOADED_BYTES_MAX, LoadedReplies, SliceLoad
 from rafka.core.node.requests.leader_hints import LeaderHints
-from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, LoadedReplies, SliceLoad
 from rafka.core.node.share.context import ShareContext
 from rafka.core.node.share.leader import SharePartitionLeader
 from rafka.core.node.share.manager import NOT_LEADER, SharePartitionManager

@@ -13,8 +13,8 @@ from rafka.core.events import Requested
 from rafka.core.metadata.topics.auto_creation import has_coordinator
 from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.coordinators.table import Coordinators
-from rafka.core.node.requests.produce import ProduceHandler
-from rafka.core.node.validation.validator import Validated
+from rafka.core.node.datapath.delayed_produce import Portion
+from rafka.core.node.datapath.produce import ProduceHandler
 from rafka.core.record.batch import Header
 from rafka.core.replication.partition import Partition
 from rafka.core.types import Now
@@ -67,11 +67,9 @@ class TransactionRoutes:
         writes = self._writes
         return writes is not None and writes.verifier.is_verified(transactional_id, partition, header)
 
-    def produce(
-        self, produces: ProduceHandler, event: Requested, validated: list[Validated], now: Now
-    ) -> None:
+    def produce(self, produces: ProduceHandler, portion: Portion, now: Now) -> None:
         """Verify the transaction of a Produce, and give the request back to its handler."""
-        self._leader_side(produces).produce(event, validated, now)
+        self._leader_side(produces).produce(portion, now)
 
     def _leader_side(self, produces: ProduceHandler) -> "TransactionalWrites":
         if self._writes is None:

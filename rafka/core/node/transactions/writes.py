@@ -7,7 +7,6 @@ Before either is served, `verifier.py` makes sure that its partitions belong to 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
-from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api.txn_offset_commit_request import TxnOffsetCommitRequest
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
@@ -16,10 +15,10 @@ from rafka.core.events import Requested
 from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.node.coordinators.runtime import write_error
 from rafka.core.node.coordinators.table import Coordinators
-from rafka.core.node.requests.produce import ProduceHandler
+from rafka.core.node.datapath.delayed_produce import PartitionAppend, Portion
+from rafka.core.node.datapath.produce import ProduceHandler
 from rafka.core.node.transactions.markers import MarkerHandler
 from rafka.core.node.transactions.verifier import UNVERIFIED, TransactionVerifier, Verification
-from rafka.core.node.validation.validator import Validated
 from rafka.core.record.batch import Header
 from rafka.core.record.marker import ProducerIdAndEpoch
 from rafka.core.record.validate import BatchRejection
@@ -49,25 +48,17 @@ class TransactionalWrites:
         self.verifier = TransactionVerifier(coordinators.brokers)
         self.markers = MarkerHandler(coordinators, produces.purgatory, produces.hints, self.verifier)
 
-    def produce(self, event: Requested, validated: list[Validated], now: Now) -> None:
-        """Serve a validated Produce that has a transactional id."""
-        assert isinstance(event.body, ProduceRequest)
+    def produce(self, portion: Portion, now: Now) -> None:
+        """Serve the validated batches of a Produce that has a transactional id."""
+        head = portion.produce.head
         producer, partitions = ProducerIdAndEpoch(-1, -1), []
-        for partition, header, batch in validated:
-            if (
-                partition is not None
-                and header is not None
-                and header.is_transactional
-                and not isinstance(batch, BatchRejection)
-                # The audit topic refuses the batch, and would refuse the transaction's marker for ever.
-                and partition.topic != AUDIT_TOPIC
-            ):
-                producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
-                partitions.append(partition)
-        waiter = _WaitingProduce(self._produces, event, validated, producer)
-        adds = event.api_version >= _ADDING_PRODUCE
+        for _, partition, header in _transactional_parts(portion):
+            producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
+            partitions.append(partition)
+        waiter = _WaitingProduce(self._produces, portion, producer)
+        adds = head.api_version >= _ADDING_PRODUCE
         self.verifier.verify(
-            Verification(event.body.transactional_id or "", producer, partitions, adds, waiter), now
+            Verification(head.transactional_id or "", producer, partitions, adds, waiter), now
         )
 
     def commit_offsets(self, event: Requested, client: ClientIdentity, now: Now) -> None:
@@ -104,35 +95,38 @@ class TransactionalWrites:
         return False
 
 
+def _transactional_parts(portion: Portion) -> list[tuple[PartitionAppend, Partition, Header]]:
+    """Return the parts whose partitions must belong to the transaction."""
+    return [
+        (part, part.partition, part.header)
+        for part in portion.parts
+        if part.partition is not None
+        and part.header is not None
+        and part.header.is_transactional
+        and part.rejection is None
+        # The audit topic refuses the batch, and would refuse the transaction's marker for ever.
+        and part.partition.topic != AUDIT_TOPIC
+    ]
+
+
 @mutable
 class _WaitingProduce:
     """A Produce that waits for its verification."""
 
     handler: ProduceHandler
-    event: Requested
-    validated: list[Validated]
+    portion: Portion
     producer: ProducerIdAndEpoch
 
     def verified(self, errors: Mapping[Partition, ErrorCode], now: Now) -> None:
-        for index, (partition, header, batch) in enumerate(self.validated):
-            if (
-                partition is None
-                or header is None
-                or not header.is_transactional
-                or isinstance(batch, BatchRejection)
-                or partition.topic == AUDIT_TOPIC
-            ):
-                continue
-            if rejection := self._rejection(partition, header, errors.get(partition)):
-                if rejection.error_code in (ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.NOT_LEADER_OR_FOLLOWER):
-                    partition.log.producers.refused(header, now.wall)
-                self.validated[index] = partition, header, rejection
-        self.handler.serve(self.event, self.handler.still_allowed(self.event, self.validated, now), now)
+        for part, partition, header in _transactional_parts(self.portion):
+            part.rejection = self._rejection(partition, header, errors.get(partition))
+        self.handler.refresh(self.portion, now)
+        self.handler.serve(self.portion, now)
 
     def _rejection(
         self, partition: Partition, header: Header, code: ErrorCode | None
     ) -> BatchRejection | None:
-        version = self.event.api_version
+        version = self.portion.produce.head.api_version
         if (header.producer_id, header.producer_epoch) != (self.producer.producer_id, self.producer.epoch):
             return BatchRejection(
                 ErrorCode.INVALID_PRODUCER_ID_MAPPING, "the request has batches of several producers"

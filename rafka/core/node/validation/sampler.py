@@ -33,7 +33,7 @@ class Sampler:
     """Decides which batches one broker reads as samples. All times are monotonic nanoseconds."""
 
     paused_until: dict[ConnId, int] = field(factory=dict)
-    """Until this time `wants` is false for a connection; the produce hot path reads it to save the call."""
+    """Until this time `wants` is false for a connection."""
     is_suspended: bool = False
     """Whether the backlog is full, so that a sample could make its producer wait for other clients' batches."""
     _full_at: int = 0

@@ -57,6 +57,10 @@ class Takeovers:
         if self._deadlines.pop(partition, None) is not None:
             self.wake()
 
+    def is_under_way(self, partition: Partition) -> bool:
+        """Return whether a partition's produces must pass `wait`."""
+        return partition in self._deadlines
+
     def wait(
         self, partition: Partition, header: Header, conn: ConnId, timeout_ms: int, now: Now
     ) -> CpuSteps[BatchRejection | None]:

@@ -17,7 +17,7 @@ from rafka.core.config.settings import Settings
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.configs.encryption import registered_features
 from rafka.core.metadata.image import TOPIC
-from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, PIPELINED_MAX
+from rafka.core.node.datapath.loaded_replies import LOADED_BYTES_MAX, PIPELINED_MAX
 from rafka.core.record.batch import split, stamp
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.encryption import fingerprint_in, fingerprint_of

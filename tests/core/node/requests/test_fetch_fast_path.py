@@ -18,8 +18,8 @@ from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.log.read.trust import TRUST_NS
+from rafka.core.node.datapath.fetch import FetchHandler
 from rafka.core.node.requests import fetch
-from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.record.marker import PRODUCER_RESET, build_marker
 from rafka.core.replication.fetch_session import FINAL_EPOCH

@@ -5,10 +5,10 @@ import errno
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from rafka.core.node.requests.produce_fast_path import ProduceFastPath
 
 from rafka.core.errors import ErrorCode
-from rafka.core.node.requests.produce_fast_path import ProduceFastPath
-from rafka.core.node.requests.produce_waiters import Arrivals
+from rafka.core.node.datapath.produce_waiters import Arrivals
 from rafka.core.types import ConnId
 from tests.core.node.brokers import Cluster
 from tests.core.node.test_plain import anything, idempotent, made, producing_to, sound, twins, waiting_kinds

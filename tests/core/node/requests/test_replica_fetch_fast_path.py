@@ -10,9 +10,9 @@ from rafka.core.api.delete_records_request import (
     DeleteRecordsTopic,
 )
 from rafka.core.log import appender, roll
+from rafka.core.node.datapath.fetch import FetchHandler
 from rafka.core.node.replicas.fetcher import ReplicaFetcher
 from rafka.core.node.requests import fetch
-from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.record.batch import Header
 from tests.core.node.brokers import Cluster
 from tests.core.node.requests.test_fetch_fast_path import mostly

@@ -5,7 +5,7 @@ import pytest
 from rafka.core.config.log import CLASSIFIED, SHORTCUTS, LogConfig
 from rafka.core.config.setting import ConfigType
 from rafka.core.config.topic import MIRROR_MARKS, TOPIC_SETTINGS
-from rafka.core.node.requests.produce_waiters import Arrivals
+from rafka.core.node.datapath.produce_waiters import Arrivals
 from rafka.core.record.compression import LZ4
 from rafka.core.shape import value
 from rafka.net.compression import Compression

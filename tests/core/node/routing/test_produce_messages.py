@@ -3,7 +3,7 @@
 from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse, TopicProduceResponse
-from rafka.core.node.requests.fetch_results import fetch_response, topic_entry
+from rafka.core.node.datapath.fetch_results import fetch_response, topic_entry
 from rafka.core.node.routing import produce_messages as built
 
 TOPIC_ID = bytes(range(16))

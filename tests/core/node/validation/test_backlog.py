@@ -5,7 +5,7 @@ import pytest
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Terminated
-from rafka.core.node.validation.backlog import ACTIVE_MAX
+from rafka.core.node.datapath.backlog import ACTIVE_MAX
 from rafka.core.record.compression import ZSTD
 from rafka.net.compression import Compression
 from tests.core.node.requests.test_fetch import Topic
@@ -55,7 +55,7 @@ def test_a_closed_connection_keeps_only_batches_that_its_client_will_not_retry(a
 
 @pytest.mark.pure
 def test_the_batches_of_closed_connections_are_bounded_in_bytes(monkeypatch):
-    monkeypatch.setattr("rafka.core.node.validation.backlog.CLOSED_BYTES_MAX", 100)
+    monkeypatch.setattr("rafka.core.node.datapath.backlog.CLOSED_BYTES_MAX", 100)
     topic = Topic(cleanup_policy="compact")
     topic.writer.send(producing(topic.id, LARGE, acks=0))
     topic.writer.close()

@@ -1,6 +1,7 @@
 """A Produce for many partitions takes several turns, and is still one request with one response."""
 
 import pytest
+from rafka.core.node.validation.division import PART_PARTITIONS
 
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
@@ -8,8 +9,7 @@ from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Disconnected, Terminated
-from rafka.core.node.validation.backlog import CLOSED_MAX
-from rafka.core.node.validation.division import PART_PARTITIONS
+from rafka.core.node.datapath.backlog import CLOSED_MAX
 from tests.core.node.requests.test_produce import batch, only, producing
 from tests.core.node.world import World
 

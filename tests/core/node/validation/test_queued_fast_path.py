@@ -5,11 +5,11 @@ import errno
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from rafka.core.node.requests.produce_fast_path import ProduceFastPath
 
 from rafka.core.errors import ErrorCode
-from rafka.core.node.requests.produce_fast_path import ProduceFastPath
+from rafka.core.node.datapath.validator import Validator
 from rafka.core.node.validation import backlog, division
-from rafka.core.node.validation.validator import Validator
 from rafka.core.plain_produce import PLAIN_PARTITIONS_MAX
 from rafka.core.record.stream import ITEM_NS, TURN_NS
 from rafka.core.types import ConnId

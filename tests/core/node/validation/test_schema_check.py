@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from rafka.core.errors import ErrorCode
-from rafka.core.node.validation.backlog import ACTIVE_MAX
+from rafka.core.node.datapath.backlog import ACTIVE_MAX
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import ZSTD
 from rafka.core.record.schema_id import schema_prefix

@@ -65,28 +65,16 @@ class RecordAccess:
             for right, name in granted:
                 self._cache(grants, right, name)
 
-    def write_refusals(self, request: Requested, now: Now) -> dict[TopicNameOrId, ErrorCode]:
-        """Return the errors by topic of a Produce that has waited."""
-        if request.conn == LOCAL_CONN:
+    def write_refusals(
+        self, conn: ConnId, owner: str | None, topics: list[TopicNameOrId], now: Now
+    ) -> dict[TopicNameOrId, ErrorCode]:
+        """Return the errors by topic of a Produce that has waited. `owner` is its transactional id."""
+        if conn == LOCAL_CONN:
             return {}
-        body: Any = request.body
-        grants = self.current(request.conn, now)
-        topics = [topic.name or topic.topic_id for topic in body.topic_data]
-        owner = body.transactional_id
+        grants = self.current(conn, now)
         if owner is not None and not self._may(grants, "Produce", rights.WRITE_TRANSACTION, owner, now):
             return dict.fromkeys(topics, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
         return self._refusals(grants, "Produce", rights.WRITE_TOPIC, topics, now)
-
-    def is_known_writable(self, request: Requested, now: Now) -> bool:
-        """Return whether the cached grants allow all of a Produce. Unlike `write_refusals`, this reports no denial."""
-        body: Any = request.body
-        grants = self.current(request.conn, now)
-        if grants is None:
-            return False
-        owner = body.transactional_id
-        if owner is not None and (rights.WRITE_TRANSACTION, owner) not in grants.others:
-            return False
-        return all((topic.name or topic.topic_id) in grants.writable for topic in body.topic_data)
 
     def fetch_refusals(
         self, conn: ConnId, keys: Iterable[tuple[TopicNameOrId, int]], now: Now, *, is_follower: bool

@@ -11,8 +11,8 @@ from rafka.core.errors import ErrorCode
 from rafka.core.log.compaction.removals import FollowerFetch
 from rafka.core.metadata.capabilities import OUTDATED_LOGS
 from rafka.core.metadata.image import Image
-from rafka.core.node.requests.delayed_fetch import DelayedFetch
-from rafka.core.node.requests.fetch_results import empty_partition
+from rafka.core.node.datapath.delayed_fetch import DelayedFetch
+from rafka.core.node.datapath.fetch_results import empty_partition
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import evolve
 from rafka.core.types import Now

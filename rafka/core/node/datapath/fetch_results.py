@@ -28,18 +28,22 @@ NO_CURRENT_LEADER = LeaderIdAndEpoch()
 NO_SNAPSHOT_ID = SnapshotId()
 
 
+@hot
 class PartitionRead:
     """The result of reading one partition in one attempt at a fetch. `partition` is None if it is missing or
     denied.
     """
 
-    __slots__ = ("data", "entry", "generation", "partition", "size_bytes", "version")
+    __slots__ = ("data", "entry", "generation", "is_refused", "partition", "size_bytes", "version")
 
+    @hot
     def __init__(self, entry: SessionEntry, partition: Partition | None, data: PartitionData) -> None:
         self.entry = entry
         self.partition = partition
         self.data = data
         self.size_bytes = records_size(data)
+        self.is_refused = data.error_code != 0 or data.diverging_epoch.epoch != -1
+        """Whether the result is an error or a diverging epoch."""
         self.version = 0 if partition is None else partition.version
         """The partition's change counter at the time of the read."""
         self.generation = 0 if partition is None else partition.log.generation
@@ -51,6 +55,7 @@ class PartitionRead:
         return self.partition is not None and self.partition.version != self.version
 
 
+@hot
 def empty_partition(partition: Partition, requested: FetchPartition) -> PartitionData:
     """Build a partition's part of a response, with its current offsets and no records."""
     return served_partition(
@@ -81,15 +86,6 @@ def served_partition(
     return data
 
 
-def show_earliest_offset(partition: Partition, data: PartitionData) -> None:
-    """Report the start of the whole log to a consumer, including the records that are only in the object store.
-
-    Fetch sessions and followers use the start of the local files instead.
-    """
-    if not data.error_code:
-        data.log_start_offset = partition.log.earliest_offset
-
-
 def aborted_transactions(log: Log, offset: int, piece: FileSlice, end: int) -> list[AbortedTransaction]:
     """Return the aborted transactions that reach into the fetched records."""
     aborted_ranges = log.aborted_in(offset, piece, end)
@@ -107,6 +103,7 @@ def with_diverging_epoch(data: PartitionData, diverging_epoch: tuple[int, int] |
     return data
 
 
+@hot
 def offset_refusal(partition: Partition, requested: FetchPartition) -> ErrorCode | None:
     """Return the error for a fetch with the wrong epoch, or of an offset that cannot be read here."""
     log = partition.log
@@ -133,6 +130,7 @@ def refused_partition(index: int, code: ErrorCode) -> PartitionData:
     return data
 
 
+@hot
 def records_size(data: PartitionData) -> int:
     """Return the bytes of a partition's records."""
     records = data.records

@@ -16,8 +16,8 @@ from typing import Final
 from rafka.core.errors import ErrorCode
 from rafka.core.log.segment import CHECK_BYTES, BatchLocation
 from rafka.core.machine import Outbox, bind
+from rafka.core.node.datapath.delayed_fetch import DelayedFetch, Lookup
 from rafka.core.node.partitions import Partitions
-from rafka.core.node.requests.delayed_fetch import DelayedFetch, Lookup
 from rafka.core.replication.fetch_session import SessionKey
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable

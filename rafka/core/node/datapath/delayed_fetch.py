@@ -15,13 +15,13 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.segment import BatchLocation
-from rafka.core.node.requests.fetch_results import (
+from rafka.core.node.datapath.fetch_results import (
     PartitionRead,
     empty_partition,
     refused_partition,
     with_diverging_epoch,
 )
-from rafka.core.node.requests.loaded_replies import SliceLoad
+from rafka.core.node.datapath.loaded_replies import SliceLoad
 from rafka.core.replication.fetch_session import FetchContext, SessionEntry, SessionKey
 from rafka.core.replication.leader import SILENCE_NS
 from rafka.core.replication.partition import Partition
@@ -37,6 +37,10 @@ IDS_FROM = 13
 """The first version of Fetch that names topics by id."""
 REPLICA_STATE_FROM = 15
 """The first version of Fetch that has the follower's id in `replica_state`."""
+NEWEST_WORK = 9
+"""The work of taking a log's newest batches, in units of the work of looking at a partition that has none."""
+SLOW_WORK = 29
+"""The work of any other read, or of an error."""
 _KEY = attrgetter("key")
 
 
@@ -56,6 +60,7 @@ class DelayedFetch:
         "places",
         "replica_id",
         "request",
+        "seeks_replica",
         "ticket",
         "until_ns",
         "uses_ids",
@@ -76,6 +81,8 @@ class DelayedFetch:
         A filler is a batch that only Rafka makes and that some clients cannot read: one that an erasure has
         emptied, or the marker with which a mirror's failover resets the producers (`log/erasure/consumer_view.py`).
         """
+        self.seeks_replica = False
+        """Whether the client names its rack, and the broker may recommend a replica there."""
         self.request = request
         state = request.replica_state
         self.replica_id = state.replica_id if self.version >= REPLICA_STATE_FROM else request.replica_id
@@ -170,6 +177,7 @@ class Lookup:
     """An estimate of the bytes that must be checked for corruption first."""
 
 
+@hot
 @mutable
 class FetchAttempt:
     """One pass over the partitions of a fetch, and the results so far."""
@@ -181,6 +189,10 @@ class FetchAttempt:
     denied: dict[str | bytes, ErrorCode] | None
     """The topics that the client may not read."""
     entries: list[SessionEntry]
+    limit_bytes: int = 0
+    """The most records that the response may have, apart from a first batch that is larger."""
+    work: int = 0
+    """The work that the attempt has done in this turn."""
     position: int = 0
     """The number of entries that have been read or skipped."""
     is_divided: bool = False

@@ -10,8 +10,8 @@ from rafka.core.api.fetch_request import FetchPartition
 from rafka.core.api.fetch_response import AbortedTransaction, PartitionData
 from rafka.core.errors import ErrorCode
 from rafka.core.log.tiered.chunk import ReadWindow
-from rafka.core.node.requests.delayed_fetch import DelayedFetch, FetchAttempt
-from rafka.core.node.requests.fetch_results import empty_partition, refused_partition
+from rafka.core.node.datapath.delayed_fetch import DelayedFetch, FetchAttempt
+from rafka.core.node.datapath.fetch_results import empty_partition, refused_partition
 from rafka.core.replication.partition import Partition
 
 

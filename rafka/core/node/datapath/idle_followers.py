@@ -20,7 +20,7 @@ from collections.abc import Callable
 from rafka.core.config.settings import Settings
 from rafka.core.machine import Outbox
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
-from rafka.core.node.requests.delayed_fetch import DelayedFetch
+from rafka.core.node.datapath.delayed_fetch import DelayedFetch
 from rafka.core.replication.leader import FOREVER, SILENCE_NS, LeaderState
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS

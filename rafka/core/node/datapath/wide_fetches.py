@@ -2,7 +2,7 @@
 
 A wide fetch costs time for every partition, even if only one has a new record, and its client asks again at once. A
 few such consumers would fill every turn, and each round trip of a producer would wait for them all. So a turn reads
-at most one wide fetch on the fast path, and the next one waits for as long as that turn took.
+at most one wide fetch, and the next one waits for as long as that turn took.
 """
 
 from collections.abc import Callable
