@@ -7,7 +7,6 @@ PYTHON ?= $(shell command -v python3 || echo python3.11)
 ARGS ?=
 INSTALL ?= $(BIN)/python -m pip install
 LOCK := requirements.lock
-C_MODULE := rafka/_speedups.abi3.so
 # pip and uv take the lock's versions, also for the environment in which they build a package.
 LOCKED := $(addsuffix CONSTRAINT=$(LOCK),PIP_ PIP_BUILD_ UV_ UV_BUILD_)
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
@@ -21,8 +20,7 @@ help:
 	@echo "                   ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
 	@echo "make setup         make .venv with Rafka and its development tools"
 	@echo "make lock          pin new requirements in requirements.lock; UPGRADE=--upgrade takes the newest versions"
-	@echo "make fast          compile the hot modules of this checkout; needs a C compiler"
-	@echo "make fast-sim      also compile the hot modules of the simulator, for long sweeps"
+	@echo "make fast          like make setup, but fail if the C module cannot be compiled"
 	@echo "make docs          build the manual as a site with search, in build/site"
 	@echo "make bench         Rafka and Apache Kafka side by side; needs a JDK, Maven and Go (BENCH=--help lists options)"
 	@echo "make sim           simulate some hundred seeds that .ci/round.toml chooses (SEEDS=300)"
@@ -33,7 +31,7 @@ help:
 	@echo "make test-sim      the simulator's own tests, the planted bugs, and seeds of every workload"
 	@echo "make test-stalls   the tests that use real processes and clocks, while these stall at random"
 	@echo "make test-fallback a short check of the pure Python that runs where nothing can be compiled"
-	@echo "make test-fast     make fast, then tests and simulations on the compiled modules"
+	@echo "make test-fast     make fast, then the tests that compare the compiled build with the pure one"
 	@echo "make test-peers    tests with Java, Go, Node.js, databases, kcat and Chromium, and installations by pip, uv and pipx"
 	@echo "make test-engines  the recipes for PyFlink and Spark, which download about a gigabyte"
 	@echo "make test-share    this round's share of the long tests, or another (SHARE=3/12)"
@@ -58,9 +56,11 @@ $(BIN)/python:
 	else $(PYTHON) -m venv --without-pip $(VENV) && $@ tools/get_pip.py; fi >&2 || { rm -rf $(VENV); exit 1; }
 
 # The stamps make a second start free: pip runs again only when pyproject.toml or the lock has changed.
+# pip would hide the compiler's messages, so compiling is left to C_MODULE below.
 $(VENV)/.runs: pyproject.toml $(LOCK) | $(BIN)/python
 	@echo "installing what running needs into $(VENV); this usually takes less than a minute" >&2
-	@$(LOCKED) $(INSTALL) --quiet --editable '.[web]' >&2
+	@RAFKA_COMPILE=0 $(LOCKED) $(INSTALL) --quiet --editable '.[web]' >&2
+	@$(INSTALL_CYTHON)
 	@$(BIN)/python -m compileall -q rafka >&2
 	@touch $@
 
@@ -68,7 +68,7 @@ $(VENV)/.runs: pyproject.toml $(LOCK) | $(BIN)/python
 # pip's index, and pip takes over if uv fails.
 PIP_INDEX = $$(PYTHONPATH=tools $(BIN)/python -c 'import get_pip; print(get_pip.index_url())')
 UV_INSTALL = UV_DEFAULT_INDEX=$${UV_DEFAULT_INDEX:-$(PIP_INDEX)} $(LOCKED) $(BIN)/uv pip install --quiet
-install_extra = { $(UV_INSTALL) --python $(BIN)/python --editable '.[$(1)]' || $(LOCKED) $(INSTALL) --quiet --editable '.[$(1)]'; } >&2
+install_extra = { export RAFKA_COMPILE=0; $(UV_INSTALL) --python $(BIN)/python --editable '.[$(1)]' || $(LOCKED) $(INSTALL) --quiet --editable '.[$(1)]'; } >&2
 
 $(BIN)/uv: | $(BIN)/python
 	@$(LOCKED) $(INSTALL) --quiet uv >&2
@@ -84,11 +84,13 @@ $(VENV)/.docs: pyproject.toml $(LOCK) | $(BIN)/uv
 	@$(call install_extra,docs)
 	@touch $@
 
-# Without a compiler the script prints one line and leaves no file, so the next start tries again.
-$(C_MODULE): rafka/_speedups.c | $(BIN)/python
-	@$(BIN)/python tools/build_speedups.py
+# The script compiles only what is outdated. If something is missing it prints one line, and the next start tries again.
+BUILD := $(BIN)/python -m tools.build_speedups
+INSTALL_CYTHON = ! $(BUILD) --probe || $(LOCKED) $(INSTALL) --quiet cython >&2 || true
+C_MODULE = $(BIN)/python -c 'import Cython' 2>/dev/null || $(INSTALL_CYTHON); $(BUILD)
 
-setup: $(VENV)/.ready $(C_MODULE)
+setup: $(VENV)/.ready
+	@$(C_MODULE)
 
 # One lock serves every Python and system. It leaves out setuptools: a library without a wheel chooses its own.
 UPGRADE ?=
@@ -96,16 +98,13 @@ lock: | $(BIN)/uv
 	$(BIN)/uv pip compile --quiet pyproject.toml --all-extras --group build --universal --python-version 3.11 \
 		--no-emit-package setuptools --no-annotate --custom-compile-command 'make lock' --output-file $(LOCK) $(UPGRADE)
 
-HINT := ("" if FINDER.modules else "; `make fast` makes the compiled build, which is faster")
-run: $(VENV)/.runs $(C_MODULE)
-	@$(BIN)/python -c 'from rafka import FINDER, speedups; print(f"build: {FINDER}; {speedups.status()}" + $(HINT))' >&2
+run: $(VENV)/.runs
+	@$(C_MODULE)
+	@$(BIN)/python -c 'from rafka.speedups import status; print(*status().splitlines(), sep="; ")' >&2
 	@exec $(BIN)/rafka run --data-dir ./data $(ARGS)
 
-fast: setup
-	$(BIN)/python -m tools.native.build
-
-fast-sim: setup
-	$(BIN)/python -m tools.native.build --simulator
+fast fast-sim: $(VENV)/.ready
+	@RAFKA_COMPILE=1 $(BUILD)
 
 docs: setup $(VENV)/.docs
 	$(BIN)/python -m tools.site
@@ -135,14 +134,14 @@ $(SUITE_TARGETS): test-%: setup
 test-peers test-share: $(VENV)/.docs
 
 test-fast: fast
-	$(BIN)/python $(call suite,compiled+compiled-long)
+	$(BIN)/python $(call suite,builds)
 
 test-share: setup
 	$(BIN)/python $(call suite,long) --brief $(if $(SHARE),--share $(SHARE))
 
 test-long: setup
 	@$(MAKE) --no-print-directory --keep-going SHARE=1/1 \
-		lint-darwin test-share test-endurance test-slow test-sim test-peers test-fast test-engines
+		lint-darwin test-share test-endurance test-slow test-sim test-peers test-engines
 
 test-stalls: setup
 	$(BIN)/python -m tools.stalls $(BIN)/python $(call suite,stalls)
@@ -157,12 +156,13 @@ release-check: | $(BIN)/python
 
 # The other Python gets an environment of its own, and must simulate the same history as the one in .venv.
 # The tests import too little to repay the bytecode of every library. A new Python lacks some wheels, and optimising
-# their C would take minutes. RAFKA_COMPILE=0 keeps the checkout's native code, which other tests may be using.
+# their C would take minutes. Each Python has a C module of its own in the checkout.
 OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python_version())')
 test-python: setup
 	$(BIN)/uv venv --quiet --allow-existing --python "$$($(PYTHON) -c 'import sys; print(sys.executable)')" $(OTHER)
-	CFLAGS=-O0 RAFKA_COMPILE=0 $(UV_INSTALL) --python $(OTHER)/bin/python \
+	CFLAGS=-O0 RAFKA_COMPILE=0 $(UV_INSTALL) --python $(OTHER)/bin/python cython \
 		--editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq,wasm,yaml,iceberg]'
+	RAFKA_COMPILE=$${RAFKA_COMPILE:-1} $(OTHER)/bin/python -m tools.build_speedups
 	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python $(call suite,python)
 
 # The script runs the compiler itself, because it also works without one. PEERS is accepted and has no effect.

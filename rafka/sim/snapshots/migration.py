@@ -91,6 +91,7 @@ from rafka.sim.snapshots.fetches import renew_fetches
 from rafka.sim.snapshots.produces import renew_produces
 from rafka.sim.snapshots.senders import renew_senders
 from rafka.sim.snapshots.stand_ins import StandIn, read_stand_ins
+from rafka.speedups import require_python_classes
 
 RELEASED_SOURCE = "00630aa9a074c476b4e1f18a5e69093c"
 """The source hash in the recordings of release d79be88."""
@@ -168,6 +169,7 @@ def migrate(
 
     recorded: settings with the secrets that the snapshot hides.
     """
+    require_python_classes("migrating a snapshot")
     try:
         server = read_stand_ins(data, entropy)
         if source == RELEASED_SOURCE:

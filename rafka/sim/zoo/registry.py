@@ -20,7 +20,7 @@ from typing import Any
 
 import attrs
 
-from rafka.compiled import FINDER
+from rafka import speedups
 from rafka.core.shape import value
 
 Mutation = Callable[..., Any]
@@ -164,13 +164,13 @@ def family(
 @contextmanager
 def planted(bug: Bug) -> Iterator[Plant]:
     """Plant a bug for as long as the context lasts."""
-    FINDER.require_pure("planting a bug")
     plant = Plant()
-    try:
-        bug.plant(plant)
-        yield plant
-    finally:
-        plant.uproot()
+    with speedups.interpreted():
+        try:
+            bug.plant(plant)
+            yield plant
+        finally:
+            plant.uproot()
 
 
 def without(script: Any, *kinds: type) -> Any:
