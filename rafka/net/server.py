@@ -175,7 +175,8 @@ class Server(Generic[W]):
             elif isinstance(effect, Acknowledge):
                 self._acknowledge(effect.produces)
             elif kind is Reply:
-                self._answer(effect)  # type: ignore[arg-type]  # here and below: `kind` has the type
+                answer = self._answer  # a direct call would bypass the simulator's override
+                answer(effect)  # type: ignore[arg-type]  # here and below: `kind` has the type
             elif kind is Ask:
                 self._ask(effect)  # type: ignore[arg-type]
             elif kind is Mute:

@@ -66,6 +66,8 @@ class Expressions:
         """The variables' C types. `scope.types` may be narrower, after `isinstance`."""
         self.pinned: set[str] = set()
         """The buffers whose address is held for the whole call."""
+        self._read_early: set[ast.expr] = set()
+        """The operands with a field that a later operand may change. Cython would read such a field last."""
 
     def unsupported(self, node: ast.AST, what: str) -> UnsupportedSource:
         return UnsupportedSource(
@@ -95,6 +97,44 @@ class Expressions:
                     self.narrow(part)
 
     def text(self, node: ast.expr) -> str:
+        self._note_early_reads(node)
+        text = self._plain_text(node)
+        if node not in self._read_early:
+            return text
+        kind = self.scope.type_of(node)
+        if kind in (INT, BOOL):
+            self.declared[f"0{kind.name}"] = kind  # no Python variable has such a name
+            return f"(v_0{kind.name} := {text})"
+        return f"(<{kind.c_type}>held({text}))" if self._has_c_type(node) else text
+
+    def _note_early_reads(self, node: ast.expr) -> None:
+        if not isinstance(node, ast.BinOp | ast.Compare | ast.Call | ast.Tuple | ast.List | ast.Subscript):
+            return
+        if isinstance(node, ast.Call):
+            operands = [*node.args, *(argument.value for argument in node.keywords)]
+        else:
+            operands = [part for part in ast.iter_child_nodes(node) if isinstance(part, ast.expr)]
+        for index, operand in enumerate(operands):
+            is_read = not isinstance(getattr(operand, "ctx", None), ast.Store)
+            if (
+                is_read
+                and any(map(self._may_have_effects, operands[index + 1 :]))
+                and self._reads_field(operand)
+            ):
+                self._read_early.add(operand)
+
+    def _reads_field(self, node: ast.expr) -> bool:
+        attributes = (part for part in ast.walk(node) if isinstance(part, ast.Attribute))
+        return any(self.scope.type_of(attribute.value).is_hot for attribute in attributes)
+
+    def _may_have_effects(self, node: ast.expr) -> bool:
+        callees = (part.func for part in ast.walk(node) if isinstance(part, ast.Call))
+        return any(
+            ast.unparse(callee) not in ("len", "min", "max") and not self.scope.module.is_new_type(callee)
+            for callee in callees
+        )
+
+    def _plain_text(self, node: ast.expr) -> str:
         if (number := self.scope.integer(node)) is not None:
             return literal(number)
         match node:
@@ -198,7 +238,8 @@ class Expressions:
     def _item(self, node: ast.Subscript, container: ast.expr, index: ast.expr) -> str:
         kind = self.scope.type_of(container)
         if isinstance(index, ast.Slice):
-            return f"{self.typed(container)}[{ast.unparse(self._with_translated_parts(index))}]"
+            bounds = [index.lower, index.upper, *filter(None, [index.step])]
+            return f"{self.typed(container)}[{':'.join(map(self._slice_bound, bounds))}]"
         if isinstance(node.ctx, ast.Load) and self.scope.type_of(index) == INT:
             if isinstance(container, ast.Name) and container.id in self.pinned:
                 return f"pinned_byte(&pin_{container.id}, {self.text(index)})"
@@ -207,6 +248,11 @@ class Expressions:
         if kind.name in ("list", "tuple", "sequence"):
             return f"{self.typed(container)}[{self.text(index)}]"
         return f"{self.typed(container)}[{self.boxed(index)}]"
+
+    def _slice_bound(self, node: ast.expr | None) -> str:
+        if node is None:
+            return ""
+        return f"clamped({self.text(node)})" if self.scope.type_of(node) == INT else self.text(node)
 
     def _arithmetic(self, node: ast.expr, left: ast.expr, sign: ast.operator, right: ast.expr) -> str:
         if self.scope.type_of(node) != INT:
@@ -252,7 +298,8 @@ class Expressions:
         if not is_starred and (text := self._direct_call(call) or self._built_in_call(call)):
             return text
         arguments = [
-            *map(self.text, call.args),
+            # Cython's own versions of built-in functions and methods would cut an integer to 64 bits.
+            *(self.boxed(part) if self.scope.type_of(part) == INT else self.text(part) for part in call.args),
             *(f"{named.arg}={self.text(named.value)}" for named in call.keywords),
         ]
         match call.func:
@@ -280,12 +327,22 @@ class Expressions:
         """Return the arguments in the order of the parameters. A receiver of None is left out."""
         texts = [*receivers, *map(self.text, call.args)]
         named = {argument.arg: self.text(argument.value) for argument in call.keywords}
+        computed = [part.arg for part in call.keywords if not isinstance(part.value, ast.Name | ast.Constant)]
+        is_in_order = computed == [
+            parameter.arg for parameter in callee.parameters if parameter.arg in computed
+        ]
+        if not is_in_order and any(self._may_have_effects(part.value) for part in call.keywords):
+            raise self.unsupported(call, "calls in keyword arguments that are not in the parameters' order")
         at_definition = Expressions(Scope(callee.module), self.needs)
-        for parameter in callee.parameters[len(texts) :]:
-            texts.append(named.get(parameter.arg) or at_definition.text(callee.defaults[parameter.arg]))
+        texts += [
+            named.get(parameter.arg) or at_definition.text(callee.defaults[parameter.arg])
+            for parameter in callee.parameters[len(texts) :]
+        ]
         return ", ".join(filter(None, texts))
 
     def _built_in_call(self, call: ast.Call) -> str | None:
+        if call.keywords:
+            return None
         match self.scope.struct_member(call.func):
             case layout, method if method in layouts.METHODS:
                 self.needs.struct_methods[layout, method] = None
@@ -311,6 +368,8 @@ class Expressions:
                 return f"range({', '.join(map(self.text if len(bounds) == 3 else self.typed, bounds))})"
             case ast.Attribute(ast.Name("object"), "__new__"), [cls]:
                 return f"blank_instance({self.text(cls)})"
+            case ast.Attribute(data, "startswith"), [word, position] if type_of(position) == INT:
+                return f"starts_with({self.text(data)}, {self.text(word)}, {self.text(position)})"
             case ast.Attribute(number, "bit_length"), [] if type_of(number) == INT:
                 return f"bit_length({self.text(number)})"
         return None

@@ -135,8 +135,10 @@ class FunctionTranslator:
                 return f"raise {expressions.text(error)}" + (
                     f" from {expressions.text(cause)}" if cause else ""
                 )
-            case ast.Return(value):
-                return f"return {expressions.text(value) if value else 0}"
+            case ast.Return(None | ast.Constant(None)):
+                return "return 0" if result_type(self._function) == NONE else "return None"
+            case ast.Return(ast.expr() as value):
+                return f"return {expressions.text(value)}"
             case ast.Assert(test, message):
                 text = f"assert {expressions.condition(test)}" + (
                     f", {expressions.text(message)}" if message else ""

@@ -32,6 +32,8 @@ class Type:
 
     @property
     def optional(self) -> "Type":
+        if self.name == "tuple" and set(self.arguments) == {INT}:  # as a result, it would be a C struct
+            return Type("sequence", (INT,))
         return OBJECT if self in (INT, BOOL) else self
 
     @property

@@ -16,16 +16,19 @@ cdef extern from "support.h":
     wide minimum(wide, wide)
     wide maximum(wide, wide)
     wide bit_length(wide)
+    Py_ssize_t clamped(wide)
 
     int pin(object, Py_buffer *) except -1
     void unpin "PyBuffer_Release"(Py_buffer *)
     int pinned_byte(Py_buffer *, wide) except -1
     wide number_at(object, wide) except? -1
+    bint starts_with(object, object, wide) except -1
     int copy_from(object, wide, unsigned char *, int) except -1
     int copy_into(object, wide, unsigned char *, int) except -1
     wide load_number(unsigned char *, int, bint, bint)
     int store_number(unsigned char *, int, bint, bint, wide) except -1
 
+    object held "Py_NewRef"(object)
     object global_of(int, object)
     object blank_instance(object)
     object get_slot(object, object, SlotCache *)

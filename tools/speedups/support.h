@@ -28,6 +28,11 @@ INLINE wide overflow(void) { return fail(PyExc_OverflowError, "an integer is too
 INLINE wide minimum(wide first, wide second) { return second < first ? second : first; }
 INLINE wide maximum(wide first, wide second) { return second > first ? second : first; }
 
+/* A bound of a slice. */
+INLINE Py_ssize_t clamped(wide number) {
+    return number == (Py_ssize_t)number ? (Py_ssize_t)number : number < 0 ? -PY_SSIZE_T_MAX : PY_SSIZE_T_MAX;
+}
+
 INLINE wide bit_length(wide number) {
     unsigned __int128 size = number < 0 ? -number : number;
     return size >> 64 ? 128 - __builtin_clzll(size >> 64) : size ? 64 - __builtin_clzll(size) : 0;
@@ -43,7 +48,7 @@ INLINE wide shift_right(wide number, wide count) {
 
 INLINE wide shift_left(wide number, wide count) {
     if (count < 0) return fail(PyExc_ValueError, "negative shift count");
-    if (count > WIDE_BITS || number >> (WIDE_BITS - (int)count) != number >> 127) return overflow();
+    if (count > WIDE_BITS || number >> (WIDE_BITS - (int)count) != number >> 127) return number ? overflow() : 0;
     return (wide)((unsigned __int128)number << (int)count);
 }
 
@@ -98,11 +103,31 @@ INLINE int pinned_byte(Py_buffer *view, wide index) {
 /* An item of a buffer or an array. */
 OUTLINE wide number_at(PyObject *numbers, wide index) {
     if (index != (Py_ssize_t)index) return fail(PyExc_IndexError, "index out of range");
+    if (PyBytes_CheckExact(numbers) && (size_t)index < (size_t)Py_SIZE(numbers))
+        return (unsigned char)PyBytes_AS_STRING(numbers)[(size_t)index];
+    if (index < 0) { /* a memoryview would add its length a second time */
+        Py_ssize_t length = PySequence_Size(numbers);
+        if (length < 0) return -1;
+        if ((index += length) < 0) return fail(PyExc_IndexError, "index out of range");
+    }
     PyObject *item = PySequence_GetItem(numbers, index);
     if (!item) return -1;
     wide number = unbox(item);
     Py_DECREF(item);
     return number;
+}
+
+OUTLINE int starts_with(PyObject *data, PyObject *word, wide position) {
+    if (PyBytes_CheckExact(data) && PyBytes_CheckExact(word) && position >= 0)
+        return position <= Py_SIZE(data) - Py_SIZE(word) &&
+               !memcmp(PyBytes_AS_STRING(data) + (size_t)position, PyBytes_AS_STRING(word), Py_SIZE(word));
+    PyObject *name = PyUnicode_InternFromString("startswith"), *start = name ? box(position) : NULL;
+    PyObject *result = start ? PyObject_CallMethodObjArgs(data, name, word, start, NULL) : NULL;
+    Py_XDECREF(name);
+    Py_XDECREF(start);
+    int truth = result ? PyObject_IsTrue(result) : -1;
+    Py_XDECREF(result);
+    return truth;
 }
 
 OUTLINE int struct_error(const char *message) {
@@ -241,6 +266,11 @@ static PyObject *get_wide(PyObject *object, void *row) { return box(FIELD(wide))
 static PyObject *get_bint(PyObject *object, void *row) { return PyBool_FromLong(FIELD(int)); }
 static PyObject *get_object(PyObject *object, void *row) { return Py_NewRef(FIELD(PyObject *)); }
 
+/* Compiled code would bypass the methods of a subclass of list or dict. */
+INLINE int has_type(PyObject *value, PyTypeObject *type) {
+    return type == &PyList_Type || type == &PyDict_Type ? Py_IS_TYPE(value, type) : PyObject_TypeCheck(value, type);
+}
+
 static int set_field(PyObject *object, PyObject *value, void *row) {
     FieldRow *field = row;
     if (!value) return fail(PyExc_AttributeError, "a field of a compiled class cannot be deleted");
@@ -252,7 +282,7 @@ static int set_field(PyObject *object, PyObject *value, void *row) {
         int truth = PyObject_IsTrue(value);
         if (truth < 0) return -1;
         FIELD(int) = truth;
-    } else if (field->type == &PyBaseObject_Type || value == Py_None || PyObject_TypeCheck(value, field->type)) {
+    } else if (field->type == &PyBaseObject_Type || value == Py_None || has_type(value, field->type)) {
         Py_SETREF(FIELD(PyObject *), Py_NewRef(value));
     } else {
         PyErr_Format(PyExc_TypeError, "%s must be a %s, not %s", field->name, field->type->tp_name,
