@@ -1,7 +1,5 @@
 """Counters for metrics. The core only increases them, so they affect no decision; `rafka.observe` reads them."""
 
-from collections import Counter
-
 from rafka.speedups import hot
 
 
@@ -23,17 +21,12 @@ class Histogram:
     @hot
     def add(self, number: int, times: int = 1) -> None:
         """Count a non-negative number `times` times."""
-        try:
-            self._buckets[number.bit_length()] += times
-        except IndexError:
-            self._count(number.bit_length(), times)
+        bucket = number.bit_length()
+        if bucket < len(self._buckets):
+            self._buckets[bucket] += times
+        else:
+            self._count(bucket, times)
         self.total += number * times
-
-    def add_all(self, numbers: list[int]) -> None:
-        """Count many non-negative numbers, at a fraction of the cost of `add` for each."""
-        for bucket, count in Counter(map(int.bit_length, numbers)).items():
-            self._count(bucket, count)
-        self.total += sum(numbers)
 
     def merge(self, other: "Histogram") -> None:
         """Add the counts of another histogram."""

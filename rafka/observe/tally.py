@@ -1,12 +1,14 @@
 """Counters kept outside the core: the driver's turns, bytes and syncs, and the work of the codecs."""
 
 from rafka.core.counters import Histogram
+from rafka.speedups import hot
 
 FILE, DIRECTORY = 0, 1
 """Indexes into `Tally.syncs` and `Tally.sync_failures`."""
 WINDOW_NS = 60_000_000_000
 
 
+@hot
 class RecentMaximum:
     """The largest number of the current window of WINDOW_NS and of the one before, so that no scrape misses a peak."""
 
@@ -20,6 +22,7 @@ class RecentMaximum:
         """The maximum as of the last `add`."""
         return max(self._current, self._previous)
 
+    @hot
     def add(self, number: int, now_ns: int) -> None:
         """Take a non-negative number."""
         if now_ns >= self._ends_at:
@@ -55,6 +58,7 @@ class StoreCounters:
         self.moved_bytes = 0
 
 
+@hot
 class Tally:
     """The counters of one I/O driver. The durations of turns of the event loop and of syncs are in nanoseconds."""
 

@@ -46,6 +46,8 @@ class Needs:
     struct_methods: dict[tuple[layouts.Layout, str], None] = field(default_factory=dict)
     slots: dict[tuple[Class, str], int] = field(default_factory=dict)
     """The number of the cache for each field of a class that is not hot."""
+    constants: dict[tuple[str, str], int] = field(default_factory=dict)
+    """The number of the cache for each class and constant, by module and name."""
 
 
 def literal(number: int) -> str:
@@ -182,6 +184,9 @@ class Expressions:
             return cls.c_name
         if name not in module.names and hasattr(builtins, name):
             return name
+        if name.lstrip("_")[:1].isupper():
+            number = self.needs.constants.setdefault((module.name, name), len(self.needs.constants))
+            return f"constant_of({module.c_name}, {name!r}, &constant_caches[{number}])"
         return f"global_of({module.c_name}, {name!r})"
 
     def _attribute(self, receiver: ast.expr, name: str) -> str:
@@ -198,7 +203,10 @@ class Expressions:
     def _item(self, node: ast.Subscript, container: ast.expr, index: ast.expr) -> str:
         kind = self.scope.type_of(container)
         if isinstance(index, ast.Slice):
-            return f"{self.typed(container)}[{ast.unparse(self._with_translated_parts(index))}]"
+            if kind == BUFFER and isinstance(node.ctx, ast.Load) and (bounds := self._bounds(index)):
+                return f"buffer_slice({self.text(container)}, {bounds})"
+            start, stop, step = map(self._bound, (index.lower, index.upper, index.step))
+            return f"{self.typed(container)}[{start}:{stop}{':' if step else ''}{step}]"
         if isinstance(node.ctx, ast.Load) and self.scope.type_of(index) == INT:
             if isinstance(container, ast.Name) and container.id in self.pinned:
                 return f"pinned_byte(&pin_{container.id}, {self.text(index)})"
@@ -208,10 +216,43 @@ class Expressions:
             return f"{self.typed(container)}[{self.text(index)}]"
         return f"{self.typed(container)}[{self.boxed(index)}]"
 
+    def _bound(self, node: ast.expr | None) -> str:
+        if node is None:
+            return ""
+        return f"clamped({self.text(node)})" if self.scope.type_of(node) == INT else self.boxed(node)
+
+    def _bounds(self, index: ast.Slice) -> str | None:
+        """Return the start and the stop of a slice as arguments, if they are integers and there is no step."""
+        if index.step or any(
+            bound and self.scope.type_of(bound) != INT for bound in (index.lower, index.upper)
+        ):
+            return None
+        return f"{self._bound(index.lower) or 0}, {self._bound(index.upper) or 'PY_SSIZE_T_MAX'}"
+
+    def _operands(self, nodes: list[ast.expr]) -> list[str]:
+        """Translate integers in order. Cython would read a field only after the calls in the later operands."""
+        texts = [self.typed(node) for node in nodes]
+        return [
+            f"evaluated({text})" if any(map(_may_change_state, nodes[index + 1 :])) else text
+            for index, text in enumerate(texts)
+        ]
+
+    def _instance_test(self, value: ast.expr, cls: ast.expr) -> str:
+        """Translate `isinstance`. Python's own is slow to say no, because it then asks the object for its class."""
+        match cls:
+            case ast.BinOp(first, ast.BitOr(), second) | ast.Tuple([first, second]) if isinstance(
+                value, ast.Name
+            ):
+                return f"({self._instance_test(value, first)} or {self._instance_test(value, second)})"
+        definition = self.scope.resolve(cls)
+        if isinstance(definition, Class) and not definition.is_hot and not definition.is_protocol:
+            return f"has_class({self.text(value)}, {self.text(cls)})"
+        return f"isinstance({self.text(value)}, {self.text(cls)})"
+
     def _arithmetic(self, node: ast.expr, left: ast.expr, sign: ast.operator, right: ast.expr) -> str:
         if self.scope.type_of(node) != INT:
             return _unparsed(ast.BinOp(ast.Name(self.boxed(left)), sign, ast.Name(self.boxed(right))))
-        first, second = self.typed(left), self.typed(right)
+        first, second = self._operands([left, right])
         if function := _CHECKED_OPERATIONS.get(type(sign)):
             return f"{function}({first}, {second})"
         return _unparsed(ast.BinOp(ast.Name(first), sign, ast.Name(second)))
@@ -220,9 +261,11 @@ class Expressions:
         operands = [node.left, *node.comparators]
         is_ordering = all(isinstance(sign, _ORDERINGS) for sign in node.ops)
         is_numeric = is_ordering and all(self.scope.type_of(operand) == INT for operand in operands)
-        left, *others = (
-            ast.Name(self.typed(operand) if is_numeric else self.text(operand)) for operand in operands
-        )
+        if is_numeric:
+            texts = self._operands(operands)
+        else:
+            texts = [self.text(operand) for operand in operands]
+        left, *others = map(ast.Name, texts)
         return _unparsed(ast.Compare(left, node.ops, list(others)))
 
     def _choice(self, node: ast.IfExp) -> str:
@@ -252,7 +295,7 @@ class Expressions:
         if not is_starred and (text := self._direct_call(call) or self._built_in_call(call)):
             return text
         arguments = [
-            *map(self.text, call.args),
+            *(self.boxed(part) if self.scope.type_of(part) == INT else self.text(part) for part in call.args),
             *(f"{named.arg}={self.text(named.value)}" for named in call.keywords),
         ]
         match call.func:
@@ -280,12 +323,19 @@ class Expressions:
         """Return the arguments in the order of the parameters. A receiver of None is left out."""
         texts = [*receivers, *map(self.text, call.args)]
         named = {argument.arg: self.text(argument.value) for argument in call.keywords}
+        in_order = [parameter.arg for parameter in callee.parameters if parameter.arg in named]
+        if list(named) != in_order and any(_may_change_state(argument.value) for argument in call.keywords):
+            raise self.unsupported(
+                call, "calls in keyword arguments that are not in the order of the parameters"
+            )
         at_definition = Expressions(Scope(callee.module), self.needs)
         for parameter in callee.parameters[len(texts) :]:
             texts.append(named.get(parameter.arg) or at_definition.text(callee.defaults[parameter.arg]))
         return ", ".join(filter(None, texts))
 
     def _built_in_call(self, call: ast.Call) -> str | None:
+        if call.keywords:
+            return None
         match self.scope.struct_member(call.func):
             case layout, method if method in layouts.METHODS:
                 self.needs.struct_methods[layout, method] = None
@@ -301,12 +351,17 @@ class Expressions:
                 return self.text(value)
             case ast.Name("min" | "max" as name), [first, second] if type_of(call) == INT:
                 return f"{name}imum({self.text(first)}, {self.text(second)})"
+            case ast.Name("isinstance"), [value, cls]:
+                return self._instance_test(value, cls)
+            case ast.Name("bytes"), [ast.Subscript(data, ast.Slice() as index)] if type_of(
+                data
+            ) == BUFFER and (bounds := self._bounds(index)):
+                return f"copied_slice({self.text(data)}, {bounds})"
+            case ast.Name("len"), [value]:
+                method = self.scope.method(value, "__len__")
+                return f"{method.c_name if method and method.is_hot else 'len'}({self.text(value)})"
             case ast.Name("bool"), [value]:
                 return f"(True if {self.condition(value)} else False)"
-            case ast.Name("len"), [value] if (
-                method := self.scope.method(value, "__len__")
-            ) and method.is_hot:
-                return f"{method.c_name}({self.text(value)})"
             case ast.Name("range"), bounds:
                 return f"range({', '.join(map(self.text if len(bounds) == 3 else self.typed, bounds))})"
             case ast.Attribute(ast.Name("object"), "__new__"), [cls]:
@@ -314,6 +369,13 @@ class Expressions:
             case ast.Attribute(number, "bit_length"), [] if type_of(number) == INT:
                 return f"bit_length({self.text(number)})"
         return None
+
+
+def _may_change_state(node: ast.expr) -> bool:
+    return any(
+        isinstance(part, ast.NamedExpr) or (isinstance(part, ast.Call) and ast.unparse(part.func) != "len")
+        for part in ast.walk(node)
+    )
 
 
 def _unparsed(node: ast.expr) -> str:

@@ -54,7 +54,7 @@ class FunctionTranslator:
         head = f"{self._function.c_name}({parameter_list(self._function)})"
         if result == NONE:
             return f"cdef int {head} except -1:"
-        if result.name == "tuple" and set(result.arguments) == {INT}:
+        if result.is_int_tuple:
             return f"cdef ({'wide, ' * len(result.arguments)}) {head}:"
         return f"cdef {result.c_type} {head}:"
 
@@ -136,7 +136,10 @@ class FunctionTranslator:
                     f" from {expressions.text(cause)}" if cause else ""
                 )
             case ast.Return(value):
-                return f"return {expressions.text(value) if value else 0}"
+                text = expressions.text(value) if value else "None"
+                if result_type(self._function) != NONE:
+                    return f"return {text}"
+                return f"{text}; return 0" if value else "return 0"
             case ast.Assert(test, message):
                 text = f"assert {expressions.condition(test)}" + (
                     f", {expressions.text(message)}" if message else ""
@@ -161,9 +164,26 @@ class FunctionTranslator:
         match targets:
             case [ast.Attribute(receiver, name)] if cache := expressions.slot_cache(receiver, name):
                 return f"set_slot({value_text}, {expressions.text(receiver)}, {name!r}, {cache})"
+            case [ast.Tuple(parts)] if any(map(self._is_slot, parts)):
+                return self._unpacking(parts, value, kind)
         for target in targets:
             expressions.bind(target, kind)
         return " = ".join([*map(self._target, targets), value_text])
+
+    def _is_slot(self, target: ast.expr) -> bool:
+        return isinstance(target, ast.Attribute) and bool(
+            self._expressions.slot_cache(target.value, target.attr)
+        )
+
+    def _unpacking(self, targets: list[ast.expr], value: ast.expr, kind: Type) -> str:
+        """Unpack into temporary variables first, because a slot is assigned by a call."""
+        names = [f"{value.lineno}_{index}" for index in range(len(targets))]
+        self._scope.local_names.update(names)
+        temporaries: list[ast.expr] = [ast.Name(name) for name in names]
+        steps = [self._assignment([ast.Tuple(temporaries)], value, kind)]
+        for target, temporary in zip(targets, temporaries, strict=True):
+            steps.append(self._assignment([target], temporary, self._scope.type_of(temporary)))
+        return "; ".join(steps)
 
     def _update(self, node: ast.AugAssign) -> str:
         current = copy.copy(node.target)

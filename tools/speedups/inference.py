@@ -14,7 +14,7 @@ from tools.speedups.sources import Class, Definition, Function, Module, Variable
 
 @dataclass(frozen=True)
 class Type:
-    """A static type. Every type but INT and BOOL includes None."""
+    """A static type. Every type but INT, BOOL and tuples of INT includes None."""
 
     name: str
     arguments: tuple["Type", ...] = ()
@@ -32,7 +32,12 @@ class Type:
 
     @property
     def optional(self) -> "Type":
-        return OBJECT if self in (INT, BOOL) else self
+        return OBJECT if self in (INT, BOOL) or self.is_int_tuple else self
+
+    @property
+    def is_int_tuple(self) -> bool:
+        """Whether a function returns such a value as a C struct."""
+        return self.name == "tuple" and set(self.arguments) == {INT}
 
     @property
     def item(self) -> "Type":
@@ -227,6 +232,10 @@ class Scope:
                 return join(self.type_of(first), self.type_of(second))
             case ast.Name("range"), _:
                 return Type("sequence", (INT,))
+            case ast.Name("memoryview"), _:
+                return BUFFER
+            case ast.Name("reversed"), [items]:
+                return Type("sequence", (self.type_of(items).item,))
             case ast.Name("list" | "sorted"), [items]:
                 return Type("list", (self.type_of(items).item,))
             case ast.Name("enumerate"), [items]:

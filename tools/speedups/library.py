@@ -5,14 +5,18 @@ interpreter. `rafka/speedups.py` puts its classes and functions in place of the 
 """
 
 import ast
+import re
 from dataclasses import dataclass
+from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 from tools.speedups.expressions import Needs
-from tools.speedups.functions import FunctionTranslator, parameter_list
+from tools.speedups.functions import FunctionTranslator, Line, parameter_list
 from tools.speedups.inference import NONE, field_type, result_type
 from tools.speedups.sources import Class, Function, Package, UnsupportedSource
 
+FREE_OBJECTS = 64
+"""How many dead objects of a class are kept for reuse, if hot code creates such objects."""
 PROLOGUE = Path(__file__).with_name("prologue.pyx")
 
 
@@ -73,6 +77,8 @@ class Library:
             bodies[missing[0]] = FunctionTranslator(missing[0], needs).lines()
         self._add("cdef enum:", *(module.c_name for module in self._modules))
         self._add(f"cdef SlotCache[{len(needs.slots) + 1}] slot_caches")
+        self._add(f"cdef PyObject *constant_caches[{len(needs.constants) + 1}]")
+        _refuse_recursion(bodies)
         for cls in self._classes:
             self._add_class(cls)
         for layout, method in needs.struct_methods:
@@ -100,6 +106,8 @@ class Library:
         fields = sorted(
             (f"cdef {self._c_type(cls, field)} f_{field}" for field in cls.fields), key=_alignment
         )
+        if cls in self._needs.constructed and cls.base is None:
+            self._add(f"@cython.freelist({FREE_OBJECTS})")
         self._add(
             f"cdef public class {name}{base} [object {name}_object, type {name}_type]:", *fields, "pass"
         )
@@ -145,6 +153,18 @@ class Library:
             f"{declaration}[] = {{\n" + "".join(f"    {{{row}}},\n" for row in [*table, "0"]) + "};\n"
             for declaration, table in rows.items()
         )
+
+
+def _refuse_recursion(bodies: dict[Function, list[Line]]) -> None:
+    """Raise if hot functions call each other in a cycle: nothing would stop them before the stack overflows."""
+    callees = {
+        function.c_name: {name for text, _ in lines[1:] for name in re.findall(r"(\w+)\(", text)}
+        for function, lines in bodies.items()
+    }
+    try:
+        TopologicalSorter(callees).prepare()
+    except CycleError as error:
+        raise UnsupportedSource(f"hot code cannot have recursion: {', '.join(error.args[1][1:])}") from None
 
 
 def _alignment(declaration: str) -> int:

@@ -3,6 +3,7 @@
 #
 # The start of the generated module: the declarations of `support.h`, and what `rafka/speedups.py` calls.
 
+cimport cython
 from cpython.object cimport PyObject
 
 cdef extern from "support.h":
@@ -16,17 +17,24 @@ cdef extern from "support.h":
     wide minimum(wide, wide)
     wide maximum(wide, wide)
     wide bit_length(wide)
+    wide evaluated(wide) except? -1  # the possible exception makes Cython call it at once
+    Py_ssize_t clamped(wide)
+    Py_ssize_t PY_SSIZE_T_MAX
 
     int pin(object, Py_buffer *) except -1
     void unpin "PyBuffer_Release"(Py_buffer *)
     int pinned_byte(Py_buffer *, wide) except -1
     wide number_at(object, wide) except? -1
+    object buffer_slice(object, Py_ssize_t, Py_ssize_t)
+    object copied_slice(object, Py_ssize_t, Py_ssize_t)
     int copy_from(object, wide, unsigned char *, int) except -1
     int copy_into(object, wide, unsigned char *, int) except -1
     wide load_number(unsigned char *, int, bint, bint)
     int store_number(unsigned char *, int, bint, bint, wide) except -1
 
     object global_of(int, object)
+    object constant_of(int, object, PyObject **)
+    bint has_class(object, object)
     object blank_instance(object)
     object get_slot(object, object, SlotCache *)
     int set_slot(object, object, object, SlotCache *) except -1

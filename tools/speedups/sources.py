@@ -85,6 +85,10 @@ class Class:
         return MARK in decorators_of(self.node)
 
     @property
+    def is_protocol(self) -> bool:
+        return any(ast.unparse(base).startswith(("Protocol", "ABC")) for base in self.node.bases)
+
+    @property
     def is_shaped(self) -> bool:
         """Whether `core/shape.py` derives its constructor from its fields."""
         return bool(decorators_of(self.node) & {"value", "mutable"})

@@ -16,7 +16,7 @@
  * code computes what Python does. Conversions, products and shifts are limited to WIDE_BITS. A sum could therefore
  * overflow only after billions of additions of numbers that large, and needs no check. */
 typedef __int128 wide;
-#define WIDE_BITS 94
+#define WIDE_BITS 96
 
 OUTLINE int fail(PyObject *type, const char *message) {
     PyErr_SetString(type, message);
@@ -27,6 +27,8 @@ INLINE int fits(wide number) { return number >> WIDE_BITS == number >> 127; }
 INLINE wide overflow(void) { return fail(PyExc_OverflowError, "an integer is too large for compiled code"); }
 INLINE wide minimum(wide first, wide second) { return second < first ? second : first; }
 INLINE wide maximum(wide first, wide second) { return second > first ? second : first; }
+INLINE wide evaluated(wide number) { return number; }
+OUTLINE Py_ssize_t clamped(wide index) { return maximum(minimum(index, PY_SSIZE_T_MAX), -PY_SSIZE_T_MAX); }
 
 INLINE wide bit_length(wide number) {
     unsigned __int128 size = number < 0 ? -number : number;
@@ -95,8 +97,43 @@ INLINE int pinned_byte(Py_buffer *view, wide index) {
     return ((unsigned char *)view->buf)[(size_t)index];
 }
 
+/* The bytes of a live, contiguous memoryview of unsigned bytes; NULL for any other object. */
+INLINE Py_buffer *plain_view(PyObject *data) {
+    if (!PyMemoryView_Check(data)) return NULL;
+    PyMemoryViewObject *memory = (PyMemoryViewObject *)data;
+    if (memory->flags & _Py_MEMORYVIEW_RELEASED || memory->mbuf->flags & _Py_MANAGED_BUFFER_RELEASED) return NULL;
+    Py_buffer *view = &memory->view;
+    return view->ndim == 1 && view->strides[0] == 1 && !view->suboffsets && view->format[0] == 'B' ? view : NULL;
+}
+
+OUTLINE PyObject *buffer_slice(PyObject *data, Py_ssize_t start, Py_ssize_t stop) {
+    Py_buffer *view = plain_view(data);
+    if (!view) return PySequence_GetSlice(data, start, stop);
+    Py_ssize_t length = PySlice_AdjustIndices(view->len, &start, &stop, 1);
+    PyObject *slice = PyMemoryView_FromObject(data);
+    if (!slice) return NULL;
+    view = PyMemoryView_GET_BUFFER(slice);
+    view->buf = (char *)view->buf + start;
+    view->len = view->shape[0] = length;
+    return slice;
+}
+
+/* `bytes(data[start:stop])` */
+OUTLINE PyObject *copied_slice(PyObject *data, Py_ssize_t start, Py_ssize_t stop) {
+    Py_buffer *view = plain_view(data);
+    if (view) {
+        Py_ssize_t length = PySlice_AdjustIndices(view->len, &start, &stop, 1);
+        return PyBytes_FromStringAndSize((char *)view->buf + start, length);
+    }
+    PyObject *slice = PySequence_GetSlice(data, start, stop), *copy = slice ? PyBytes_FromObject(slice) : NULL;
+    Py_XDECREF(slice);
+    return copy;
+}
+
 /* An item of a buffer or an array. */
 OUTLINE wide number_at(PyObject *numbers, wide index) {
+    Py_buffer *view = plain_view(numbers);
+    if (view) return pinned_byte(view, index);
     if (index != (Py_ssize_t)index) return fail(PyExc_IndexError, "index out of range");
     PyObject *item = PySequence_GetItem(numbers, index);
     if (!item) return -1;
@@ -115,7 +152,11 @@ OUTLINE int struct_error(const char *message) {
 }
 
 OUTLINE int copy(PyObject *data, wide position, unsigned char *raw, int size, int flags) {
-    Py_buffer view;
+    Py_buffer view, *plain = plain_view(data);
+    if (plain && flags == PyBUF_SIMPLE && 0 <= position && position <= plain->len - size) {
+        memcpy(raw, (char *)plain->buf + (size_t)position, size);
+        return 0;
+    }
     if (PyObject_GetBuffer(data, &view, flags) < 0) return -1;
     if (position < 0) position += view.len;
     int is_inside = position >= 0 && position <= view.len - size;
@@ -182,6 +223,8 @@ OUTLINE int set_slot(PyObject *value, PyObject *object, PyObject *name, SlotCach
     return 0;
 }
 
+INLINE int has_class(PyObject *object, PyObject *cls) { return PyObject_TypeCheck(object, (PyTypeObject *)cls); }
+
 OUTLINE PyObject *blank_instance(PyObject *cls) {
     if (PyType_Check(cls) && ((PyTypeObject *)cls)->tp_new == PyBaseObject_Type.tp_new)
         return ((PyTypeObject *)cls)->tp_alloc((PyTypeObject *)cls, 0);
@@ -213,11 +256,19 @@ OUTLINE PyObject *global_of(int module, PyObject *name) {
     return value ? Py_NewRef(value) : PyErr_Format(PyExc_NameError, "name %R is not defined", name);
 }
 
+OUTLINE PyObject *constant_of(int module, PyObject *name, PyObject **cache) {
+    if (!*cache) *cache = global_of(module, name);
+    return Py_XNewRef(*cache);
+}
+
 /* Replaces Cython's entry in a traceback by one with the Python module, function and line. */
 OUTLINE void add_frame(const char *c_name, int c_line, int line, const char *file) {
-    LineRow *row = line_rows;
-    while (row->line && row->line != line) row++;
-    PyObject *globals = row->line ? module_rows[row->module].globals : NULL;
+    static int row_count;
+    while (line_rows[row_count].line) row_count++;
+    int index = line - line_rows[0].line; /* the rows are consecutive lines */
+    if (index < 0 || index >= row_count) return;
+    LineRow *row = &line_rows[index];
+    PyObject *globals = module_rows[row->module].globals;
     if (!globals) return;
     PyObject *type, *error, *traceback;
     PyErr_Fetch(&type, &error, &traceback);
@@ -241,6 +292,12 @@ static PyObject *get_wide(PyObject *object, void *row) { return box(FIELD(wide))
 static PyObject *get_bint(PyObject *object, void *row) { return PyBool_FromLong(FIELD(int)); }
 static PyObject *get_object(PyObject *object, void *row) { return Py_NewRef(FIELD(PyObject *)); }
 
+/* Compiled code would bypass the methods of a subclass of list or dict. */
+static int suits(PyObject *value, PyTypeObject *type) {
+    int must_be_exact = type == &PyList_Type || type == &PyDict_Type;
+    return type == &PyBaseObject_Type || (must_be_exact ? Py_IS_TYPE(value, type) : PyObject_TypeCheck(value, type));
+}
+
 static int set_field(PyObject *object, PyObject *value, void *row) {
     FieldRow *field = row;
     if (!value) return fail(PyExc_AttributeError, "a field of a compiled class cannot be deleted");
@@ -252,7 +309,7 @@ static int set_field(PyObject *object, PyObject *value, void *row) {
         int truth = PyObject_IsTrue(value);
         if (truth < 0) return -1;
         FIELD(int) = truth;
-    } else if (field->type == &PyBaseObject_Type || value == Py_None || PyObject_TypeCheck(value, field->type)) {
+    } else if (value == Py_None || suits(value, field->type)) {
         Py_SETREF(FIELD(PyObject *), Py_NewRef(value));
     } else {
         PyErr_Format(PyExc_TypeError, "%s must be a %s, not %s", field->name, field->type->tp_name,

@@ -3,8 +3,7 @@
 A log counts batches together when it issues their Write, even if the Write then fails. The totals of bytes, records
 and batches are exact. A histogram update costs more than all other Python work for a batch, so if a Write has more
 than `SAMPLES` batches, only every n-th enters the histograms, with a weight of n. The histograms are therefore
-exact under light load; at thousands of batches a second they rest on hundreds of samples. If a Write has a single
-batch, its numbers are collected, and enter the histograms together with later ones.
+exact under light load; at thousands of batches a second they rest on hundreds of samples.
 """
 
 from collections.abc import Sequence
@@ -15,8 +14,6 @@ from rafka.core.types import Buffer
 from rafka.speedups import hot
 
 SAMPLES = 4
-COLLECTED_MAX = 64
-"""More would save little time, and each of thousands of topics may hold this many numbers twice."""
 _COUNT_AT = 57
 _count = Struct(">i")
 _base_offset = Struct(">q")
@@ -38,22 +35,13 @@ class TenantTraffic:
 class Traffic:
     """The traffic counters of one topic, which all its logs on this node share."""
 
-    __slots__ = (
-        "_batch_bytes",
-        "_batch_records",
-        "_collected_counts",
-        "_collected_sizes",
-        "fetched_bytes",
-        "store_reads",
-        "tenant",
-    )
+    __slots__ = ("batch_bytes", "batch_records", "fetched_bytes", "store_reads", "tenant")
 
     def __init__(self) -> None:
-        self._batch_bytes = Histogram()
-        self._batch_records = Histogram()
-        self._collected_sizes: list[int] = []
-        self._collected_counts: list[int] = []
-        """The size and the number of records of each batch that is not in the histograms yet."""
+        self.batch_bytes = Histogram()
+        """The sizes of the appended batches, as they are stored."""
+        self.batch_records = Histogram()
+        """The numbers of records in those batches."""
         self.fetched_bytes = 0
         """The bytes that were given to fetches."""
         self.store_reads = 0
@@ -61,40 +49,21 @@ class Traffic:
         self.tenant: TenantTraffic | None = None
         """The counters of the topic's tenant, if it has one."""
 
-    @property
-    def batch_bytes(self) -> Histogram:
-        """The sizes of the appended batches, as they are stored."""
-        self._count_collected()
-        return self._batch_bytes
-
-    @property
-    def batch_records(self) -> Histogram:
-        """The numbers of records in those batches."""
-        self._count_collected()
-        return self._batch_records
-
     @hot
     def appended(self, batches: Sequence[Buffer], size_bytes: int, end_offset: int) -> None:
         """Count consecutive batches that have their offsets, given their total size and end offset."""
         if self.tenant is not None:
             self.tenant.appended_bytes += size_bytes
-        record_count = end_offset - _base_offset.unpack_from(batches[0])[0]
+        (base_offset,) = _base_offset.unpack_from(batches[0])
+        record_count = end_offset - base_offset
         if len(batches) > 1:
             self._count_samples(batches, size_bytes, record_count)
-            return
-        self._collected_sizes.append(size_bytes)
-        self._collected_counts.append(record_count)
-        if len(self._collected_sizes) >= COLLECTED_MAX:
-            self._count_collected()
-
-    def _count_collected(self) -> None:
-        if self._collected_sizes:
-            self._batch_bytes.add_all(self._collected_sizes)
-            self._batch_records.add_all(self._collected_counts)
-            self._collected_sizes, self._collected_counts = [], []
+        else:
+            self.batch_bytes.add(size_bytes)
+            self.batch_records.add(record_count)
 
     def _count_samples(self, batches: Sequence[Buffer], size_bytes: int, record_count: int) -> None:
-        sizes, records, batches_left = self._batch_bytes, self._batch_records, len(batches)
+        sizes, records, batches_left = self.batch_bytes, self.batch_records, len(batches)
         exact_totals = sizes.total + size_bytes, records.total + record_count
         stride = (batches_left + SAMPLES - 1) // SAMPLES
         for batch in batches if stride == 1 else batches[::stride]:

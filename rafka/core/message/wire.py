@@ -12,6 +12,7 @@ from typing import Final
 
 from rafka.core.errors import RemoteProtocolError
 from rafka.core.types import Buffer
+from rafka.speedups import hot
 
 ARRAY_LENGTH_MAX: Final = 1_000_000
 """Elements in one array."""
@@ -22,6 +23,7 @@ TAGS_MAX: Final = 10_000
 _UINT32_MAX: Final = 0xFFFF_FFFF
 
 
+@hot
 def read_uvarint(buf: Buffer, pos: int) -> tuple[int, int]:
     """Return the unsigned varint at pos and the position after it.
 

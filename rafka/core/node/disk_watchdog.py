@@ -26,6 +26,7 @@ from rafka.core.metadata.nodes.heartbeats import DiskState
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
 from rafka.core.types import File, MonoNs, Now, Token
+from rafka.speedups import hot
 
 DISK_HANGS: Final = "disk hangs"
 DISK_WORKS: Final = "disk works again"
@@ -35,6 +36,7 @@ _OPERATIONS: Final = {effect_type: effect_type.__name__.lower() for effect_type 
 """The name of each kind of disk effect."""
 
 
+@hot
 @mutable(repr=False)
 class DiskWatchdog:
     """Watches the disk operations of one node. It sets no alarm while none is pending."""
@@ -65,6 +67,7 @@ class DiskWatchdog:
         """For how long the disk has been hanging; 0 if it does not hang."""
         return self._waited_ns // MS if self.is_hanging else 0
 
+    @hot
     def issued(self, effects: Sequence[Any], now: Now) -> None:
         """Begin to watch the disk operations among a turn's effects."""
         for effect in effects:

@@ -281,8 +281,9 @@ class Partition:
     def wake_watchers(self) -> None:
         """Wake all watchers, and forget them."""
         watchers, self.watchers = self.watchers, None
-        for watcher in watchers or ():
-            watcher.on_partition_changed()
+        if watchers is not None:
+            for watcher in watchers:
+                watcher.on_partition_changed()
 
     # ---- fencing -----------------------------------------------------------------------------------
 

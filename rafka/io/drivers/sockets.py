@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from rafka.core.pieces import sizes_of
+from rafka.core.pieces import sizes_of, total_size
 from rafka.core.types import Buffer, ConnId, FileSlice, Piece
 from rafka.io.storage.files import OpenFile, OpenFiles, after
 from rafka.observe.tally import Tally
@@ -124,7 +124,7 @@ def _loaded(pieces: Sequence[Piece], size_bytes: int, files: OpenFiles) -> list[
     except OSError as error:
         problem = "unreadable" if error.errno in FILE_ERRORS else "not there"
         raise SliceError(f"{problem}: {error.strerror}") from error
-    if sum(map(len, buffers)) < size_bytes:
+    if total_size(buffers) < size_bytes:
         raise SliceError("shorter than the slice")
     return buffers
 
@@ -232,9 +232,10 @@ class SocketConnection:
         if len(pieces) == 1 and not isinstance(only_piece := pieces[0], FileSlice):
             size, buffers = len(only_piece), [only_piece]
         else:
-            sizes = sizes_of(pieces)
-            size = sum(sizes)
-            is_short = 0 < size <= size_max and len(pieces) <= GATHER_MAX and max(sizes) <= SENDFILE_MIN
+            size = total_size(pieces)
+            is_short = 0 < size <= size_max and len(pieces) <= GATHER_MAX
+            if is_short and size > SENDFILE_MIN:
+                is_short = max(sizes_of(pieces)) <= SENDFILE_MIN
             buffers = _loaded(pieces, size, files) if is_short else []
         if size > size_max or not buffers:
             return pieces

@@ -174,6 +174,7 @@ class UringDriver:
             POLL_ADD, conn.fd, _number_of(conn) * KINDS + READABLE, length=POLL_MULTISHOT, flags=POLL_IN
         )
 
+    @hot
     def rearm(self, conn: SocketConnection, *, is_drained: bool) -> None:
         """Report `conn` again at once if it may have more data, since no further edge will come."""
         if not is_drained or conn.poll is HUNG:
@@ -241,6 +242,7 @@ class UringDriver:
 
     # ---- the disk ---------------------------------------------------------------------------------
 
+    @hot
     def sync(self, operation: DiskOperation, *, is_dir: bool) -> None:
         """Make a descriptor's bytes durable."""
         number = self._remember(operation)
@@ -270,6 +272,7 @@ class UringDriver:
         self._operations[number] = operation
         return number
 
+    @hot
     def _completed(self, number: int, result: int) -> None:
         operation = self._operations.pop(number)
         is_dir = number in self._dirs

@@ -56,6 +56,7 @@ from rafka.io.storage.positional_io import read_cached
 from rafka.io.storage.reclaimer import Reclaimer, hold
 from rafka.io.storage.write_behind import WriteBehind
 from rafka.observe.tally import DIRECTORY, FILE, Tally
+from rafka.speedups import hot
 
 
 class DiskOperation(Protocol):
@@ -77,6 +78,7 @@ class Background(Protocol):
         """Run one pread into `operation.rest()` at `operation.position()`."""
 
 
+@hot
 class Disk:
     """Performs the disk effects of one machine, and appends the resulting events to `answers`."""
 
@@ -156,6 +158,7 @@ class Disk:
 
     # ---- one file's operations, in order --------------------------------------------------------
 
+    @hot
     def _write(self, effect: Write) -> None:
         assert not effect.is_behind, "a write-behind comes in a WriteAll"
         if self._queued:

@@ -23,27 +23,24 @@ from __future__ import annotations
 
 from struct import Struct
 from struct import error as StructError  # noqa: N812  # an exception by its usual spelling
-from typing import cast
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic, ReplicaState
 from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, NodeEndpoint, PartitionData
 from rafka.core.errors import LocalProtocolError
 from rafka.core.message import codec, decode_prefix
-from rafka.core.message.base import Records
 from rafka.core.message.wire import ARRAY_LENGTH_MAX, put_uvarint, read_uvarint
 from rafka.core.node.datapath.fetch_results import (
     NO_CURRENT_LEADER,
     NO_DIVERGING_EPOCH,
     NO_SNAPSHOT_ID,
-    served_partition,
 )
-from rafka.core.pieces import sizes_of
+from rafka.core.pieces import total_size
 from rafka.core.types import ZERO_UUID, Piece, Uuid
 from rafka.net.kafka.fetch_partitions import (
     FIXED_PARTITION,
     ID_PARTITION,
+    PLAIN_PARTITION,
     decode_partitions,
-    encode_partitions,
 )
 from rafka.speedups import hot
 
@@ -69,14 +66,13 @@ _TWO_BYTES = Struct(">BB")
 _INT32 = Struct(">i")
 RESPONSE_HEAD = Struct(">ihi")
 _PARTITION = Struct(">ihqqq")
+_FIXED_RESULT = Struct(">ihqqqii")
+"""Like PLAIN_PARTITION, in version 11."""
 _PARTITION_V4 = Struct(">ihqq")
 _ABORTED = Struct(">qq")
 _DIVERGING = Struct(">BBiqB")
 _LEADER = Struct(">BBiiB")
 _SNAPSHOT = Struct(">BBqiB")
-
-_BLANK_WANTED = FetchPartition()
-_BLANK_RESULT = served_partition(0, 0, 0, 0)
 
 
 @hot
@@ -119,7 +115,7 @@ def _by_id(body: memoryview) -> FetchRequest | None:
         partitions_plus_one, position = read_uvarint(body, position + TOPIC_ID.size)
         if not 0 < partitions_plus_one <= ARRAY_LENGTH_MAX:
             return None
-        partitions = decode_partitions(body, position, partitions_plus_one - 1, True, _BLANK_WANTED)
+        partitions = decode_partitions(body, position, partitions_plus_one - 1, True)
         if partitions is None:
             return None
         _add_topic(request, "", Uuid(topic_id), partitions)
@@ -171,7 +167,7 @@ def _by_name(version: int, body: memoryview) -> FetchRequest | None:
         (partition_count,) = _INT32.unpack_from(body, end)
         if not 0 <= partition_count <= ARRAY_LENGTH_MAX:
             return None
-        partitions = decode_partitions(body, end + _INT32.size, partition_count, False, _BLANK_WANTED)
+        partitions = decode_partitions(body, end + _INT32.size, partition_count, False)
         if partitions is None:
             return None
         _add_topic(request, str(body[position + _INT16.size : end], "utf-8"), ZERO_UUID, partitions)
@@ -216,6 +212,7 @@ def _add_topic(request: FetchRequest, name: str, topic_id: Uuid, partitions: lis
     request.topics.append(topic)
 
 
+@hot
 def encode_response(version: int, response: FetchResponse) -> list[Piece]:
     """Encode a response as pieces, with the partitions' records uncopied among them.
 
@@ -237,19 +234,8 @@ def _pieces(version: int, response: FetchResponse) -> list[Piece]:
     out = [_head(version, response), length_bytes(len(response.responses), flexible=flexible)]
     for topic in response.responses:
         _put_topic(out, version, topic)
-        usual = None
-        if version >= _READ_REPLICA_FROM:
-            usual = encode_partitions(topic.partitions, flexible, _BLANK_RESULT)
-        if usual is None:
-            for partition in topic.partitions:
-                _put_partition(pieces, out, version, partition)
-        else:
-            # The bytes before the first slice complete `out`, and those after the last slice begin the next `out`.
-            out.append(cast("bytes", usual[0]))
-            if len(usual) > 1:
-                usual[0] = b"".join(out)
-                out = [cast("bytes", usual.pop())]
-                pieces += usual
+        for partition in topic.partitions:
+            _put_partition(pieces, out, version, partition)
         if flexible:
             out.append(NO_TAGS)
     if response.node_endpoints:
@@ -260,15 +246,38 @@ def _pieces(version: int, response: FetchResponse) -> list[Piece]:
     return pieces
 
 
+@hot
 def _put_partition(pieces: list[Piece], out: list[bytes], version: int, partition: PartitionData) -> None:
-    """Write any partition. If it has records, `out` is moved to `pieces` before them."""
+    """Write a partition. If it has records, `out` is moved to `pieces` before them."""
     flexible = version >= _FLEXIBLE_FROM
-    _put_numbers(out, version, partition)
-    size = _size_of(partition.records)
-    out.append(length_bytes(size, flexible=flexible))
-    if size > 0:
+    aborted, records = partition.aborted_transactions, partition.records
+    if aborted or version < _READ_REPLICA_FROM:
+        _put_numbers(out, version, partition)
+    else:
+        index, error_code, replica = (
+            partition.partition_index,
+            partition.error_code,
+            partition.preferred_read_replica,
+        )
+        end, stable_end, start = (
+            partition.high_watermark,
+            partition.last_stable_offset,
+            partition.log_start_offset,
+        )
+        aborted_count = -1 if aborted is None else 0
+        if flexible:
+            out.append(
+                PLAIN_PARTITION.pack(index, error_code, end, stable_end, start, aborted_count + 1, replica)
+            )
+        else:
+            out.append(_FIXED_RESULT.pack(index, error_code, end, stable_end, start, aborted_count, replica))
+    if not records:
+        out.append(length_bytes(-1 if records is None else 0, flexible=flexible))
+    else:
+        record_pieces = [records] if isinstance(records, (bytes, bytearray, memoryview)) else records
+        out.append(length_bytes(total_size(record_pieces), flexible=flexible))
         pieces.append(b"".join(out))
-        _add_records(pieces, partition.records)
+        pieces.extend(record_pieces)
         out.clear()
     if _has_extras(partition):
         if not flexible:
@@ -278,6 +287,7 @@ def _put_partition(pieces: list[Piece], out: list[bytes], version: int, partitio
         out.append(NO_TAGS)
 
 
+@hot
 def _head(version: int, response: FetchResponse) -> bytes:
     if version >= _SESSIONS_FROM:
         return RESPONSE_HEAD.pack(response.throttle_time_ms, response.error_code, response.session_id)
@@ -327,22 +337,7 @@ def _put_numbers(out: list[bytes], version: int, partition: PartitionData) -> No
         raise LocalProtocolError(f"preferred_read_replica does not exist in version {version}")
 
 
-def _size_of(records: Records | None) -> int:
-    """Return the length of the records; -1 for null."""
-    if records is None:
-        return -1
-    if isinstance(records, (bytes, bytearray, memoryview)):
-        return len(records)
-    return sum(sizes_of(records))
-
-
-def _add_records(pieces: list[Piece], records: Records | None) -> None:
-    if isinstance(records, (bytes, bytearray, memoryview)):
-        pieces.append(records)
-    elif records is not None:
-        pieces += records
-
-
+@hot
 def _has_extras(partition: PartitionData) -> bool:
     """Whether the partition needs tagged fields: a diverging epoch, a current leader or a snapshot id."""
     diverging, leader, snapshot = partition.diverging_epoch, partition.current_leader, partition.snapshot_id

@@ -84,6 +84,7 @@ class ProduceTemplate:
         return _answer_head(4 + len(body), correlation_id) + body
 
 
+@hot
 class PrefixCache:
     """The cached prefixes of one version of Produce."""
 
@@ -94,6 +95,7 @@ class PrefixCache:
         self._version = version
         self._forms: dict[bytes, ProduceTemplate] = {}
 
+    @hot
     def read(self, frame: memoryview, id_length: int) -> tuple[ProduceTemplate, list[PlainBatch]] | None:
         """Return a request's template and batches if its prefix is cached. `id_length` is that of the client id.
 
@@ -114,6 +116,7 @@ class PrefixCache:
         except (StructError, IndexError):
             return -1
 
+    @hot
     def _read(self, frame: memoryview, id_bytes: int) -> tuple[ProduceTemplate, list[PlainBatch]] | None:
         """Like `read`, given the length of the client id and the transactional id together."""
         version = self._version

@@ -18,10 +18,12 @@ from collections.abc import Sequence
 from rafka.core.api_rules import EXCLUSIVE, keys_with
 from rafka.core.plain_produce import PRODUCE
 from rafka.net.session import ClientRequest
+from rafka.speedups import hot
 
 WRITES = keys_with(EXCLUSIVE)
 
 
+@hot
 class RequestOrder:
     """The gate that decides when each request of one connection may start."""
 
@@ -35,6 +37,7 @@ class RequestOrder:
         self.held: deque[ClientRequest] = deque()
         """The requests that wait for those, oldest first."""
 
+    @hot
     def admits(self, request: ClientRequest) -> bool:
         """Return whether a new request may start now; if not, hold it."""
         if request.api_key == PRODUCE and not self.writes and not self.held:
@@ -45,6 +48,7 @@ class RequestOrder:
         self.held.append(request)
         return False
 
+    @hot
     def answered(self, api_key: int) -> Sequence[ClientRequest]:
         """Record a response, and return the held requests that may start now."""
         if api_key == PRODUCE:
@@ -60,6 +64,7 @@ class RequestOrder:
             released.append(self.held.popleft())
         return released
 
+    @hot
     def _starts(self, api_key: int) -> bool:
         """Return whether a request of this API may start now, and count it as in progress if so."""
         if self.writes:

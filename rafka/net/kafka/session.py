@@ -24,7 +24,7 @@ from rafka.core.errors import ErrorCode, RemoteProtocolError
 from rafka.core.events import Requested
 from rafka.core.message import Message, codec, decode_prefix, encode
 from rafka.core.message.wire import skip_tags
-from rafka.core.pieces import sizes_of
+from rafka.core.pieces import total_size
 from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, PlainBatch, PlainProduce
 from rafka.core.types import ConnId, FileSlice, MonoNs, Piece
 from rafka.net.frame import MANY, SIZE, Frames, frame_of
@@ -453,7 +453,7 @@ def _framed(slot: _Slot | _PlainSlot, body: object) -> list[Piece]:
         head.pack_into(out, 0, len(out) - SIZE.size, slot.correlation_id, *dialect.head_tags)
         return [out]
     pieces = dialect.encode(dialect.version, body)
-    size = sum(sizes_of(pieces))
+    size = total_size(pieces)
     first = pieces[0]
     assert not isinstance(first, FileSlice), "a body begins with bytes"
     if dialect.head_tags:
@@ -485,6 +485,7 @@ def _client_id(frame: memoryview, length: int) -> tuple[str | None, int]:
         raise RemoteProtocolError("a client id that is not UTF-8") from None
 
 
+@hot
 def _after_tags(frame: memoryview, position: int) -> int:
     try:
         tag_count = frame[position]

@@ -5,7 +5,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafka.core.log.traffic import COLLECTED_MAX, SAMPLES, Traffic
+from rafka.core.log.traffic import SAMPLES, Traffic
 from rafka.core.record.batch import patch
 from rafka.core.record.builder import Record, build_batch
 
@@ -53,7 +53,7 @@ def test_of_many_batches_bytes_records_and_their_number_are_exact(number):
     assert set(traffic.batch_bytes.counts) <= seen
 
 
-@given(st.integers(1, 3 * COLLECTED_MAX))
+@given(st.integers(1, 200))
 def test_single_batches_are_counted_exactly_however_many_are_collected(number):
     batches, _ = written([(2, size) for size in range(number)], base_offset=0)
     traffic = Traffic()

@@ -115,7 +115,7 @@ def seed(topic_id: Uuid, partition: int) -> int:
 @hot
 def chained(chain: int, batch: Buffer) -> int:
     """Return the chain after a batch, patched as it is in the file."""
-    return summed(batch[:PREFIX_BYTES], chain)
+    return summed(bytes(batch[:PREFIX_BYTES]), chain)
 
 
 def encode(link: ChainLink, seed: int, base_offset: int) -> bytes:

@@ -181,7 +181,8 @@ class Journal:
     @hot
     def _write_frame(self, now: Now) -> None:
         queue, file, out = self.queue, self._open, self.out
-        writes, queue.writes = queue.writes, []
+        writes: list[tuple[LogState, PendingWrite]] = queue.writes
+        queue.writes = []
         is_purged, self._purges_next_frame = self._purges_next_frame, False
         if file is None or not queue.is_open:
             self._give_back(writes, now)

@@ -272,6 +272,10 @@ class FetchHandler:
         else:
             self._divide(fetch, attempt)
 
+    def _start_over(self, fetch: DelayedFetch, now: Now) -> None:
+        """Begin another attempt from within `_conclude`. This is not hot, because hot code cannot be recursive."""
+        self._try_complete(fetch, now)
+
     def _divide(self, fetch: DelayedFetch, attempt: FetchAttempt) -> None:
         attempt.is_divided = True
         self._of_conn.setdefault(fetch.conn, {})[fetch] = None
@@ -318,7 +322,7 @@ class FetchHandler:
         elif is_due:
             self._answer(fetch, attempt)
         elif attempt.is_divided and attempt.is_outdated(fetch):
-            self._try_complete(fetch, now)
+            self._start_over(fetch, now)
         else:
             self._wait(fetch, attempt, now)
 
