@@ -42,6 +42,7 @@ MODULE, REASON = _load()
 """The C module that this process uses. If it is None, REASON says why."""
 BUILD = "pure" if MODULE is None else "compiled"
 """The name of the build that this process runs."""
+_linked_names: set[str] = set()
 _open_contexts: list[None] = []
 """One item for each context of `interpreted` that has not ended. They may end in any order."""
 
@@ -58,6 +59,11 @@ def hot(definition: T) -> T:
     module_name = definition.__module__
     c_name = f"{module_name.replace('.', '_')}__{definition.__qualname__.replace('.', '__')}"
     MODULE.link_module(module_name.encode(), vars(sys.modules[module_name]))
+    if c_name in _linked_names:
+        # The module is imported again, and compiled code remembers the classes and constants of the first import.
+        _open_contexts.append(None)
+        interpret(is_wanted=True)
+    _linked_names.add(c_name)
     try:
         if isinstance(definition, type):
             field_names = MODULE.link_class(c_name.encode())

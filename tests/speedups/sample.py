@@ -182,7 +182,32 @@ def list_removal(numbers: list[int], index: int) -> object:
 
 @hot
 def buffer_slice(data: bytes, start: int, end: int) -> object:
-    return bytes(data[start:end])
+    part = data[start:end]
+    return (
+        type(part),
+        bytes(part),
+        len(part),
+        bytes(data[start:end]),
+        bytes(data[start:]),
+        bytes(data[:end:2]),
+    )
+
+
+@hot
+def _tail(data: memoryview, start: int) -> object:
+    return data[start:].tolist(), data[start:].nbytes, bytes(data[start:]), data[start]
+
+
+def unusual_views(start: int) -> object:
+    view = memoryview(bytes(range(200, 208)))
+    return [_tail(other, start) for other in (view[::2], view[::-1], view.cast("b"), view.cast("H"))]
+
+
+def released_view(is_released: bool) -> object:
+    view = memoryview(bytearray(3))
+    if is_released:
+        view.release()
+    return buffer_item(view, 1), buffer_slice(view, 1, 2)
 
 
 @hot
@@ -304,7 +329,7 @@ def order_of_arguments(account: Account) -> object:
 
 @hot
 def order_of_keywords(account: Account) -> object:
-    return _pair(first=account.total, second=account.add()), _pair(second=account.add(), first=1)
+    return _pair(first=account.total, second=account.add()), _pair(second=account.total, first=1)
 
 
 @hot

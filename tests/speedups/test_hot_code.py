@@ -1,7 +1,6 @@
 """Rafka's hot code keeps the rules that the translator cannot check, and patches of it take effect."""
 
 import re
-from graphlib import TopologicalSorter
 from unittest import mock
 
 import pytest
@@ -59,11 +58,6 @@ def test_such_an_override_is_found(tmp_path):
     code = (ROOT / "tests/speedups/sample.py").read_text("utf-8")
     small_tree(tmp_path, f"{code}\nclass Frozen(Interpreted[int]):\n    def add(self): ...\n")
     assert set(bypassed_overrides(tmp_path)) == {"Frozen.add"}
-
-
-def test_hot_functions_are_not_recursive():
-    """Direct calls have no limit of depth, so runaway recursion would crash the process."""
-    assert list(TopologicalSorter(direct_calls(ROOT)).static_order())
 
 
 def scan_nothing() -> int:

@@ -69,3 +69,10 @@ def test_unsupported_code_is_refused_with_its_line(statement, tmp_path):
     small_tree(tmp_path, f"@hot\ndef function(first, second) -> object:\n    {statement}\n")
     with pytest.raises(UnsupportedSource, match=r"rafka/core/sample\.py:3: hot code cannot have"):
         translate(tmp_path)
+
+
+def test_recursion_is_refused(tmp_path):
+    """Direct calls have no limit of depth, so runaway recursion would crash the process."""
+    small_tree(tmp_path, "@hot\ndef function() -> int:\n    return function()\n")
+    with pytest.raises(UnsupportedSource, match="recurs"):
+        translate(tmp_path)
