@@ -117,24 +117,15 @@ class Expressions:
         else:
             operands = [part for part in ast.iter_child_nodes(node) if isinstance(part, ast.expr)]
         for index, operand in enumerate(operands):
-            is_read = not isinstance(getattr(operand, "ctx", None), ast.Store)
-            if (
-                is_read
-                and any(map(self._may_have_effects, operands[index + 1 :]))
-                and self._reads_field(operand)
-            ):
+            later = operands[index + 1 :]
+            if isinstance(getattr(operand, "ctx", None), ast.Store) or not any(map(_may_change_state, later)):
+                continue
+            if self._reads_field(operand) or any(map(assigned_names, later)):
                 self._read_early.add(operand)
 
     def _reads_field(self, node: ast.expr) -> bool:
         attributes = (part for part in ast.walk(node) if isinstance(part, ast.Attribute))
         return any(self.scope.type_of(attribute.value).is_hot for attribute in attributes)
-
-    def _may_have_effects(self, node: ast.expr) -> bool:
-        callees = (part.func for part in ast.walk(node) if isinstance(part, ast.Call))
-        return any(
-            ast.unparse(callee) not in ("len", "min", "max") and not self.scope.module.is_new_type(callee)
-            for callee in callees
-        )
 
     def _plain_text(self, node: ast.expr) -> str:
         if (number := self.scope.integer(node)) is not None:
@@ -269,14 +260,6 @@ class Expressions:
             return None
         return f"{self._bound(index.lower) or 0}, {self._bound(index.upper) or 'PY_SSIZE_T_MAX'}"
 
-    def _operands(self, nodes: list[ast.expr]) -> list[str]:
-        """Translate integers in order. Cython would read a field only after the calls in the later operands."""
-        texts = [self.typed(node) for node in nodes]
-        return [
-            f"evaluated({text})" if any(map(_may_change_state, nodes[index + 1 :])) else text
-            for index, text in enumerate(texts)
-        ]
-
     def _instance_test(self, value: ast.expr, cls: ast.expr) -> str:
         """Translate `isinstance`. Python's own is slow to say no, because it then asks the object for its class."""
         match cls:
@@ -292,7 +275,7 @@ class Expressions:
     def _arithmetic(self, node: ast.expr, left: ast.expr, sign: ast.operator, right: ast.expr) -> str:
         if self.scope.type_of(node) != INT:
             return _unparsed(ast.BinOp(ast.Name(self.boxed(left)), sign, ast.Name(self.boxed(right))))
-        first, second = self._operands([left, right])
+        first, second = self.typed(left), self.typed(right)
         if function := _CHECKED_OPERATIONS.get(type(sign)):
             return f"{function}({first}, {second})"
         return _unparsed(ast.BinOp(ast.Name(first), sign, ast.Name(second)))
@@ -301,11 +284,7 @@ class Expressions:
         operands = [node.left, *node.comparators]
         is_ordering = all(isinstance(sign, _ORDERINGS) for sign in node.ops)
         is_numeric = is_ordering and all(self.scope.type_of(operand) == INT for operand in operands)
-        if is_numeric:
-            texts = self._operands(operands)
-        else:
-            texts = [self.text(operand) for operand in operands]
-        left, *others = map(ast.Name, texts)
+        left, *others = map(ast.Name, map(self.typed if is_numeric else self.text, operands))
         return _unparsed(ast.Compare(left, node.ops, list(others)))
 
     def _choice(self, node: ast.IfExp) -> str:

@@ -17,7 +17,6 @@ cdef extern from "support.h":
     wide minimum(wide, wide)
     wide maximum(wide, wide)
     wide bit_length(wide)
-    wide evaluated(wide) except? -1  # the possible exception makes Cython call it at once
     Py_ssize_t clamped(wide)
     Py_ssize_t PY_SSIZE_T_MAX
 
@@ -27,6 +26,7 @@ cdef extern from "support.h":
     wide number_at(object, wide) except? -1
     object buffer_slice(object, Py_ssize_t, Py_ssize_t)
     object copied_slice(object, Py_ssize_t, Py_ssize_t)
+    bint starts_with(object, object, wide) except -1
     int copy_from(object, wide, unsigned char *, int) except -1
     int copy_into(object, wide, unsigned char *, int) except -1
     wide load_number(unsigned char *, int, bint, bint)

@@ -27,13 +27,7 @@ INLINE int fits(wide number) { return number >> WIDE_BITS == number >> 127; }
 INLINE wide overflow(void) { return fail(PyExc_OverflowError, "an integer is too large for compiled code"); }
 INLINE wide minimum(wide first, wide second) { return second < first ? second : first; }
 INLINE wide maximum(wide first, wide second) { return second > first ? second : first; }
-INLINE wide evaluated(wide number) { return number; }
 OUTLINE Py_ssize_t clamped(wide index) { return maximum(minimum(index, PY_SSIZE_T_MAX), -PY_SSIZE_T_MAX); }
-
-/* A bound of a slice. */
-INLINE Py_ssize_t clamped(wide number) {
-    return number == (Py_ssize_t)number ? (Py_ssize_t)number : number < 0 ? -PY_SSIZE_T_MAX : PY_SSIZE_T_MAX;
-}
 
 INLINE wide bit_length(wide number) {
     unsigned __int128 size = number < 0 ? -number : number;
