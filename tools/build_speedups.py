@@ -37,6 +37,7 @@ C_FLAGS = (
     "-O1",
     "-DNDEBUG",
     "-DCYTHON_USE_TYPE_SPECS=1",
+    "-DCYTHON_INLINE=",
     "-shared",
     "-fPIC",
     "-fwrapv",

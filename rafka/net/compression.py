@@ -35,6 +35,7 @@ from rafka.core.record.lz4 import (
 )
 from rafka.core.shape import mutable
 from rafka.core.types import Buffer
+from rafka.speedups import hot
 
 XERIAL_HEADER = b"\x82SNAPPY\x00" + Struct(">ii").pack(1, 1)
 XERIAL_MAGIC = XERIAL_HEADER[:8]
@@ -185,6 +186,7 @@ class SmallLz4Frames:
         return b"".join((self._head, self._stream.flush(), LZ4_END_MARK))
 
 
+@hot
 class SmallZstdFrames:
     """A faster way to decompress a zstd frame of one block, which nearly every small batch is.
 
@@ -200,6 +202,7 @@ class SmallZstdFrames:
         self._context = zstandard.ZstdDecompressor(max_window_size=ZSTD_KEPT_WINDOW_BYTES)
         self._error = zstandard.ZstdError
 
+    @hot
     def decompress(self, data: Buffer) -> bytes | None:
         """Return the content of a frame; None if `data` is anything else, or is damaged."""
         if len(data) < ZSTD_HEADER_BYTES_MAX + 3:

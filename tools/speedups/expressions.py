@@ -357,6 +357,11 @@ class Expressions:
                 data
             ) == BUFFER and (bounds := self._bounds(index)):
                 return f"copied_slice({self.text(data)}, {bounds})"
+            case ast.Attribute(numbers, "append"), [number] if (type_of(numbers), type_of(number)) == (
+                ARRAY,
+                INT,
+            ):
+                return f"append_number({self.text(numbers)}, {self.text(number)})"
             case ast.Name("len"), [value]:
                 method = self.scope.method(value, "__len__")
                 return f"{method.c_name if method and method.is_hot else 'len'}({self.text(value)})"

@@ -117,6 +117,7 @@ def field_type(cls: Class, name: str) -> Type:
     return Scope(constructor.module, constructor).type_of(variable.value)
 
 
+@cache
 def result_type(function: Function) -> Type:
     return annotated(function.module, function.node.returns)
 
@@ -138,7 +139,7 @@ class Scope:
 
     def is_global(self, node: ast.expr) -> bool:
         """Return whether an expression uses no local variable."""
-        return not any(isinstance(part, ast.Name) and part.id in self.local_names for part in ast.walk(node))
+        return self.local_names.isdisjoint(_names_in(node))
 
     def resolve(self, node: ast.expr) -> Definition | None:
         return self.module.resolve(node) if self.is_global(node) else None
@@ -264,6 +265,13 @@ class Scope:
             case "int", "bit_length", _:
                 return INT
         return OBJECT
+
+
+@cache
+def _names_in(node: ast.AST) -> frozenset[str]:
+    if isinstance(node, ast.Name):
+        return frozenset([node.id])
+    return frozenset().union(*map(_names_in, ast.iter_child_nodes(node)))
 
 
 def _variable_type(variable: Variable) -> Type:

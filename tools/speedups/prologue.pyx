@@ -25,6 +25,7 @@ cdef extern from "support.h":
     void unpin "PyBuffer_Release"(Py_buffer *)
     int pinned_byte(Py_buffer *, wide) except -1
     wide number_at(object, wide) except? -1
+    object append_number(object, wide)
     object buffer_slice(object, Py_ssize_t, Py_ssize_t)
     object copied_slice(object, Py_ssize_t, Py_ssize_t)
     int copy_from(object, wide, unsigned char *, int) except -1

@@ -10,6 +10,13 @@
 #define INLINE static inline __attribute__((always_inline))
 #define OUTLINE static __attribute__((noinline))
 
+/* Expanding these macros in thousands of places would take a third of the compiler's time. */
+OUTLINE void release(PyObject *object) { Py_XDECREF(object); }
+#undef Py_DECREF
+#undef Py_XDECREF
+#define Py_DECREF(object) release((PyObject *)(object))
+#define Py_XDECREF(object) release((PyObject *)(object))
+
 /* ---- integers ---------------------------------------------------------------------------------------------------- */
 
 /* The C type of `int`. Any 64-bit number from the wire or from a setting fits, even in nanoseconds, so that compiled
@@ -36,6 +43,7 @@ INLINE wide bit_length(wide number) {
 }
 
 OUTLINE wide multiply(wide first, wide second) {
+    if (first == (int)first && second == (int)second) return (long long)first * (long long)second;
     return bit_length(first) + bit_length(second) > WIDE_BITS ? overflow() : first * second;
 }
 
@@ -128,6 +136,30 @@ OUTLINE PyObject *copied_slice(PyObject *data, Py_ssize_t start, Py_ssize_t stop
     PyObject *slice = PySequence_GetSlice(data, start, stop), *copy = slice ? PyBytes_FromObject(slice) : NULL;
     Py_XDECREF(slice);
     return copy;
+}
+
+/* The start of an `array.array`, as Cython's `cpython.array` declares it too. */
+typedef struct { PyObject_VAR_HEAD char *items; Py_ssize_t allocated; } Array;
+
+/* `array.append`, which would parse its argument twice with a format string. */
+OUTLINE PyObject *append_number(PyObject *numbers, wide number) {
+    static PyTypeObject *array_type;
+    if (!array_type && !strcmp(Py_TYPE(numbers)->tp_name, "array.array"))
+        array_type = (PyTypeObject *)Py_NewRef(Py_TYPE(numbers));
+    if (Py_IS_TYPE(numbers, array_type)) {
+        Array *array = (Array *)numbers;
+        Py_buffer view;
+        if (PyObject_GetBuffer(numbers, &view, PyBUF_FORMAT) < 0) return NULL;
+        int is_in_range = *view.format == 'q' ? number == (long long)number : *view.format == 'I' && number == (unsigned)number;
+        int can_store = is_in_range && view.buf == array->items && Py_SIZE(array) < array->allocated;
+        if (can_store) memcpy(array->items + view.len, &number, view.itemsize);
+        PyBuffer_Release(&view);
+        if (can_store) {
+            Py_SET_SIZE(array, Py_SIZE(array) + 1);
+            Py_RETURN_NONE;
+        }
+    }
+    return PyObject_CallMethod(numbers, "append", "N", box(number));
 }
 
 /* An item of a buffer or an array. */

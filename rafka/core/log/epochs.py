@@ -47,8 +47,11 @@ class Epochs:
         if epoch >= 0:
             self.entries.insert(0, (epoch, offset))
 
+    @hot
     def at(self, offset: int) -> int:
         """Return the epoch that the batch at `offset` has, or the next one would have; -1: unknown."""
+        if self.entries and offset >= self.entries[-1][1]:
+            return self.latest
         index = bisect_right(self.entries, offset, key=_start) - 1
         return self.entries[index][0] if index >= 0 else -1
 

@@ -209,6 +209,7 @@ class Segment:
         self.size_bytes = position + size_bytes
         return position
 
+    @hot
     def mark_dense(self, position: int) -> None:
         """Extend the last dense range by the newest batch, which is at `position` and indexed, or begin a new
         range.

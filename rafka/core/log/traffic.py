@@ -62,6 +62,7 @@ class Traffic:
             self.batch_bytes.add(size_bytes)
             self.batch_records.add(record_count)
 
+    @hot
     def _count_samples(self, batches: Sequence[Buffer], size_bytes: int, record_count: int) -> None:
         sizes, records, batches_left = self.batch_bytes, self.batch_records, len(batches)
         exact_totals = sizes.total + size_bytes, records.total + record_count

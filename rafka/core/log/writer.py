@@ -37,6 +37,7 @@ KEPT_BYTES_MAX = 8 << 10
 """The largest write of which a copy stays in memory for a waiting reader."""
 
 
+@hot
 def flush(log: LogState, now: Now) -> None:
     """Issue the Write and, under flush=fsync, the Sync for the appended batches; once a turn."""
     if not log.is_offline and not log.rollback_token:
@@ -88,6 +89,7 @@ def _write_behind(logs: Iterable[LogState], out: Outbox, now: Now) -> list[LogSt
     return unfinished
 
 
+@hot
 def completed(log: LogState, event: DiskEvent, now: Now) -> None:
     """Handle the completion of an effect. `out.moved` reports a new durable offset or a failure."""
     if isinstance(event, Failed):
@@ -117,6 +119,7 @@ def on_journalled(log: LogState, end_offset: int) -> None:
     _advance_durable_offset(log)
 
 
+@hot
 def _write(log: LogState, now: Now) -> None:
     queue, journal = log.queue, log.journal
     while queue and (queue[0].position > 0 or _may_begin_segment(log, queue[0], now)):
@@ -157,6 +160,7 @@ def _may_begin_segment(log: LogState, write: PendingWrite, now: Now) -> bool:
     return True
 
 
+@hot
 def _sync(log: LogState, now: Now) -> None:
     """Sync the segment if a direct write or a roll waits for that; under flush=os only for a roll."""
     # Writes that are still queued here wait at a barrier, usually for the Sync of the previous segment.
@@ -200,6 +204,7 @@ def sync_segment(log: LogState, now: Now) -> None:
             log.points.unsynced += (recovery_point.take(log, segment, end_offset, is_end=False),)
 
 
+@hot
 def _on_written(log: LogState, token: Token) -> None:
     """Handle a completed Write. Writes may complete in any order, but `written_offset` advances only in theirs."""
     for write in log.in_flight:

@@ -207,6 +207,7 @@ def split(data: memoryview) -> list[Batch]:
     return batches
 
 
+@hot
 def size_at(data: Buffer, position: int) -> tuple[int, int]:
     """Return (base_offset, whole size in bytes) of the batch at `position`; at least 12 bytes must be there."""
     base_offset, length = _start.unpack_from(data, position)

@@ -37,7 +37,7 @@ def count_items(
     at, items, has_latest = start, count, False
     try:
         # Most numbers stay in zigzag form: the value is `raw >> 1`, and an odd number is negative.
-        for offset in range(0, 2 * count, 2):  # the expected offset delta, in zigzag form
+        for index in range(count):
             # Most varints have one or two bytes. Reading those inline halves the cost.
             if (size := data[at]) < 0x80:
                 at += 1
@@ -48,9 +48,20 @@ def count_items(
             end = at + (size >> 1)
             # After the attributes byte come the timestamp delta, the offset delta, and the lengths of key and
             # value.
-            time, at = (raw, at + 2) if (raw := data[at + 1]) < 0x80 else _raw(data, at + 1)
-            delta, at = (raw, at + 1) if (raw := data[at]) < 0x80 else _raw(data, at)
-            key, at = (raw, at + 1) if (raw := data[at]) < 0x80 else _raw(data, at)
+            if (time := data[at + 1]) < 0x80:
+                at += 2
+            else:
+                time, at = _raw(data, at + 1)
+            if (delta := data[at]) < 0x80:
+                at += 1
+            elif (more := data[at + 1]) < 0x80:
+                delta, at = delta - 0x80 + (more << 7), at + 2
+            else:
+                delta, at = _raw(data, at)
+            if (key := data[at]) < 0x80:
+                at += 1
+            else:
+                key, at = _raw(data, at)
             at += key >> 1
             if (value := data[at]) < 0x80:
                 at += 1 + (value >> 1)
@@ -62,7 +73,12 @@ def count_items(
                 at += value >> 1
             if (time := time >> 1 ^ -(time & 1)) == latest:
                 has_latest = True
-            if not earliest <= time <= latest or delta != offset or size & 1 or (value & 1 and value != NULL):
+            if (
+                not earliest <= time <= latest
+                or delta != index + index
+                or size & 1
+                or (value & 1 and value != NULL)
+            ):
                 return UNUSUAL
             if key & 1 and (needs_keys or key != NULL):
                 return UNUSUAL
@@ -97,10 +113,11 @@ def _skip_headers(data: Buffer, at: int, count_max: int) -> tuple[int, int]:
 @hot
 def _raw(data: Buffer, at: int) -> tuple[int, int]:
     """Read a varint without undoing its zigzag: the lowest bit is the sign."""
-    raw = 0
-    for shift in (0, 7, 14, 21, 28):
-        byte = data[at]
-        raw, at = raw | (byte & 0x7F) << shift, at + 1
-        if byte < 0x80:
-            return raw, at
-    raise ValueError("a long varint")
+    raw = shift = 0
+    while (byte := data[at]) >= 0x80:
+        if shift == 28:
+            raise ValueError("a long varint")
+        raw |= byte - 0x80 << shift
+        shift += 7
+        at += 1
+    return raw | byte << shift, at + 1

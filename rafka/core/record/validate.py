@@ -228,6 +228,7 @@ def _scan(batch: Batch, config: LogConfig, codecs: Codecs, now: WallMs, topic: s
     )
 
 
+@hot
 def _unpacked(body: memoryview, codec: int, config: LogConfig, codecs: Codecs, topic: str) -> bytes | None:
     """Return the records of a small batch; None if they are damaged, or so large that some limit may apply."""
     if len(body) > USUAL_PACKED_BYTES:

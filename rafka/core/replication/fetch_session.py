@@ -47,6 +47,7 @@ UNKNOWN_PARTITIONS_MAX = 100
 """How many more partitions than the broker a session may have."""
 _TOPIC_LENGTH_MAX = 249
 _FOLLOWERS = "followers"
+_KEY = attrgetter("key")
 _RANK = attrgetter("rank")
 
 SessionKey = tuple[str | bytes, int]
@@ -85,6 +86,7 @@ class SessionEntry:
         self.version, self.log_end_offset = partition.version, partition.log.log_end_offset
         partition.watch(self)
 
+    @hot
     def rest_if_settled(self, partition: Partition, node_id: int) -> None:
         """Become idle if this follower has everything, and no request waits for its next fetch."""
         leading = partition.leading
@@ -113,6 +115,7 @@ class SessionEntry:
             if fetch.on_change is not None:
                 fetch.on_change(fetch.ticket)
 
+    @hot
     def poll(self, broker_epoch: int, now: Now | None) -> None:
         """Wake the entry if its partition or its follower has changed without reporting it.
 
@@ -153,14 +156,18 @@ class _Session:
     last_rank: int = 0
     cuts: int = 0
     """The node's count of log truncations (`Outbox.cuts`) when the idle entries were last polled."""
+    topics: list[str | bytes] | None = None
+    """The topics of all entries, for the authorizer; None if they must be listed again."""
 
     def add(self, entry: SessionEntry) -> None:
+        self.topics = None
         self.last_rank += 1
         entry.rank, entry.session = self.last_rank, self
         self.partitions[entry.key] = entry
         self.awake[entry] = None
 
     def remove(self, key: SessionKey) -> None:
+        self.topics = None
         entry = self.partitions.pop(key, None)
         if entry is not None:
             entry.wake()
@@ -226,6 +233,15 @@ class FetchContext:
     def __len__(self) -> int:
         session = self._shared()
         return len(self.own) if session is None else len(session.partitions)
+
+    def topics(self) -> list[str | bytes]:
+        """Return the topics of all entries. A session keeps the list, so that its idle entries cost a fetch nothing."""
+        session = self._shared()
+        if session is None:
+            return list(dict(map(_KEY, self.own)))
+        if session.topics is None:
+            session.topics = list(dict(session.partitions.keys()))
+        return session.topics
 
     def entries(self) -> Iterable[SessionEntry]:
         """Return all entries, in no particular order."""

@@ -44,6 +44,7 @@ from rafka.core.record.batch import HEADER_BYTES, LENGTH_OVERHEAD, Batch, check,
 from rafka.core.replication.leader import LONG_AGO
 from rafka.core.shape import mutable, value
 from rafka.core.types import MonoNs, Now
+from rafka.speedups import hot
 
 NO_EPOCH = -1
 
@@ -82,6 +83,7 @@ class FetchVerified:
 FollowerAction = TruncateTo | RestartAt | RejectResponse | FetchVerified | None
 
 
+@hot
 @mutable
 class FollowerState:
     """A follower's state for one leader epoch."""
@@ -107,6 +109,7 @@ class FollowerState:
     """Whether fetches ask the leader to verify the batches."""
 
     @property
+    @hot
     def is_ready(self) -> bool:
         """Whether a fetch may be sent: the whole log is durable, and no truncation is running.
 
@@ -124,6 +127,7 @@ class FollowerState:
             and not (log.lacks_originals and log.log_end_offset >= self.leaders_watermark)
         )
 
+    @hot
     def position(self) -> tuple[int, int]:
         """Return the offset to fetch from, and the epoch of the record before it (-1: there is none)."""
         log = self.log
@@ -132,6 +136,7 @@ class FollowerState:
 
     # ---- fetch responses -----------------------------------------------------------------------------
 
+    @hot
     def received(
         self, records: memoryview, asked: int, high_watermark: int, log_start_offset: int, now: Now
     ) -> FollowerAction:
@@ -164,6 +169,7 @@ class FollowerState:
             return None
         return self._append(records, self.leaders_watermark, self.log_start_offset, now)
 
+    @hot
     def _append(
         self, records: memoryview, high_watermark: int, log_start_offset: int, now: Now
     ) -> FollowerAction:
@@ -205,6 +211,7 @@ class FollowerState:
         if asked == self.log.log_end_offset and 0 <= self.leaders_watermark <= asked:
             self.near_ns = now.mono
 
+    @hot
     def _validate(self, batches: list[Batch], gap_max: int) -> str | None:
         """Return why the batches cannot follow the end of the log; None: they can."""
         end, epoch = self.log.log_end_offset, self.log.epochs.latest
@@ -259,6 +266,7 @@ class FollowerState:
 
     # ---- the high watermark --------------------------------------------------------------------------
 
+    @hot
     def advance(self) -> bool:
         """Raise the high watermark to the leader's, up to the durable offset. Return whether it rose."""
         reached = min(self.leaders_watermark, self.log.durable_offset)
@@ -281,6 +289,7 @@ class FollowerState:
             assert self.high_watermark <= self.log.durable_offset
 
 
+@hot
 def whole_batches(records: memoryview) -> list[Batch]:
     """Split a buffer into validated batches, up to the first partial or corrupt one.
 

@@ -19,6 +19,7 @@ Sources: KIP-497, KIP-903; Kafka's `PartitionState`, `Partition.handleAlterParti
 
 from rafka.core.errors import ErrorCode
 from rafka.core.shape import mutable, value
+from rafka.speedups import hot
 
 RECOVERED, RECOVERING = 0, 1
 """Leader recovery states (KIP-704): whether the leader may have been out of sync when it was elected."""
@@ -56,6 +57,7 @@ class IsrProposal:
         return tuple(node for node, _ in self.isr)
 
 
+@hot
 @mutable
 class Isr:
     """The committed ISR of one partition, and the change that is pending."""
@@ -69,6 +71,7 @@ class Isr:
     is_confirmed: bool = True
 
     @property
+    @hot
     def maximal(self) -> tuple[int, ...]:
         """The union of the committed and the proposed ISR."""
         if self.pending is None:

@@ -30,6 +30,7 @@ from rafka.core.replication.isr import RECOVERED, RECOVERING, Isr
 from rafka.core.script import Script
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
+from rafka.speedups import hot
 
 UNKNOWN = -1
 LONG_AGO = MonoNs(-(1 << 62))
@@ -80,6 +81,7 @@ class StoreCommits:
         return now.mono - STALLED_NS > self.waiting_ns
 
 
+@hot
 class RemoteReplica:
     """A follower's progress, as the leader knows it from the follower's fetches."""
 
@@ -123,6 +125,7 @@ class RemoteReplica:
         self.verified = location if isinstance(location, BatchLocation) else None
         return location
 
+    @hot
     def fetched(self, offset: int, log_start_offset: int, log_end_offset: int, now: Now) -> None:
         """Record a fetch. A follower that has reached `seen_end` counts as caught up as of its previous fetch."""
         if offset >= log_end_offset:
@@ -138,6 +141,7 @@ class RemoteReplica:
         self.fetched_ns = now.mono
         self.seen_end = log_end_offset
 
+    @hot
     def fetched_again(self, now: Now) -> None:
         """Record an unchanged fetch by a follower that is at the log end."""
         self.caught_up_ns = now.mono
@@ -162,6 +166,7 @@ class LiveBrokers:
     """The racks of the registered brokers that have one. A broker leaves every ISR before its rack can change."""
 
 
+@hot
 @mutable
 class LeaderState:
     """The state of a replicated partition's leader for one leader epoch."""
@@ -244,6 +249,7 @@ class LeaderState:
         return min(self.log.config.min_insync_replicas, len(self.copies) + 1 - len(self.adding))
 
     @property
+    @hot
     def has_enough(self) -> bool:
         """Whether the ISR has at least `min_in_sync` members, in enough racks."""
         config, count = self.log.config, len(self.isr.members)
@@ -305,6 +311,7 @@ class LeaderState:
 
     # ---- fetches and the high watermark --------------------------------------------------------------
 
+    @hot
     def refusal(self, node_id: int, broker_epoch: int, *, names_epoch: bool) -> ErrorCode | None:
         """Return the error for a follower's fetch, if any. `names_epoch` says that it carries this leader's epoch."""
         copy = self.copies.get(node_id)
@@ -314,6 +321,7 @@ class LeaderState:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER  # sent before that broker was restarted
         return None
 
+    @hot
     def fetched(self, node_id: int, broker_epoch: int, offset: int, log_start_offset: int, now: Now) -> bool:
         """Record a fetch by a follower whose log matches below `offset`.
 
@@ -329,6 +337,7 @@ class LeaderState:
         expands = not is_member and self._expand(copy)
         return self.advance() or expands
 
+    @hot
     def is_settled(self, node_id: int) -> bool:
         """Whether a repeat of a follower's last fetch would change only its fetch time."""
         isr = self.isr
@@ -339,6 +348,7 @@ class LeaderState:
             and self.copies[node_id].end_offset == self.log.log_end_offset == self.high_watermark
         )
 
+    @hot
     def advance(self) -> bool:
         """Raise the high watermark to the offset that all in-sync replicas have reached. Return whether it rose."""
         if not self.isr.is_confirmed and self.has_enough:

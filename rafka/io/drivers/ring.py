@@ -163,16 +163,18 @@ class Ring:
         size = max(sq[6] + 4 * sq_entries, cq[5] + _CQE.size * cq_entries)
         self._ring = self._kernel.map(self.fd, size, 0)
         self._sqes = self._kernel.map(self.fd, _SQE.size * sq_entries, SQES_OFFSET)
-        self._words = memoryview(self._ring)[: size & ~3].cast("I")
-        self._sq_head = sq[0] // 4
-        self._sq_tail = sq[1] // 4
-        self._cq_head = cq[0] // 4
-        self._cq_tail = cq[1] // 4
-        self._sq_flags = sq[4] // 4
-        self._sq_entries, self._cq_entries, self._cqes = sq_entries, cq_entries, cq[5]
+        self._words: memoryview = memoryview(self._ring)[: size & ~3].cast("I")
+        self._sq_head: int = sq[0] // 4
+        self._sq_tail: int = sq[1] // 4
+        self._cq_head: int = cq[0] // 4
+        self._cq_tail: int = cq[1] // 4
+        self._sq_flags: int = sq[4] // 4
+        self._sq_entries: int = sq_entries
+        self._cq_entries: int = cq_entries
+        self._cqes: int = cq[5]
         for index in range(sq_entries):  # the indirection is unused: slot n is always SQE n
             self._words[sq[6] // 4 + index] = index
-        self._tail = self._words[self._sq_tail]
+        self._tail: int = self._words[self._sq_tail]
 
     @hot
     def push(
@@ -241,14 +243,13 @@ class Ring:
     def _take(self) -> list[Completion]:
         words = self._words
         head, tail = words[self._cq_head], words[self._cq_tail]
-        count = (tail - head) & 0xFFFFFFFF
-        if not count:
+        if head == tail:
             return []
         mask = self._cq_entries - 1
-        completions = [
-            _CQE.unpack_from(self._ring, self._cqes + (index & mask) * _CQE.size)
-            for index in range(head, head + count)
-        ]
+        completions = []
+        while head != tail:
+            completions.append(_CQE.unpack_from(self._ring, self._cqes + (head & mask) * _CQE.size))
+            head = (head + 1) & 0xFFFFFFFF
         words[self._cq_head] = tail
         return completions
 

@@ -143,6 +143,7 @@ def _read_ending(request: FetchRequest, body: memoryview, position: int) -> bool
     return field_count == 1 and tag == 1 and size == 13 and not tags
 
 
+@hot
 def _by_name(version: int, body: memoryview) -> FetchRequest | None:
     """Read a usual request of versions 9 to 11; None if it is any other."""
     request = _blank_request()

@@ -6,7 +6,7 @@
 from struct import Struct
 
 from rafka.core.api.fetch_request import FetchPartition
-from rafka.core.types import ZERO_UUID
+from rafka.core.node.datapath.fetch_results import blank_fetch_partition
 from rafka.speedups import hot
 
 ID_PARTITION = Struct(">iiqiqiB")
@@ -15,7 +15,6 @@ FIXED_PARTITION = Struct(">iiqqi")
 """A partition of a request of versions 9 to 11."""
 PLAIN_PARTITION = Struct(">ihqqqBi")
 """A partition of a flexible response without aborted transactions, up to its records."""
-_BLANK = FetchPartition()
 
 
 @hot
@@ -30,8 +29,7 @@ def decode_partitions(
     partitions = []
     for index in range(count):
         position = at + index * size
-        # The constructor would take twice as long as these assignments.
-        partition = object.__new__(FetchPartition)
+        partition = blank_fetch_partition()
         if is_flexible:
             (
                 partition.partition,
@@ -53,8 +51,5 @@ def decode_partitions(
                 partition.partition_max_bytes,
             ) = FIXED_PARTITION.unpack_from(body, position)
             partition.last_fetched_epoch = -1
-        partition.replica_directory_id = ZERO_UUID
-        partition.high_watermark = _BLANK.high_watermark
-        partition.verify = False
         partitions.append(partition)
     return partitions

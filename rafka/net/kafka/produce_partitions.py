@@ -19,7 +19,7 @@ def split_partitions(
     The result is None unless the array has 1 to `count_max` partitions, none with null records or tagged fields, and
     only empty tagged sections follow it.
     """
-    batches = []
+    batches: list[PlainBatch] = []
     try:
         if is_flexible:
             count, at = _compact_length(frame, at)
@@ -28,7 +28,7 @@ def split_partitions(
             at += 4
         if not 0 < count <= count_max:
             return None
-        for _ in range(count):
+        while len(batches) < count:
             if is_flexible:
                 (index,) = _int(frame, at)
                 length, start = _compact_length(frame, at + 4)
@@ -52,10 +52,11 @@ def split_partitions(
 @hot
 def _compact_length(frame: memoryview, at: int) -> tuple[int, int]:
     """Return a length and the position after it. The length is -1 for null, and if it has more than five bytes."""
-    number = 0
-    for shift in (0, 7, 14, 21, 28):
-        byte = frame[at]
-        number, at = number | (byte & 0x7F) << shift, at + 1
-        if byte < 0x80:
-            return number - 1, at
-    return -1, at
+    number = shift = 0
+    while (byte := frame[at]) >= 0x80:
+        if shift == 28:
+            return -1, at + 1
+        number |= byte - 0x80 << shift
+        shift += 7
+        at += 1
+    return (number | byte << shift) - 1, at + 1

@@ -30,6 +30,7 @@ from rafka.net.kafka.fetch import (
     length_bytes,
 )
 from rafka.net.kafka.fetch_partitions import ID_PARTITION, PLAIN_PARTITION
+from rafka.speedups import hot
 
 _VERSIONS = frozenset(range(15, 19))
 
@@ -44,6 +45,7 @@ def encode_request(request: Message, version: int) -> bytes:
     return encode(request, version)
 
 
+@hot
 def _usual_request(request: FetchRequest) -> bytes | None:
     """Encode a follower's usual request; return None for any other."""
     state = request.replica_state
@@ -130,6 +132,7 @@ def _usual_response(body: memoryview) -> FetchResponse | None:
     return response if position + 1 == len(body) and not body[position] else None
 
 
+@hot
 def _read_partition(partitions: list[PartitionData], body: memoryview, position: int) -> int:
     """Add the partition at a position, and return its end; -1 if it is unusual."""
     data = object.__new__(PartitionData)

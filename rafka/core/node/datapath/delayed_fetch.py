@@ -6,7 +6,6 @@ slices (byte ranges of segment files) still exist. But an outdated result must n
 fetch session skip the partition.
 """
 
-from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest
@@ -41,7 +40,6 @@ NEWEST_WORK = 9
 """The work of taking a log's newest batches, in units of the work of looking at a partition that has none."""
 SLOW_WORK = 29
 """The work of any other read, or of an error."""
-_KEY = attrgetter("key")
 
 
 @hot
@@ -126,8 +124,7 @@ class DelayedFetch:
     def denied_topics(self, access: "RecordAccess", now: Now) -> dict[str | bytes, ErrorCode]:
         """Return the topics that the client may not read, and wake their entries."""
         context = self.context
-        keys = map(_KEY, context.entries())
-        denied = access.fetch_refusals(self.conn, keys, now, is_follower=context.is_follower)
+        denied = access.fetch_refusals(self.conn, context.topics(), now, is_follower=context.is_follower)
         if denied:
             for entry in context.entries():
                 if entry.key[0] in denied:

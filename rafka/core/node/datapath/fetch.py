@@ -333,12 +333,16 @@ class FetchHandler:
         fetch.missing = missing
         entries, denied = attempt.entries, attempt.denied
         attempt.work = 0
+        topic: str | bytes | None = None
+        hosted: dict[int, Partition] | None = None
         while attempt.position < len(entries) and attempt.work < WORK_A_TURN:
             entry = entries[attempt.position]
             attempt.position += 1
             attempt.work += 1
-            topic, index = entry.key
-            partition = None if denied and topic in denied else self.partitions.by_key(topic, index)
+            if entry.key[0] != topic:
+                topic = entry.key[0]
+                hosted = None if denied and topic in denied else self.partitions.by_name_or_id(topic)
+            partition = None if hosted is None else hosted.get(entry.key[1])
             if missing and partition is not None:
                 missing.pop(entry.key, None)  # it exists now, so a later error ends the wait
             data: PartitionData | None

@@ -1,4 +1,4 @@
-"""Builds the parts of a Fetch response.
+"""Builds the parts of Fetch messages.
 
 The frequent messages are created with `object.__new__` and filled in field by field, which takes half as long as
 their generated constructors.
@@ -26,6 +26,7 @@ READ_COMMITTED = 1
 NO_DIVERGING_EPOCH = EpochEndOffset()
 NO_CURRENT_LEADER = LeaderIdAndEpoch()
 NO_SNAPSHOT_ID = SnapshotId()
+_DEFAULT_PARTITION = FetchPartition()
 
 
 @hot
@@ -53,6 +54,16 @@ class PartitionRead:
     def has_changed(self) -> bool:
         """Whether the partition has changed since the read."""
         return self.partition is not None and self.partition.version != self.version
+
+
+@hot
+def blank_fetch_partition() -> FetchPartition:
+    """Return a partition of a request in which only the tagged fields are set. The caller sets the others."""
+    partition = object.__new__(FetchPartition)
+    partition.replica_directory_id = ZERO_UUID
+    partition.high_watermark = _DEFAULT_PARTITION.high_watermark
+    partition.verify = False
+    return partition
 
 
 @hot

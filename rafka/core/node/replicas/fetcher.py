@@ -26,7 +26,6 @@ from collections import deque
 from collections.abc import Callable
 
 from rafka.core.api.fetch_request import (
-    FetchPartition,
     FetchRequest,
     FetchTopic,
     ForgottenTopic,
@@ -40,6 +39,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Address, Outbox, bind
 from rafka.core.node.channels import Channel
+from rafka.core.node.datapath.fetch_results import blank_fetch_partition
 from rafka.core.node.partitions import Partitions
 from rafka.core.record.batch import HEADER_BYTES, size_at
 from rafka.core.replication.fetch_session import FINAL_EPOCH
@@ -58,6 +58,7 @@ from rafka.core.script import run
 from rafka.core.shape import field, mutable, value
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, TopicIdPartition, Uuid
+from rafka.speedups import hot
 
 SYNC_WAIT_NS = 500 * MS
 SOON_MS = 10
@@ -104,6 +105,7 @@ class ReplicaFetchSettings:
     idle_wait_max_ms: int = 0
 
 
+@hot
 @value
 class FetchedRecords:
     """One partition's data in a fetch response."""
@@ -141,11 +143,13 @@ class Truncation:
         """
 
 
+@hot
 class _FetchEntry:
     """One partition of a Fetch: the follower state and position at the time of the request."""
 
     __slots__ = ("following", "key", "offset", "partition", "told", "version")
 
+    @hot
     def __init__(self, partition: Partition, following: FollowerState) -> None:
         self.partition = partition
         self.following = following
@@ -161,11 +165,13 @@ class _FetchEntry:
         """The position that the request reports to the leader."""
 
     @property
+    @hot
     def is_current(self) -> bool:
         """Whether the partition still has the follower state that the request was built for."""
         return self.partition.following is self.following
 
     @property
+    @hot
     def is_same(self) -> bool:
         """Whether the next Fetch can reuse this entry: the partition is unchanged and has no quota."""
         partition, log = self.partition, self.partition.log
@@ -207,6 +213,7 @@ class _Interruption:
         """Ignore the result. If the connection has failed, the interrupted Fetch has failed too."""
 
 
+@hot
 @mutable(repr=False)
 class ReplicaFetcher:
     """Fetches records from the leader at `address`, and appends them to the local logs."""
@@ -271,6 +278,7 @@ class ReplicaFetcher:
         self._early.pop(partition, None)
         self._busy.pop(partition, None)
 
+    @hot
     def moved(self, partition: Partition) -> None:
         """Handle progress or a failure of a partition's log."""
         if partition in self._busy and (partition.following is None or _is_settled(partition)):
@@ -321,6 +329,7 @@ class ReplicaFetcher:
             return self._patient_until
         return min(self._delayed.values(), default=None)
 
+    @hot
     def _ready(self, now: Now) -> list[_FetchEntry]:
         """Return the partitions to fetch now. There may be thousands, of which few have changed."""
         ready: list[_FetchEntry] = []
@@ -337,6 +346,7 @@ class ReplicaFetcher:
                     self._session_epoch, self._told = 0, {}
         return ready
 
+    @hot
     def _fetchable(
         self, partition: Partition, previous_entry: _FetchEntry | None, now: Now
     ) -> FollowerState | None:
@@ -366,6 +376,7 @@ class ReplicaFetcher:
             return None
         return following
 
+    @hot
     def _request(self, ready: list[_FetchEntry]) -> FetchRequest:
         """Build a full Fetch, or an incremental one with the differences from the session."""
         positions: dict[TopicIdPartition, SessionPosition] = {}
@@ -382,20 +393,19 @@ class ReplicaFetcher:
             if topic is None:
                 topic = topics[topic_id] = FetchTopic(topic_id=topic_id)
             offset, epoch, leader_epoch, start = entry.told
-            topic.partitions.append(
-                FetchPartition(
-                    partition=index,
-                    current_leader_epoch=leader_epoch,
-                    fetch_offset=offset,
-                    last_fetched_epoch=epoch,
-                    log_start_offset=start,
-                    partition_max_bytes=self.settings.partition_max_bytes,
-                    verify=entry.following.asks_to_verify,
-                )
-            )
+            wanted = blank_fetch_partition()
+            wanted.partition = index
+            wanted.current_leader_epoch = leader_epoch
+            wanted.fetch_offset = offset
+            wanted.last_fetched_epoch = epoch
+            wanted.log_start_offset = start
+            wanted.partition_max_bytes = self.settings.partition_max_bytes
+            wanted.verify = entry.following.asks_to_verify
+            topic.partitions.append(wanted)
         forgotten: dict[Uuid, ForgottenTopic] = {}
-        for topic_id, index in self._told:
-            if (topic_id, index) not in positions:
+        for key in self._told:
+            if key not in positions:
+                topic_id, index = key
                 forgotten_topic = forgotten.setdefault(topic_id, ForgottenTopic(topic_id=topic_id))
                 forgotten_topic.partitions.append(index)
         self._told = positions
@@ -444,6 +454,7 @@ class ReplicaFetcher:
     def _is_appending(self) -> bool:
         return self._remainder is not None or bool(self._unread)
 
+    @hot
     def _read_on(self, now: Now) -> None:
         """Handle a turn's share of the response."""
         self._share = BATCHES_A_TURN
@@ -463,6 +474,7 @@ class ReplicaFetcher:
                 self._take(entry, data, now)
         self._patient_until = MonoNs(now.mono + SYNC_WAIT_NS)
 
+    @hot
     def _take(self, entry: _FetchEntry, data: PartitionData, now: Now) -> None:
         """Handle one partition of a response: an error, a diverging epoch, or records."""
         partition, following = entry.partition, entry.following
@@ -496,6 +508,7 @@ class ReplicaFetcher:
         fetched = FetchedRecords(memoryview(records), data.high_watermark, data.log_start_offset)
         self.append(partition, following, fetched, entry.offset, now)
 
+    @hot
     def append(
         self,
         partition: Partition,
@@ -533,6 +546,7 @@ class ReplicaFetcher:
         if outcome is not None:
             self._act(partition, outcome, now, given)
 
+    @hot
     def _share_of(self, records: memoryview) -> memoryview:
         """Return the first batches of `records` that fit into this turn's share, but at least one, and charge for
         them.
@@ -653,6 +667,7 @@ class ReplicaFetcher:
             self._delayed[partition] = MonoNs(now.mono + pause_ms * MS)
 
 
+@hot
 def _is_settled(partition: Partition) -> bool:
     log = partition.log
     return log.is_offline or log.durable_offset == log.log_end_offset

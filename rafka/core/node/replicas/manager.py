@@ -40,6 +40,7 @@ from rafka.core.shape import field, mutable, value
 from rafka.core.sweep import Sweep
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now, Uuid
+from rafka.speedups import hot
 
 CHECKPOINT_NS = 50_000_000
 """How often a replica checks whether the node's shared journal still has its batches, which blocks a renewal."""
@@ -65,6 +66,7 @@ class LeadershipChange:
     """The appends that waited for a commit, and that may never be committed now."""
 
 
+@hot
 @mutable(repr=False)
 class ReplicaManager:
     """The manager of all replicas on this node."""
@@ -501,6 +503,7 @@ class ReplicaManager:
 
     # ---- the turn ----------------------------------------------------------------------------------
 
+    @hot
     def moved(self, partition: Partition, now: Now) -> None:
         """Handle progress of a replicated partition's log, or a new ISR proposal."""
         if partition.leading is not None:
@@ -523,6 +526,7 @@ class ReplicaManager:
             partition.log.follow_leader_start(start)
             run(partition.log.delete_before(start, now), self.out, bind(self._start_raised, partition))
 
+    @hot
     def tick(self, now: Now) -> None:
         """Send the Fetch and AlterPartition requests that are due. Called once per turn."""
         if self._leads:

@@ -14,10 +14,12 @@ from rafka.core.api.produce_response import (
 from rafka.core.events import Requested
 from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, PlainProduce
 from rafka.core.types import Buffer, Uuid
+from rafka.speedups import hot
 
 _NO_LEADER = LeaderIdAndEpoch()
 
 
+@hot
 def partition_data(index: int, records: Buffer) -> PartitionProduceData:
     """Return one partition of a request."""
     data = object.__new__(PartitionProduceData)
@@ -47,6 +49,7 @@ def produce_request(
     return request
 
 
+@hot
 def accepted(index: int) -> PartitionProduceResponse:
     """Return a partition's result without an error."""
     result = object.__new__(PartitionProduceResponse)

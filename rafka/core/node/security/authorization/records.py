@@ -77,7 +77,7 @@ class RecordAccess:
         return self._refusals(grants, "Produce", rights.WRITE_TOPIC, topics, now)
 
     def fetch_refusals(
-        self, conn: ConnId, keys: Iterable[tuple[TopicNameOrId, int]], now: Now, *, is_follower: bool
+        self, conn: ConnId, topics: list[TopicNameOrId], now: Now, *, is_follower: bool
     ) -> dict[TopicNameOrId, ErrorCode]:
         """Return the errors by topic of the partitions of a fetch."""
         grants = self.current(conn, now)
@@ -85,7 +85,6 @@ class RecordAccess:
             is_follower and self._may(grants, "Fetch", rights.CLUSTER_ACTION, CLUSTER_NAME, now)
         ):
             return {}
-        topics = list(dict(keys))  # each topic once, without a Python loop over a session's idle partitions
         if is_follower:
             return dict.fromkeys(topics, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
         return self._refusals(grants, "Fetch", rights.READ_TOPIC, topics, now)
