@@ -160,6 +160,11 @@ def scanned_item(data: bytes, index: int) -> int:
 
 
 @hot
+def prefixes(data: bytes, position: int) -> object:
+    return [data.startswith(word, position) for word in (b"", b"\x01\xff", b"\0", b"\0\0", (b"\x80", b"a"))]
+
+
+@hot
 def array_item(index: int) -> int:
     return array("q", [LOWEST, 5])[index]
 
@@ -177,7 +182,32 @@ def list_removal(numbers: list[int], index: int) -> object:
 
 @hot
 def buffer_slice(data: bytes, start: int, end: int) -> object:
-    return bytes(data[start:end])
+    part = data[start:end]
+    return (
+        type(part),
+        bytes(part),
+        len(part),
+        bytes(data[start:end]),
+        bytes(data[start:]),
+        bytes(data[:end:2]),
+    )
+
+
+@hot
+def _tail(data: memoryview, start: int) -> object:
+    return data[start:].tolist(), data[start:].nbytes, bytes(data[start:]), data[start]
+
+
+def unusual_views(start: int) -> object:
+    view = memoryview(bytes(range(200, 208)))
+    return [_tail(other, start) for other in (view[::2], view[::-1], view.cast("b"), view.cast("H"))]
+
+
+def released_view(is_released: bool) -> object:
+    view = memoryview(bytearray(3))
+    if is_released:
+        view.release()
+    return buffer_item(view, 1), buffer_slice(view, 1, 2)
 
 
 @hot
@@ -232,9 +262,9 @@ def optional_number(number: int | None) -> int | None:
 
 
 @hot
-def optional_pair(is_set: bool) -> tuple[int, str] | None:
+def optional_pair(is_set: bool) -> tuple[int, int] | None:
     if is_set:
-        return 1, "one"
+        return 1, 2
     return None
 
 
@@ -276,6 +306,17 @@ def order_of_operands(account: Account) -> object:
 
 
 @hot
+def _with_new_entries(account: Account) -> list[int]:
+    account.entries = [5]
+    return account.entries
+
+
+@hot
+def order_of_objects(account: Account) -> object:
+    return account.entries + _with_new_entries(account), account.entries is _with_new_entries(account)
+
+
+@hot
 def order_of_an_update(account: Account) -> int:
     account.total += account.add()
     return account.total
@@ -288,7 +329,7 @@ def order_of_arguments(account: Account) -> object:
 
 @hot
 def order_of_keywords(account: Account) -> object:
-    return _pair(second=account.add(), first=account.add())
+    return _pair(first=account.total, second=account.add()), _pair(second=account.total, first=1)
 
 
 @hot
