@@ -5,7 +5,7 @@ import pytest
 from rafka.core.effects import Note, Stop, Write
 from rafka.core.events import Terminated
 from rafka.core.types import File
-from tests.core.node.requests.test_fetch import Topic, rows, values
+from tests.core.node.datapath.test_fetch import Topic, rows, values
 from tests.core.node.world import World
 
 

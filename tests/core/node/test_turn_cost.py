@@ -1,4 +1,4 @@
-"""The work of one turn is bounded, and requests that wait or take the general path cost little; see decision 0051."""
+"""The work of one turn is bounded, and requests that wait or are decoded in full cost little; see decision 0051."""
 
 from functools import partial
 
@@ -12,8 +12,7 @@ from rafka.core.api.produce_request import PartitionProduceData
 from rafka.core.node import metadata_publisher
 from rafka.core.node.datapath.fetch import FetchHandler
 from rafka.core.node.replicas import fetcher
-from rafka.core.node.requests import fetch, produce_fast_path
-from rafka.core.node.validation import backlog, division
+from rafka.core.node.datapath import backlog, fetch
 from rafka.core.record import stream
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import ZSTD
@@ -29,11 +28,10 @@ from tests.core.node.costs import (
     counts_bytecodes,
     lower_limit,
 )
-from tests.core.node.requests.test_fetch import Topic, rows, values
-from tests.core.node.requests.test_produce import batch, only, producing
+from tests.core.node.datapath.test_fetch import Topic, rows, values
+from tests.core.node.datapath.test_produce import batch, only, producing
 from tests.core.node.world import WALL_MS
 
-pytestmark = pytest.mark.pure
 
 
 def large_batch(count):
@@ -171,12 +169,9 @@ def test_a_request_for_a_thousand_partitions_or_batches_is_divided(monkeypatch, 
     """With a tenth of each limit, a hundred stand for a thousand."""
     lower_limit(monkeypatch, metadata_publisher, "LOGS_A_TURN")
     lower_limit(monkeypatch, metadata_publisher, "DELETIONS_A_TURN")
-    lower_limit(monkeypatch, division, "PART_PARTITIONS")
-    lower_limit(monkeypatch, backlog, "PART_PARTITIONS")
-    lower_limit(monkeypatch, produce_fast_path, "PART_PARTITIONS")
+    lower_limit(monkeypatch, backlog, "PORTION_WEIGHT")
     lower_limit(monkeypatch, plain_produce, "PLAIN_PARTITIONS_MAX")
-    lower_limit(monkeypatch, fetch, "PARTITIONS_A_TURN")
-    lower_limit(monkeypatch, fetch, "FAST_PARTITIONS_A_TURN")
+    lower_limit(monkeypatch, fetch, "WORK_A_TURN")
     lower_limit(monkeypatch, fetcher, "BATCHES_A_TURN")
     scenario, divided_modules = WIDE_REQUESTS[name]
     assert_divided(scenario, 50, scale=10, within=divided_modules)
@@ -258,7 +253,7 @@ def test_idle_partitions_add_nothing_to_the_fetches_of_a_session():
 
 
 @counts_bytecodes
-def test_the_general_path_of_produce_costs_a_small_multiple_of_the_fast_one():
+def test_a_decoded_produce_costs_a_small_multiple_of_a_plain_one():
     topic = Topic(8, record_validation="header", flush="os")
     produce_to(topic, 8)
     request = producing("t", batch(b"v"))

@@ -404,7 +404,7 @@ def test_usage_is_described_and_written_to_a_topic():
     world = TenantWorld("alpha", **{"tenant.usage.interval.ms": "5000"})
     client, operator = world.enter("alpha"), world.connect()
     request = produce_request(create(client, "probe", 2).topic_id, b"record")
-    for version in (13, 12):  # the fast path and the general one
+    for version in (13, 12):  # a plain produce and a decoded one
         request.topic_data[0].name = "probe"
         client.ask(request, version)
     call(client, "Fetch", 12)

@@ -27,8 +27,8 @@ from rafka.core.tenant.image import TENANT
 from rafka.net.compression import Compression
 from tests.core.metadata.cluster import Cluster as Controlled
 from tests.core.node.brokers import Cluster
-from tests.core.node.requests.test_fetch import rows, values
-from tests.core.node.requests.test_produce import batch, send
+from tests.core.node.datapath.test_fetch import rows, values
+from tests.core.node.datapath.test_produce import batch, send
 from tests.core.node.share.sharing import results
 from tests.core.node.share.test_share_consumers import Queue
 from tests.core.node.world import WALL_MS, World

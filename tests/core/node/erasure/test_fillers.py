@@ -14,7 +14,7 @@ from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, buil
 from rafka.net.compression import Compression
 from tests.core.node.encryption.test_encrypted_topics import write
 from tests.core.node.erasure.test_erasure import ADA, BOB, broker, erase, settle
-from tests.core.node.requests.test_fetch import rows
+from tests.core.node.datapath.test_fetch import rows
 from tests.core.node.share.sharing import results
 from tests.core.node.share.test_share_consumers import Queue
 from tests.core.node.tiering.test_forks import fork

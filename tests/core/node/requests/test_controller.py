@@ -26,8 +26,8 @@ from rafka.core.effects import MakeDir, Sync, Write
 from rafka.core.errors import ErrorCode
 from rafka.core.types import File, Uuid
 from rafka.net.frame import SIZE
-from tests.core.node.requests.test_fetch import Topic, rows, values
-from tests.core.node.requests.test_produce import batch, producing
+from tests.core.node.datapath.test_fetch import Topic, rows, values
+from tests.core.node.datapath.test_produce import batch, producing
 from tests.core.node.world import PORT, World
 
 TOPIC, BROKER = 2, 4

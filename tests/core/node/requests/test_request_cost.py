@@ -47,7 +47,7 @@ from tests.core.node.costs import (
     counts_bytecodes,
     lower_limit,
 )
-from tests.core.node.requests.test_produce import batch, producing
+from tests.core.node.datapath.test_produce import batch, producing
 from tests.core.node.share.sharing import Worker
 from tests.core.node.world import World
 

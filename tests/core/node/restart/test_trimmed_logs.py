@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.core.node.requests.test_fetch import Topic, rows, values
+from tests.core.node.datapath.test_fetch import Topic, rows, values
 from tests.core.node.requests.test_partition_queries import delete
 from tests.core.node.restart.test_leader_epochs import FIVE, start
 

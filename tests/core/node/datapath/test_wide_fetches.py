@@ -3,17 +3,16 @@
 import pytest
 
 from rafka.core.node.datapath.wide_fetches import PAUSE_NS_MAX
-from rafka.core.node.requests import fetch
+from rafka.core.node.datapath import fetch
 from rafka.core.time_units import MS
-from tests.core.node.requests.test_fetch import Topic, rows, values
+from tests.core.node.datapath.test_fetch import Topic, rows, values
 
-pytestmark = pytest.mark.pure
 ALL = [(index, 0) for index in range(3)]
 
 
 @pytest.fixture
 def topic(monkeypatch):
-    monkeypatch.setattr(fetch, "PARTITIONS_A_TURN", 2)
+    monkeypatch.setattr(fetch, "WIDE_PARTITIONS", 2)
     topic = Topic(len(ALL))
     topic.write(b"record")
     return topic

@@ -1,4 +1,4 @@
-"""A consumer gets the same bytes at the same times from the fast path of Fetch as from the general path."""
+"""A consumer at the ends of its logs gets their newest batches without a search, with or without a session."""
 
 from collections import Counter
 from functools import cached_property
@@ -19,18 +19,17 @@ from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.log.read.trust import TRUST_NS
 from rafka.core.node.datapath.fetch import FetchHandler
-from rafka.core.node.requests import fetch
+from rafka.core.node.datapath import fetch, partition_reader
+from rafka.core.node.datapath.delayed_fetch import NEWEST_WORK
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.record.marker import PRODUCER_RESET, build_marker
 from rafka.core.replication.fetch_session import FINAL_EPOCH
 from rafka.core.shape import evolve
-from tests.core.node.requests.test_produce import only, producing
-from tests.core.node.test_plain import made
+from tests.core.node.datapath.test_produce import only, producing
+from tests.core.node.datapath.test_plain import made
 from tests.core.node.world import WALL_MS, World
 
-pytestmark = pytest.mark.pure
 PARTITIONS = 3
-TOPICS = [{}, {}, {"cleanup_policy": "compact"}, {"segment_ms": "2000"}, {"flush": "os"}]
 FIELD_VERSIONS = {"partition_max_bytes": 0, "current_leader_epoch": 9, "last_fetched_epoch": 12}
 USUAL = {"max_wait_ms": 500, "min_bytes": 1, "max_bytes": 1 << 20}, {"partition_max_bytes": 1 << 20}
 
@@ -117,12 +116,6 @@ class Consumer:
         self.positions[index] = offset
         self.changed.add(index)
 
-    def trim(self, index, offset):
-        topic = DeleteRecordsTopic(
-            name="t", partitions=[DeleteRecordsPartition(partition_index=index, offset=offset)]
-        )
-        self.other.send(DeleteRecordsRequest(topics=[topic], timeout_ms=1000))
-
     def produce_to_all(self):
         for index in self.positions:
             self.produce(index, 1)
@@ -145,81 +138,24 @@ class Consumer:
                     records = records[header.size_bytes :]
 
 
-def mostly(usual, *others):
-    return st.sampled_from([usual] * 6 + list(others))
-
-
-indexes = st.integers(0, PARTITIONS - 1)
-fetches = st.tuples(
-    st.just("fetch"),
-    st.fixed_dictionaries(
-        {
-            "max_wait_ms": mostly(500, 0),
-            "min_bytes": mostly(1, 0, 150),
-            "max_bytes": mostly(1 << 20, 100, 0),
-            "isolation_level": mostly(0, 1, 1),
-        }
-    ),
-    st.fixed_dictionaries(
-        {
-            "partition_max_bytes": mostly(1 << 20, 100),
-            "current_leader_epoch": mostly(-1, 0, 5),
-            "last_fetched_epoch": mostly(-1, 0, 0, 0, 5),
-        }
-    ),
-)
-produces = st.tuples(st.just("produce"), indexes, st.integers(1, 3))
-rare = st.tuples(st.sampled_from(["seek", "trim"]), indexes, st.integers(0, 5))
-writes = st.tuples(st.just("write_in_transaction"), indexes)
-ends = st.tuples(st.just("end_transaction"), st.booleans())
-
-
-def programs(*changes):
-    rounds = st.tuples(st.lists(st.one_of(*changes), max_size=3), fetches, mostly(0, 600, 3000, 70_000))
-    return st.lists(rounds, min_size=4, max_size=14)
-
-
 with_and_without_session = pytest.mark.parametrize("has_session", [True, False])
 
 
-def assert_no_difference(configs, version, program, *, has_session):
-    def responses():
-        consumer = Consumer(configs, version, has_session=has_session)
-        for changes, (_, fields, partition_fields), wait_ms in program:
-            consumer.fetch(fields, partition_fields)
-            for method, *arguments in changes:
-                getattr(consumer, method)(*arguments)
-            consumer.wait(wait_ms)
-        return consumer.responses, consumer.world.node.partitions.find("t", 0).log.traffic.fetched_bytes
+def forbid_searches(monkeypatch):
+    """Fail every read that needs more than the positions of a log's newest batches."""
+    monkeypatch.setattr(partition_reader, "_locate_slice", None)
 
-    with_fast_path = responses()
-    with pytest.MonkeyPatch.context() as monkeypatch:
-        monkeypatch.setattr(FetchHandler, "_try_fast_path", lambda *_: False)
-        assert with_fast_path == responses()
+
+def limit_partitions_a_turn(monkeypatch, count):
+    monkeypatch.setattr(fetch, "WORK_A_TURN", count * (1 + NEWEST_WORK))
 
 
 @with_and_without_session
-@settings(max_examples=50)
-@given(
-    st.sampled_from(TOPICS), st.sampled_from([7, 11, 12, 17]), programs(produces, produces, produces, rare)
-)
-def test_whatever_a_consumer_asks_it_sees_no_difference(has_session, configs, version, program):
-    assert_no_difference(configs, version, program, has_session=has_session)
-
-
-@with_and_without_session
-@settings(max_examples=25)
-@given(st.sampled_from([11, 17]), programs(writes, writes, ends, ends, produces, rare))
-def test_whatever_transactions_do_a_consumer_sees_no_difference(has_session, version, program):
-    assert_no_difference({}, version, program, has_session=has_session)
-
-
-@with_and_without_session
-def test_a_consumer_at_the_ends_of_its_logs_never_needs_the_general_path(monkeypatch, has_session):
+def test_a_consumer_at_the_ends_of_its_logs_never_needs_a_search(monkeypatch, has_session):
     consumer = Consumer({}, 17, has_session=has_session)
     for number in range(6):
         if number == 2:
-            monkeypatch.setattr(FetchHandler, "_take", None)
+            forbid_searches(monkeypatch)
         consumer.fetch(*USUAL)
         for index in range(PARTITIONS):
             consumer.produce(index, 1)
@@ -236,8 +172,8 @@ def caught_up_consumer(partitions, *, has_session=True):
 
 def test_a_consumer_of_more_partitions_than_a_turn_allows_gets_them_in_rotation(monkeypatch):
     consumer = caught_up_consumer(10)
-    monkeypatch.setattr(fetch, "FAST_PARTITIONS_A_TURN", 4)
-    monkeypatch.setattr(FetchHandler, "_take", None)
+    limit_partitions_a_turn(monkeypatch, 4)
+    forbid_searches(monkeypatch)
     served = []
     for _ in range(5):
         consumer.produce_to_all()
@@ -248,7 +184,7 @@ def test_a_consumer_of_more_partitions_than_a_turn_allows_gets_them_in_rotation(
 
 def test_a_wide_fetch_does_not_wait_while_only_its_last_partition_has_records(monkeypatch):
     consumer = caught_up_consumer(10)
-    monkeypatch.setattr(fetch, "FAST_PARTITIONS_A_TURN", 4)
+    monkeypatch.setattr(fetch, "WORK_A_TURN", 4)
     consumer.produce(9, 1)
     consumer.wait(0)
     consumer.poll()
@@ -257,8 +193,8 @@ def test_a_wide_fetch_does_not_wait_while_only_its_last_partition_has_records(mo
 
 def test_without_a_session_one_record_ends_the_wait_and_all_partitions_are_listed(monkeypatch):
     consumer = caught_up_consumer(10, has_session=False)
-    monkeypatch.setattr(fetch, "FAST_PARTITIONS_A_TURN", 4)
-    monkeypatch.setattr(FetchHandler, "_take", None)
+    limit_partitions_a_turn(monkeypatch, 4)
+    forbid_searches(monkeypatch)
     consumer.poll()
     assert consumer.is_waiting
     consumer.produce(9, 1)
@@ -269,16 +205,16 @@ def test_without_a_session_one_record_ends_the_wait_and_all_partitions_are_liste
 
 def test_without_a_session_no_partition_is_left_out_because_of_the_limit_of_a_turn(monkeypatch):
     consumer = caught_up_consumer(10, has_session=False)
-    monkeypatch.setattr(fetch, "FAST_PARTITIONS_A_TURN", 4)
+    limit_partitions_a_turn(monkeypatch, 4)
     consumer.produce_to_all()
     consumer.poll()
     assert consumer.positions == dict.fromkeys(range(10), 2)
 
 
 @with_and_without_session
-def test_committed_and_aborted_transactions_are_served_without_the_general_path(monkeypatch, has_session):
+def test_committed_and_aborted_transactions_are_served_without_a_search(monkeypatch, has_session):
     consumer = caught_up_consumer(1, has_session=has_session)
-    monkeypatch.setattr(FetchHandler, "_take", None)
+    forbid_searches(monkeypatch)
     seen = []
     for committed in (True, False):
         consumer.write_in_transaction(0)
@@ -296,7 +232,7 @@ def test_committed_and_aborted_transactions_are_served_without_the_general_path(
 
 def test_a_session_is_told_once_of_a_high_watermark_behind_an_open_transaction(monkeypatch):
     consumer = caught_up_consumer(1)
-    monkeypatch.setattr(FetchHandler, "_take", None)
+    forbid_searches(monkeypatch)
     consumer.write_in_transaction(0)
     for _ in range(2):
         consumer.fetch(USUAL[0] | {"isolation_level": 1, "max_wait_ms": 0}, USUAL[1])
@@ -308,9 +244,9 @@ def test_a_session_is_told_once_of_a_high_watermark_behind_an_open_transaction(m
     assert second.responses == []
 
 
-def test_a_consumer_that_names_its_last_epoch_and_waits_for_min_bytes_needs_no_general_path(monkeypatch):
+def test_a_consumer_that_names_its_last_epoch_and_waits_for_min_bytes_needs_no_search(monkeypatch):
     consumer = caught_up_consumer(1)
-    monkeypatch.setattr(FetchHandler, "_take", None)
+    forbid_searches(monkeypatch)
     consumer.fetch(USUAL[0] | {"min_bytes": 100}, USUAL[1] | {"last_fetched_epoch": 0})
     consumer.produce_to_all()
     assert consumer.is_waiting
@@ -335,12 +271,12 @@ def test_an_old_client_does_not_get_the_marker_of_a_failover():
     assert Header(consumer.responses[-1][1].responses[0].partitions[0].records).base_offset == 1
 
 
-def test_the_periodic_review_of_checksums_does_not_need_the_general_path(monkeypatch):
+def test_the_periodic_review_of_checksums_does_not_need_a_search(monkeypatch):
     consumer = caught_up_consumer(PARTITIONS)
     consumer.wait(TRUST_NS // 1_000_000 - 100)
     consumer.produce_to_all()
     consumer.wait(200)
-    monkeypatch.setattr(FetchHandler, "_take", None)
+    forbid_searches(monkeypatch)
     consumer.poll()
     assert consumer.positions == dict.fromkeys(range(PARTITIONS), 2)
 

@@ -1,7 +1,7 @@
 """Plain produces and all others are one thing to the world: the same effects, and the same bytes to every client.
 
 Two brokers get the same bytes in the same turns over disks that fail alike. One has sessions that know plain produces,
-the other has not, so that each request is taken apart into messages and waits for itself.
+the other has not, so that each request is taken apart into messages.
 """
 
 import errno
@@ -29,7 +29,7 @@ from rafka.core.types import ConnId
 from rafka.net.compression import Compression
 from rafka.net.kafka.session import request_bytes
 from tests.core.node.brokers import Cluster
-from tests.core.node.requests.test_produce import batch, only, producing
+from tests.core.node.datapath.test_produce import batch, only, producing
 from tests.core.node.world import WALL_MS, World
 
 DAY_MS = 86_400_000
@@ -62,12 +62,6 @@ class Twin(World):
         self.failing = 0
         self.heard = []
         super().__init__(transaction_state_log_num_partitions="1", **settings)
-
-    def turn(self):
-        if not self.has_plain:  # nor do its logs have a shortcut
-            for partition in self.node.partitions:
-                partition.log.config.has_roll_limits = False
-        return super().turn()
 
     def perform(self, effect):
         is_append = (
@@ -466,10 +460,10 @@ def test_produces_of_one_turn_wait_together_and_leave_in_one_write():
     for client in clients:
         client.send(producing("t", batch(b"v")), 8)
     partition = world.node.partitions.find("t", 0)
-    assert len(partition.acks) == len(world.node.purgatory) == 1
+    assert len(partition.acks) == 5
     (arrivals,) = world.node.purgatory.all()
-    (cohort,) = arrivals.cohorts
-    assert len(cohort.members) == 5
+    assert len(arrivals.produces) == 5
+    assert sum(isinstance(effect, Write) for effect in world.turn()) == 1
     world.run()
     offsets = [only(answer).base_offset for client in clients for answer in client.answers().values()]
     assert offsets == [1, 2, 3, 4, 5]
@@ -541,7 +535,7 @@ def test_a_bad_batch_does_not_affect_the_good_one_before_it_in_a_request(topic):
     assert pair[0].heard == pair[1].heard
 
 
-def test_requests_for_many_partitions_share_one_timer_and_one_waiter_in_each_partition():
+def test_requests_for_many_partitions_share_one_timer():
     world = World()
     world.create("t", partitions=50)
     clients = [world.connect() for _ in range(3)]
@@ -549,7 +543,7 @@ def test_requests_for_many_partitions_share_one_timer_and_one_waiter_in_each_par
     for client in clients:
         client.send(producing_to("t", [(index, made([b"v"])) for index in range(50)]), 9)
     assert waiting_kinds(world) == [Arrivals]
-    assert {len(world.node.partitions.find("t", index).acks) for index in range(50)} == {1}
+    assert {len(world.node.partitions.find("t", index).acks) for index in range(50)} == {len(clients)}
     world.run()
     for offset, client in enumerate(clients, 1):
         assert results(client) == [(index, 0, offset) for index in range(50)]
@@ -561,7 +555,7 @@ def test_requests_for_many_partitions_share_one_timer_and_one_waiter_in_each_par
         st.tuples(st.sampled_from("ab"), st.sampled_from([6, 9, 9]), st.sampled_from([1, -1])), min_size=5
     )
 )
-def test_the_history_names_the_writers_of_one_turn_on_both_paths(steps):
+def test_the_history_names_the_writers_of_one_turn_in_both_forms(steps):
     cluster = Cluster()
     cluster.topic("t", (1, 2))
     clients = {name: cluster[1].connect() for name in "ab"}

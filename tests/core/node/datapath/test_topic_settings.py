@@ -1,4 +1,4 @@
-"""Whatever a topic's settings are, the shortcuts that they allow give the results of the general path."""
+"""Whatever a topic's settings are, a plain produce has the results of one that is decoded in full."""
 
 import pytest
 
@@ -9,8 +9,8 @@ from rafka.core.node.datapath.produce_waiters import Arrivals
 from rafka.core.record.compression import LZ4
 from rafka.core.shape import value
 from rafka.net.compression import Compression
-from tests.core.node.requests.test_produce import producing
-from tests.core.node.test_plain import DAY_MS, EDITS, Twin, doctored, made
+from tests.core.node.datapath.test_produce import producing
+from tests.core.node.datapath.test_plain import DAY_MS, EDITS, Twin, doctored, made
 from tests.core.node.world import WALL_MS, World
 from tests.net.native.test_plain_append import on_both_paths, record, sequenced
 from tests.net.native.world import NativeWorld
@@ -60,7 +60,7 @@ BATCHES = [
 
 
 @pytest.mark.parametrize(("name", "text"), CASES)
-def test_a_produce_has_the_same_effects_on_both_paths(name, text):
+def test_a_produce_has_the_same_effects_in_both_forms(name, text):
     pair = Twin(has_plain=True, **KEYS), Twin(has_plain=False, **KEYS)
     for twin in pair:
         twin.create("t", **{name: text})
@@ -74,7 +74,7 @@ def test_a_produce_has_the_same_effects_on_both_paths(name, text):
 
 
 @pytest.mark.parametrize(("name", "text"), CASES)
-def test_native_appends_have_the_same_answers_on_both_paths(name, text):
+def test_native_appends_have_the_same_answers_in_both_forms(name, text):
     def prepare():
         world = NativeWorld(**KEYS)
         world.create("t", **{name: text})
@@ -86,26 +86,3 @@ def test_native_appends_have_the_same_answers_on_both_paths(name, text):
     on_both_paths(prepare, *plain, [sequenced(0)], window)
 
 
-def test_every_setting_is_classified():
-    assert set(LogConfig.__match_args__) == CLASSIFIED, "classify it in rafka/core/config/log.py"
-    assert all(getattr(LogConfig(), shortcut) for shortcut in SHORTCUTS)
-
-
-def test_a_setting_that_is_not_classified_switches_every_shortcut_off():
-    @value
-    class Extended(LogConfig):
-        tiered: bool = False
-
-    assert not any(getattr(Extended(), shortcut) for shortcut in SHORTCUTS)
-
-
-@pytest.mark.parametrize("is_allowed", [True, False])
-def test_without_shortcuts_a_produce_takes_the_general_path(is_allowed):
-    world = World()
-    world.create("t")
-    config = world.node.partitions.find("t", 0).log.config
-    for shortcut in SHORTCUTS:
-        setattr(config, shortcut, is_allowed)
-    world.connect().send(producing("t", GOOD), 9)
-    (waiting,) = world.node.purgatory.all()
-    assert isinstance(waiting, Arrivals) == is_allowed

@@ -7,7 +7,7 @@ from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffset
 from rafka.core.effects import Read
 from rafka.core.errors import ErrorCode
 from rafka.core.log.segment import CHECK_BYTES
-from tests.core.node.requests.test_fetch import Topic, rows, values
+from tests.core.node.datapath.test_fetch import Topic, rows, values
 from tests.core.node.world import MS, WALL_MS
 
 COUNT = 20

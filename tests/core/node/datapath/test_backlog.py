@@ -8,8 +8,8 @@ from rafka.core.events import Terminated
 from rafka.core.node.datapath.backlog import ACTIVE_MAX
 from rafka.core.record.compression import ZSTD
 from rafka.net.compression import Compression
-from tests.core.node.requests.test_fetch import Topic
-from tests.core.node.requests.test_produce import batch, only, producing
+from tests.core.node.datapath.test_fetch import Topic
+from tests.core.node.datapath.test_produce import batch, only, producing
 
 COUNT = 40
 LARGE = batch(*[bytes(1_000_000)] * COUNT, codec=ZSTD, codecs=Compression())
@@ -36,7 +36,7 @@ def test_connections_beyond_the_active_ones_wait_without_decompressed_data():
         client.send(producing(topic.id, LARGE))
     queues = topic.world.node.produces.backlog.queues
     while queues:
-        assert sum(queue.steps is not None for queue in queues.values()) <= ACTIVE_MAX
+        assert sum(queue.portion is not None for queue in queues.values()) <= ACTIVE_MAX
         topic.world.server.tick(topic.world.now)
     topic.world.run()
     found = [offsets(client) for client in clients]
@@ -53,7 +53,6 @@ def test_a_closed_connection_keeps_only_batches_that_its_client_will_not_retry(a
     assert not topic.world.node.produces.backlog.queues
 
 
-@pytest.mark.pure
 def test_the_batches_of_closed_connections_are_bounded_in_bytes(monkeypatch):
     monkeypatch.setattr("rafka.core.node.datapath.backlog.CLOSED_BYTES_MAX", 100)
     topic = Topic(cleanup_policy="compact")

@@ -17,7 +17,7 @@ from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.replication.fetch_session import FetchContext
 from rafka.core.types import Uuid
 from rafka.net.compression import Compression
-from tests.core.node.requests.test_produce import producing
+from tests.core.node.datapath.test_produce import producing
 from tests.core.node.world import WALL_MS, World
 
 MISSING_ID = Uuid(b"no topic of ours")

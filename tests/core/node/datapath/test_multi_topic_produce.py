@@ -1,4 +1,4 @@
-"""A request for several topics has the same effects and the same response on the fast path as on the general path."""
+"""A Produce for several topics has one timer, and a result of its own for each partition."""
 
 import errno
 
@@ -11,9 +11,8 @@ from rafka.core.errors import ErrorCode
 from rafka.core.node.datapath.produce_waiters import Arrivals
 from rafka.core.types import ConnId
 from tests.core.node.brokers import Cluster
-from tests.core.node.test_plain import anything, idempotent, made, producing_to, sound, twins, waiting_kinds
+from tests.core.node.datapath.test_plain import anything, idempotent, made, producing_to, sound, twins, waiting_kinds
 
-TOPICS = ["plain", "os", "stamped", "keyed", "full"]
 
 
 def producing_to_topics(world, version, parts, **fields):
@@ -35,45 +34,8 @@ def results(client):
     ]
 
 
-parts = st.tuples(
-    st.sampled_from(TOPICS * 4 + ["absent"]),
-    st.sampled_from([(0,), (1,), (0, 1), (1, 0)] * 4 + [(), (0, 0), (7,)]),
-    st.one_of(*[sound] * 6, idempotent, anything),
-)
-requests = st.tuples(
-    st.integers(2, 4),
-    st.sampled_from([6, 7, 9, 12, 13]),
-    st.lists(parts, min_size=2, max_size=3),
-    st.sampled_from([-1, -1, 1, 1, 0]),
-)
-turns = st.tuples(
-    st.sampled_from([0, 0, 0, errno.ENOSPC, errno.EIO]), st.lists(requests, min_size=1, max_size=3)
-)
-
-
-@pytest.mark.pure
-@settings(max_examples=40)
-@given(st.lists(turns, min_size=1, max_size=4))
-def test_whatever_is_produced_to_several_topics_the_world_sees_no_difference(program):
-    fast, general = twins(*TOPICS)
-    for twin in (fast, general):
-        with pytest.MonkeyPatch.context() as monkeypatch:
-            if twin is general:
-                monkeypatch.setattr(ProduceFastPath, "try_topics", lambda *_: False)
-            for failure, turn_requests in program:
-                for conn, version, request_parts, acks in turn_requests:
-                    if (client := twin.clients[ConnId(conn)]).closed is None:
-                        client.send(producing_to_topics(twin, version, request_parts, acks=acks), version)
-                twin.failing = failure
-                twin.run()
-                twin.failing = 0
-                twin.wait(1500)
-    assert fast.heard == general.heard
-    assert fast.sent() == general.sent()
-
-
 @pytest.mark.parametrize("version", [7, 9, 13])
-def test_the_usual_request_for_several_topics_takes_the_fast_path(version):
+def test_the_usual_request_for_several_topics_is_appended_on_arrival(version):
     world = twins("plain", "os")[0]
     client = world.connect()
     for offset in range(2):

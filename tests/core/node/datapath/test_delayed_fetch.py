@@ -11,11 +11,10 @@ from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.api.fetch_request import ReplicaState
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Terminated
-from rafka.core.node.requests import fetch
+from rafka.core.node.datapath import fetch
 from tests.core.node.brokers import Cluster
-from tests.core.node.requests.test_fetch import Topic, rows, values
+from tests.core.node.datapath.test_fetch import Topic, rows, values
 
-pytestmark = pytest.mark.pure
 
 COUNT = 30
 """At one partition a turn, other requests end before the fetch does."""
@@ -24,8 +23,7 @@ ALL = [(index, 0) for index in range(COUNT)]
 
 @pytest.fixture
 def topic(monkeypatch):
-    monkeypatch.setattr(fetch, "PARTITIONS_A_TURN", 1)
-    monkeypatch.setattr(fetch.FetchHandler, "_try_fast_path", lambda *_: False)  # which never divides a fetch
+    monkeypatch.setattr(fetch, "WORK_A_TURN", 1)
     return Topic(COUNT)
 
 
@@ -50,8 +48,8 @@ def test_the_response_is_that_of_a_single_turn(topic, monkeypatch, max_bytes, is
     request = topic.want(*ALL, (COUNT, 0))
     request.max_bytes = max_bytes
     responses = []
-    for limit in (1, 7, COUNT, COUNT + 1):
-        monkeypatch.setattr(fetch, "PARTITIONS_A_TURN", limit)
+    for limit in (1, 7, 4 * COUNT, 100 * COUNT):
+        monkeypatch.setattr(fetch, "WORK_A_TURN", limit)
         if is_restarted:
             topic.world.restart()
         responses.append(topic.world.connect().ask(request))
