@@ -75,6 +75,12 @@ def test_only_a_topic_of_another_history_counts_as_replaced():
     assert continuity(at_copy, TopicAncestry(bytes(16))) is Continuity.INTACT
 
 
+def test_the_epoch_of_a_mirrors_leader_verifies_no_position():
+    stored = StoredPosition(5, ORIGINAL, ORIGINAL, 3)
+    assert continuity(stored, TopicAncestry(COPY, (ORIGINAL,))) is Continuity.INTACT
+    assert continuity(stored, TopicAncestry(COPY, (ORIGINAL,), is_mirrored=True)) is Continuity.UNVERIFIED
+
+
 def test_a_position_of_an_earlier_version_is_trusted_but_not_called_verified():
     for stored in (StoredPosition(5), StoredPosition(5, ORIGINAL)):
         resumption = resume_from(stored, ResumptionFacts(TopicAncestry(COPY, (ORIGINAL,)), 3), bytes)

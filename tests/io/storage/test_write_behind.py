@@ -227,3 +227,13 @@ def test_readers_get_what_was_appended_wherever_it_is(tmp_path_factory, steps, r
         directory.disk.behind.close()
         assert directory.on_disk() == content
         directory.files.close()
+
+
+def test_a_segment_that_was_written_behind_is_synced_before_its_descriptor_is_evicted(directory):
+    synced = []
+    directory.files.limit = 1
+    directory.files.sync_before_close = lambda opened: synced.append(opened.name)
+    directory.append(bytes(PIECE_BYTES))
+    assert directory.on_disk() == bytes(PIECE_BYTES)
+    directory.files.created("another")
+    assert synced == [SEGMENT]

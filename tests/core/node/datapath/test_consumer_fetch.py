@@ -26,7 +26,7 @@ from rafka.core.record.marker import PRODUCER_RESET, build_marker
 from rafka.core.replication.fetch_session import FINAL_EPOCH
 from rafka.core.shape import evolve
 from tests.core.node.datapath.test_produce import only, producing
-from tests.core.node.datapath.test_plain import made
+from tests.core.node.datapath.batches import made
 from tests.core.node.world import WALL_MS, World
 
 PARTITIONS = 3

@@ -16,7 +16,7 @@ from rafka.core.record.batch import Header
 from tests.core.node.brokers import Cluster
 from tests.core.node.datapath.test_consumer_fetch import forbid_searches, limit_partitions_a_turn
 from tests.core.node.datapath.test_produce import producing
-from tests.core.node.datapath.test_plain import made
+from tests.core.node.datapath.batches import made
 from tests.core.node.world import WALL_MS
 
 

@@ -11,7 +11,13 @@ from rafka.core.errors import ErrorCode
 from rafka.core.node.datapath.produce_waiters import Arrivals
 from rafka.core.types import ConnId
 from tests.core.node.brokers import Cluster
-from tests.core.node.datapath.test_plain import anything, idempotent, made, producing_to, sound, twins, waiting_kinds
+from tests.core.node.datapath.test_plain import anything
+from tests.core.node.datapath.test_plain import idempotent
+from tests.core.node.datapath.batches import made
+from tests.core.node.datapath.test_plain import producing_to
+from tests.core.node.datapath.test_plain import sound
+from tests.core.node.datapath.test_plain import twins
+from tests.core.node.datapath.test_plain import waiting_kinds
 
 
 

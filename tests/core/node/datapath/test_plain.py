@@ -28,11 +28,11 @@ from rafka.core.record.crc32c import crc32c
 from rafka.core.types import ConnId
 from rafka.net.compression import Compression
 from rafka.net.kafka.session import request_bytes
+from tests.core.node.datapath.batches import DAY_MS, EDITS, damaged, doctored, made
 from tests.core.node.brokers import Cluster
 from tests.core.node.datapath.test_produce import batch, only, producing
 from tests.core.node.world import WALL_MS, World
 
-DAY_MS = 86_400_000
 TOPICS = {
     "plain": {},
     "os": {"flush": "os"},
@@ -119,41 +119,7 @@ def twins(*names):
     return pair
 
 
-def made(values, timestamp=WALL_MS, key=None, **fields):
-    return bytes(build_batch([Record(key, value) for value in values], timestamp=timestamp, **fields))
-
-
-def damaged(data, at, by):
-    return bytes(byte ^ by if n == at else byte for n, byte in enumerate(data))
-
-
-def doctored(data, edit):
-    """Another header, with the sum that it should have."""
-    position, form, number = edit
-    changed = bytearray(data)
-    struct.pack_into(form, changed, position, number)
-    changed[17:21] = crc32c(bytes(changed[21:])).to_bytes(4, "big")
-    return bytes(changed)
-
-
 NOW = [WALL_MS, WALL_MS, WALL_MS, -1, WALL_MS - 2 * DAY_MS, WALL_MS + DAY_MS, WALL_MS + 3000]
-EDITS = [
-    (0, ">q", 1),  # base offset
-    (8, ">i", 48),  # length
-    (12, ">i", 9),  # leader epoch
-    (16, ">b", 1),  # magic
-    *((21, ">h", attributes) for attributes in (-1, 4, 5, 7, 8, 16, 32, 64, 128)),
-    (23, ">i", 1),  # last offset delta
-    (23, ">i", -1),
-    (57, ">i", 0),  # count
-    (57, ">i", -1),
-    (27, ">q", WALL_MS - 2 * DAY_MS),  # the first timestamp
-    (35, ">q", WALL_MS + DAY_MS),  # the largest
-    (35, ">q", -1),
-    (35, ">q", WALL_MS + 5),
-    (61, ">b", 4),  # the length of the first record
-    (43, ">q", 5),  # producer id, of sequence -1
-]
 values = st.lists(st.binary(min_size=1, max_size=60), min_size=1, max_size=3)
 sound = st.builds(lambda values, key: made(values, key=key), values, st.sampled_from([None, b"k"]))
 packed = st.builds(lambda values: made(values, key=b"k", codec=LZ4, codecs=Compression()), values)

@@ -11,6 +11,8 @@ from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.effects import Sync
 from rafka.core.errors import ErrorCode
+from rafka.core.log.producers import Producers
+from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.types import Uuid
 from rafka.net.compression import Compression
@@ -297,6 +299,14 @@ def test_a_repeat_is_answered_with_the_first_offset(producer):
     assert producer.send(0, b"a", b"b") == (0, 0)
     assert producer.send(2, b"c") == (0, 2)
     assert producer.send(3, b"d") == (0, 3)
+
+
+@pytest.mark.parametrize("values", [(b"a",), (b"a", b"b", b"c")])
+def test_a_batch_of_another_length_is_no_repeat(values):
+    producers = Producers()
+    ids = {"producer_id": 1, "producer_epoch": 0, "base_sequence": 0}
+    producers.update(Header(batch(b"a", b"b", **ids)), 0, WALL_MS)
+    assert producers.check(Header(batch(*values, **ids))) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
 
 def test_the_last_five_batches_are_known_again_and_older_ones_are_out_of_order(producer):

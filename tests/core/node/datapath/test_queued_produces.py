@@ -12,7 +12,9 @@ from rafka.core.node.datapath import backlog
 from rafka.core.record.stream import ITEM_NS, TURN_NS
 from rafka.core.types import ConnId
 from tests.core.node.datapath.test_multi_topic_produce import TOPICS, parts, producing_to_topics, results
-from tests.core.node.datapath.test_plain import made, producing_to, twins
+from tests.core.node.datapath.batches import made
+from tests.core.node.datapath.test_plain import producing_to
+from tests.core.node.datapath.test_plain import twins
 from tests.core.node.world import World
 
 WIDTH = 8

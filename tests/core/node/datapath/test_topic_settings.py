@@ -10,7 +10,11 @@ from rafka.core.record.compression import LZ4
 from rafka.core.shape import value
 from rafka.net.compression import Compression
 from tests.core.node.datapath.test_produce import producing
-from tests.core.node.datapath.test_plain import DAY_MS, EDITS, Twin, doctored, made
+from tests.core.node.datapath.batches import DAY_MS
+from tests.core.node.datapath.batches import EDITS
+from tests.core.node.datapath.test_plain import Twin
+from tests.core.node.datapath.batches import doctored
+from tests.core.node.datapath.batches import made
 from tests.core.node.world import WALL_MS, World
 from tests.net.native.test_plain_append import on_both_paths, record, sequenced
 from tests.net.native.world import NativeWorld

@@ -1,0 +1,64 @@
+"""What each of three brokers serves from the newest batches of a partition, before and after a change of leader."""
+
+import pytest
+
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.errors import ErrorCode
+from tests.core.node.brokers import Cluster
+from tests.core.node.datapath.test_fetch import rows, values
+from tests.core.node.datapath.test_produce import batch, producing
+
+
+@pytest.fixture
+def cluster():
+    cluster = Cluster()
+    cluster.topic("t", (1, 2, 3))
+    write(cluster[1], b"committed")
+    cluster.wait(600, step=300)
+    return cluster
+
+
+def write(broker, value):
+    """Append a record at the leader, while the followers stand still."""
+    broker.connect().ask(producing("t", batch(value), acks=1), 9)
+
+
+def fetching(offset, last_fetched_epoch=-1, **fields):
+    wanted = FetchPartition(fetch_offset=offset, last_fetched_epoch=last_fetched_epoch, partition_max_bytes=1000)
+    return FetchRequest(topics=[FetchTopic(topic="t", partitions=[wanted])], **fields)
+
+
+def test_only_followers_get_the_records_above_the_high_watermark(cluster):
+    write(cluster[1], b"pending")
+    client = cluster[1].connect()
+    assert values(*rows(client.ask(fetching(0), 12))) == [b"committed"]
+    assert values(*rows(client.ask(fetching(1), 12))) == []
+    assert values(*rows(client.ask(fetching(1, replica_id=2), 12))) == [b"pending"]
+
+
+def test_a_follower_serves_consumers_from_version_11_and_no_other_follower(cluster):
+    client = cluster[2].connect()
+    assert values(*rows(client.ask(fetching(0), 11))) == [b"committed"]
+    for request, version in (fetching(0), 10), (fetching(0, replica_id=3), 11):
+        assert rows(client.ask(request, version))[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def test_an_idle_session_learns_that_its_broker_no_longer_leads(cluster):
+    client = cluster[1].connect()
+    session_id = client.ask(fetching(1, session_epoch=0), 10).session_id
+    client.send(FetchRequest(session_id=session_id, session_epoch=1, min_bytes=1, max_wait_ms=60_000), 10)
+    cluster.run()
+    assert not client.answers()
+    cluster.depose(1)
+    assert rows(*client.answers().values())[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def test_a_follower_whose_log_has_diverged_gets_no_records_and_commits_none(cluster):
+    cluster.depose(1)
+    cluster.wait(600, step=300)
+    leader = cluster[2]
+    write(leader, b"second")
+    write(leader, b"third")
+    (data,) = rows(leader.connect().ask(fetching(2, last_fetched_epoch=0, replica_id=3), 12))
+    assert (data.diverging_epoch.epoch, data.diverging_epoch.end_offset, values(data)) == (0, 1, [])
+    assert leader.ends() == (0, 1, 3)
