@@ -12,10 +12,10 @@ from rafka.core.log.formats.chain import CHAIN, decode, encode, seed
 from rafka.core.node.startup import Stage
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterSet
 from rafka.core.types import ZERO_UUID, File, Uuid
-from tests.core.node.fleet import Fleet
-from tests.core.node.requests.test_controller import creating
 from tests.core.node.datapath.test_fetch import Topic
 from tests.core.node.datapath.test_produce import batch, only, producing
+from tests.core.node.fleet import Fleet
+from tests.core.node.requests.test_controller import creating
 from tests.core.node.world import World
 
 ASIDE = "t-0.{}-stray"

@@ -10,9 +10,9 @@ from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffset
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.produce_request import PartitionProduceData
 from rafka.core.node import metadata_publisher
+from rafka.core.node.datapath import backlog, fetch
 from rafka.core.node.datapath.fetch import FetchHandler
 from rafka.core.node.replicas import fetcher
-from rafka.core.node.datapath import backlog, fetch
 from rafka.core.record import stream
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import ZSTD
@@ -31,7 +31,6 @@ from tests.core.node.costs import (
 from tests.core.node.datapath.test_fetch import Topic, rows, values
 from tests.core.node.datapath.test_produce import batch, only, producing
 from tests.core.node.world import WALL_MS
-
 
 
 def large_batch(count):

@@ -13,8 +13,8 @@ from rafka.core.api.incremental_alter_configs_request import (
 from rafka.core.effects import Read, Sync, Write
 from rafka.core.events import Failed
 from rafka.core.node.free_space import WRITE_BEHIND_BYTES
-from tests.core.node.datapath.test_produce import batch, only, producing
 from tests.core.node.datapath.test_plain import producing_to
+from tests.core.node.datapath.test_produce import batch, only, producing
 from tests.core.node.world import World
 
 TOPIC = 2

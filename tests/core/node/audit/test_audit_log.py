@@ -44,9 +44,9 @@ from rafka.core.security.sasl.settings import peer_credentials
 from rafka.sim.protocol.requests import RequestBuilder
 from rafka.sim.random_streams import RandomStream
 from tests.core.node.authentication.world import ALICE, BOB, SaslWorld, token_login, upsertion
+from tests.core.node.datapath.test_produce import batch, producing
 from tests.core.node.fleet import Fleet
 from tests.core.node.quota.test_client_quotas import creating
-from tests.core.node.datapath.test_produce import batch, producing
 from tests.core.node.security.acl_cases import NAME, SETTINGS, AclWorld, coordinator_lookups, request_of
 from tests.core.node.test_quorum_nodes import CLIENTS
 from tests.core.tenant.tenant_world import AUTHORIZER, TenantWorld, call

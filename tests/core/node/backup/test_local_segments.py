@@ -7,9 +7,9 @@ from rafka.core.metadata.image import BROKER
 from rafka.core.record.builder import Record, build_batch
 from tests.core.node.backup.test_restore_points import catalogue_of, enable
 from tests.core.node.backup.test_segments import Restored, in_folder, live
+from tests.core.node.datapath.test_fetch import values
 from tests.core.node.encryption.test_encrypted_topics import alter
 from tests.core.node.erasure.test_erasure import erase
-from tests.core.node.datapath.test_fetch import values
 from tests.core.node.tiering.tiered import VALUES, Tiered, time_of
 
 PLAIN = {"remote_storage_enable": "false", "local_retention_bytes": "-2"}

@@ -19,9 +19,9 @@ from rafka.core.store.failures import StoreFailure
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.sim.world.disk import SimDisk
 from tests.core.node.backup.test_restore_points import catalogue_of, enable, perform
+from tests.core.node.datapath.test_fetch import values
 from tests.core.node.encryption.test_encrypted_topics import alter
 from tests.core.node.erasure.test_erasure import erase
-from tests.core.node.datapath.test_fetch import values
 from tests.core.node.tiering.tiered import LOCAL_START, SETTINGS, VALUES, Tiered, time_of
 from tests.core.node.world import World
 

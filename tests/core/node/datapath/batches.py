@@ -41,5 +41,3 @@ def doctored(data, edit):
     struct.pack_into(form, changed, position, number)
     changed[17:21] = crc32c(bytes(changed[21:])).to_bytes(4, "big")
     return bytes(changed)
-
-

@@ -55,8 +55,7 @@ def test_a_repeat_is_named_and_meets_no_condition(world, compares_repeats):
 
 def test_a_copy_by_a_stage_or_a_snapshot_keeps_the_options_and_the_result():
     entry = AppendOptions(5).append_of(3, b"batch")
-    result = entry.new_result()
-    result.is_repeat = True
+    result = entry.options.result_of(entry.index, is_repeat=True)
     copies = [replaced(entry), replaced(result)]
     for entry_copy, result_copy in (copies, thaw(freeze(copies, object()), object())):
         assert (entry_copy.index, entry_copy.options.expected_offset) == (3, 5)

@@ -4,29 +4,21 @@ from collections import Counter
 from functools import cached_property
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
-from rafka.core.api.delete_records_request import (
-    DeleteRecordsPartition,
-    DeleteRecordsRequest,
-    DeleteRecordsTopic,
-)
 from rafka.core.api.end_txn_request import EndTxnRequest
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.log.read.trust import TRUST_NS
-from rafka.core.node.datapath.fetch import FetchHandler
 from rafka.core.node.datapath import fetch, partition_reader
 from rafka.core.node.datapath.delayed_fetch import NEWEST_WORK
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.record.marker import PRODUCER_RESET, build_marker
 from rafka.core.replication.fetch_session import FINAL_EPOCH
 from rafka.core.shape import evolve
-from tests.core.node.datapath.test_produce import only, producing
 from tests.core.node.datapath.batches import made
+from tests.core.node.datapath.test_produce import only, producing
 from tests.core.node.world import WALL_MS, World
 
 PARTITIONS = 3

@@ -15,7 +15,6 @@ from rafka.core.node.datapath import fetch
 from tests.core.node.brokers import Cluster
 from tests.core.node.datapath.test_fetch import Topic, rows, values
 
-
 COUNT = 30
 """At one partition a turn, other requests end before the fetch does."""
 ALL = [(index, 0) for index in range(COUNT)]

@@ -1,24 +1,11 @@
 """Followers that keep up get the newest batches of the leader's logs without a search."""
 
-import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
-
-from rafka.core.api.delete_records_request import (
-    DeleteRecordsPartition,
-    DeleteRecordsRequest,
-    DeleteRecordsTopic,
-)
-from rafka.core.log import appender, roll
-from rafka.core.node.datapath.fetch import FetchHandler
-from rafka.core.node.replicas.fetcher import ReplicaFetcher
 from rafka.core.record.batch import Header
 from tests.core.node.brokers import Cluster
+from tests.core.node.datapath.batches import made
 from tests.core.node.datapath.test_consumer_fetch import forbid_searches, limit_partitions_a_turn
 from tests.core.node.datapath.test_produce import producing
-from tests.core.node.datapath.batches import made
 from tests.core.node.world import WALL_MS
-
 
 
 class ReplicatedTopic:

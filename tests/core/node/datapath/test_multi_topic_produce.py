@@ -1,24 +1,12 @@
 """A Produce for several topics has one timer, and a result of its own for each partition."""
 
-import errno
-
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
-from rafka.core.node.requests.produce_fast_path import ProduceFastPath
 
 from rafka.core.errors import ErrorCode
 from rafka.core.node.datapath.produce_waiters import Arrivals
-from rafka.core.types import ConnId
 from tests.core.node.brokers import Cluster
-from tests.core.node.datapath.test_plain import anything
-from tests.core.node.datapath.test_plain import idempotent
 from tests.core.node.datapath.batches import made
-from tests.core.node.datapath.test_plain import producing_to
-from tests.core.node.datapath.test_plain import sound
-from tests.core.node.datapath.test_plain import twins
-from tests.core.node.datapath.test_plain import waiting_kinds
-
+from tests.core.node.datapath.test_plain import producing_to, twins, waiting_kinds
 
 
 def producing_to_topics(world, version, parts, **fields):

@@ -5,7 +5,6 @@ the other has not, so that each request is taken apart into messages.
 """
 
 import errno
-import struct
 from itertools import count
 
 import pytest
@@ -22,14 +21,12 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Failed
 from rafka.core.node.datapath.produce_waiters import Arrivals
 from rafka.core.plain_produce import PlainProduce
-from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import LZ4
-from rafka.core.record.crc32c import crc32c
 from rafka.core.types import ConnId
 from rafka.net.compression import Compression
 from rafka.net.kafka.session import request_bytes
-from tests.core.node.datapath.batches import DAY_MS, EDITS, damaged, doctored, made
 from tests.core.node.brokers import Cluster
+from tests.core.node.datapath.batches import DAY_MS, EDITS, damaged, doctored, made
 from tests.core.node.datapath.test_produce import batch, only, producing
 from tests.core.node.world import WALL_MS, World
 

@@ -3,18 +3,14 @@
 import errno
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
 from rafka.core.errors import ErrorCode
-from rafka.core.node.datapath.validator import Validator
 from rafka.core.node.datapath import backlog
+from rafka.core.node.datapath.validator import Validator
 from rafka.core.record.stream import ITEM_NS, TURN_NS
-from rafka.core.types import ConnId
-from tests.core.node.datapath.test_multi_topic_produce import TOPICS, parts, producing_to_topics, results
 from tests.core.node.datapath.batches import made
-from tests.core.node.datapath.test_plain import producing_to
-from tests.core.node.datapath.test_plain import twins
+from tests.core.node.datapath.test_multi_topic_produce import producing_to_topics, results
+from tests.core.node.datapath.test_plain import producing_to, twins
 from tests.core.node.world import World
 
 WIDTH = 8
@@ -49,7 +45,11 @@ def test_portions_and_the_requests_behind_them_need_no_validation_in_steps(world
     assert sum(ends(world)) == WIDTH + 2, "one portion in a turn"
     world.run()
     offsets = {
-        correlation: [(data.index, data.base_offset) for data in response.responses[0].partition_responses]
+        correlation: [
+            (data.index, data.base_offset)
+            for topic in response.responses
+            for data in topic.partition_responses
+        ]
         for correlation, response in client.answers().items()
     }
     assert offsets == {wide: [(index, 1) for index in range(WIDTH)], narrow: [(WIDTH - 1, 2)]}
@@ -105,10 +105,10 @@ def test_requests_beyond_the_share_of_a_turn_wait_for_the_next(monkeypatch):
     for _ in range(5):
         client.send(producing_to("t", [(index, made([b"v"] * count, key=b"k")) for index in (0, 1)]), 9)
     appended = []
-    for _ in range(3):
+    for _ in range(4):
         world.turn()
         appended.append(ends(world)[0] // count)
-    assert appended == [2, 4, 5]
+    assert appended == [1, 2, 4, 5], "a turn validates three batches"
     world.run()
     answers = client.answers().values()
     offsets = [answer.responses[0].partition_responses[1].base_offset for answer in answers]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic, ReplicaState
 from rafka.core.errors import ErrorCode
 from tests.core.node.brokers import Cluster
 from tests.core.node.datapath.test_fetch import rows, values
@@ -24,8 +24,19 @@ def write(broker, value):
 
 
 def fetching(offset, last_fetched_epoch=-1, **fields):
-    wanted = FetchPartition(fetch_offset=offset, last_fetched_epoch=last_fetched_epoch, partition_max_bytes=1000)
+    wanted = FetchPartition(
+        fetch_offset=offset, last_fetched_epoch=last_fetched_epoch, partition_max_bytes=1000
+    )
     return FetchRequest(topics=[FetchTopic(topic="t", partitions=[wanted])], **fields)
+
+
+def fetch_as(follower, broker, offset, last_fetched_epoch=-1):
+    state = ReplicaState(replica_id=follower.node_id, replica_epoch=follower.epoch)
+    request = fetching(offset, last_fetched_epoch, replica_state=state)
+    request.topics[0].topic_id = broker.partition().topic_id
+    request.topics[0].partitions[0].current_leader_epoch = broker.partition().leader_epoch
+    (data,) = rows(broker.connect().ask(request, 15))
+    return data
 
 
 def test_only_followers_get_the_records_above_the_high_watermark(cluster):
@@ -33,14 +44,14 @@ def test_only_followers_get_the_records_above_the_high_watermark(cluster):
     client = cluster[1].connect()
     assert values(*rows(client.ask(fetching(0), 12))) == [b"committed"]
     assert values(*rows(client.ask(fetching(1), 12))) == []
-    assert values(*rows(client.ask(fetching(1, replica_id=2), 12))) == [b"pending"]
+    assert values(fetch_as(cluster[2], cluster[1], 1)) == [b"pending"]
 
 
 def test_a_follower_serves_consumers_from_version_11_and_no_other_follower(cluster):
     client = cluster[2].connect()
     assert values(*rows(client.ask(fetching(0), 11))) == [b"committed"]
-    for request, version in (fetching(0), 10), (fetching(0, replica_id=3), 11):
-        assert rows(client.ask(request, version))[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert rows(client.ask(fetching(0), 10))[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert fetch_as(cluster[3], cluster[2], 0).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 def test_an_idle_session_learns_that_its_broker_no_longer_leads(cluster):
@@ -59,6 +70,6 @@ def test_a_follower_whose_log_has_diverged_gets_no_records_and_commits_none(clus
     leader = cluster[2]
     write(leader, b"second")
     write(leader, b"third")
-    (data,) = rows(leader.connect().ask(fetching(2, last_fetched_epoch=0, replica_id=3), 12))
+    data = fetch_as(cluster[3], leader, 2, last_fetched_epoch=0)
     assert (data.diverging_epoch.epoch, data.diverging_epoch.end_offset, values(data)) == (0, 1, [])
     assert leader.ends() == (0, 1, 3)

@@ -20,7 +20,9 @@ def client(monkeypatch):
 
 def test_the_leader_is_named_by_the_tenants_server_name(client, monkeypatch):
     topic_id = create(client, "orders").topic_id
-    monkeypatch.setattr(batch_appender, "rejection_of", lambda *_: BatchRejection(ErrorCode.NOT_LEADER_OR_FOLLOWER, ""))
+    monkeypatch.setattr(
+        batch_appender, "rejection_of", lambda *_: BatchRejection(ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
+    )
     # A broker with several listeners names no address.
     monkeypatch.setattr(LeaderHints, "place", lambda _, node_id: (node_id, "one.example.com", 3, None))
     response = client.ask(producing(topic_id, batch(b"v")), 13)

@@ -2,20 +2,14 @@
 
 import pytest
 
-from rafka.core.config.log import CLASSIFIED, SHORTCUTS, LogConfig
 from rafka.core.config.setting import ConfigType
 from rafka.core.config.topic import MIRROR_MARKS, TOPIC_SETTINGS
-from rafka.core.node.datapath.produce_waiters import Arrivals
 from rafka.core.record.compression import LZ4
-from rafka.core.shape import value
 from rafka.net.compression import Compression
-from tests.core.node.datapath.test_produce import producing
-from tests.core.node.datapath.batches import DAY_MS
-from tests.core.node.datapath.batches import EDITS
+from tests.core.node.datapath.batches import DAY_MS, EDITS, doctored, made
 from tests.core.node.datapath.test_plain import Twin
-from tests.core.node.datapath.batches import doctored
-from tests.core.node.datapath.batches import made
-from tests.core.node.world import WALL_MS, World
+from tests.core.node.datapath.test_produce import producing
+from tests.core.node.world import WALL_MS
 from tests.net.native.test_plain_append import on_both_paths, record, sequenced
 from tests.net.native.world import NativeWorld
 
@@ -88,5 +82,3 @@ def test_native_appends_have_the_same_answers_in_both_forms(name, text):
     plain = [[b"%b APPEND t/0 %b" % pair for pair in ((b"a", record()), (b"b", one))] for one in odd]
     window = [sequenced(number, one) for number, one in enumerate((record(), *odd), 1)]
     on_both_paths(prepare, *plain, [sequenced(0)], window)
-
-

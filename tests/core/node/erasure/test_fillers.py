@@ -12,9 +12,9 @@ from rafka.core.record.batch import split
 from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
 from rafka.net.compression import Compression
+from tests.core.node.datapath.test_fetch import rows
 from tests.core.node.encryption.test_encrypted_topics import write
 from tests.core.node.erasure.test_erasure import ADA, BOB, broker, erase, settle
-from tests.core.node.datapath.test_fetch import rows
 from tests.core.node.share.sharing import results
 from tests.core.node.share.test_share_consumers import Queue
 from tests.core.node.tiering.test_forks import fork

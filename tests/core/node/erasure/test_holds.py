@@ -9,9 +9,9 @@ from rafka.core.node.requests.partition_queries import EARLIEST
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.tenant.names import prefix_for
 from rafka.sim.tenants.client import creation
+from tests.core.node.datapath.test_fetch import values
 from tests.core.node.encryption.test_encrypted_topics import alter
 from tests.core.node.erasure.test_erasure import erase
-from tests.core.node.datapath.test_fetch import values
 from tests.core.node.tiering.tiered import CHECK_MS, LOCAL_START, VALUES, Tiered, time_of
 from tests.core.tenant.tenant_world import TenantWorld, create
 

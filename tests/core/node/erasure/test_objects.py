@@ -3,9 +3,9 @@
 import pytest
 
 from rafka.core.record.builder import Record, build_batch
+from tests.core.node.datapath.test_fetch import values
 from tests.core.node.encryption.test_encrypted_topics import A
 from tests.core.node.erasure.test_erasure import erase, erased, holders, settle
-from tests.core.node.datapath.test_fetch import values
 from tests.core.node.tiering.tiered import CHECK_MS, Tiered, time_of
 
 

@@ -13,10 +13,10 @@ from rafka.core.quota import cost
 from rafka.core.recording.frozen import freeze, thaw
 from rafka.observe.page import Page
 from rafka.observe.quotas import put_quotas
-from tests.core.node.fleet import Fleet
-from tests.core.node.quota.quota_requests import ALICE, INVALID, altering
 from tests.core.node.datapath.test_fetch import Topic, rows, values
 from tests.core.node.datapath.test_produce import batch, only, producing
+from tests.core.node.fleet import Fleet
+from tests.core.node.quota.quota_requests import ALICE, INVALID, altering
 from tests.core.node.security.acl_cases import SETTINGS
 from tests.core.node.share.sharing import deliveries
 from tests.core.node.share.test_share_consumers import Queue

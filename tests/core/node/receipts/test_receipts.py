@@ -22,9 +22,9 @@ from rafka.core.record.batch import DELETE_HORIZON, split, stamp
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.hashing import record_hash
 from rafka.core.recording.frozen import freeze, thaw
+from tests.core.node.datapath.test_produce import send
 from tests.core.node.encryption.test_encrypted_topics import COMPACTED, A, B, alter, restart, write
 from tests.core.node.receipts.proofs import ask, head, incidents, keys, receipt
-from tests.core.node.datapath.test_produce import send
 from tests.core.node.world import World
 
 

@@ -1,8 +1,8 @@
 """Replicas on full disks get to the point at which space is freed."""
 
 from rafka.core.log.formats.log_ends import LOG_ENDS
-from tests.core.node.replicas.test_power_cuts import Site, lose_two_records
 from tests.core.node.datapath.test_outdated_logs import Compacted
+from tests.core.node.replicas.test_power_cuts import Site, lose_two_records
 from tests.core.node.test_free_space import leave
 
 

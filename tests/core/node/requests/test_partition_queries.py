@@ -28,9 +28,9 @@ from rafka.core.errors import ErrorCode
 from rafka.core.record.builder import Record, build_batch
 from rafka.sim.world.disk import VOLUME_BYTES
 from tests.core.node.brokers import Cluster
-from tests.core.node.replicas.test_manager import Producer
 from tests.core.node.datapath.test_fetch import Topic, rows
 from tests.core.node.datapath.test_produce import producing
+from tests.core.node.replicas.test_manager import Producer
 
 LATEST, EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED, PENDING_UPLOAD = range(-1, -7, -1)
 

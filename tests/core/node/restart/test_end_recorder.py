@@ -18,8 +18,8 @@ from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS
 from rafka.core.record.batch import split
 from rafka.core.sweep import SWEEP_NS
 from rafka.core.types import ZERO_UUID, MonoNs
-from tests.core.node.replicas.test_power_cuts import SEGMENT, Site, missing, remove_partition
 from tests.core.node.datapath.test_fetch import Topic, rows, values
+from tests.core.node.replicas.test_power_cuts import SEGMENT, Site, missing, remove_partition
 from tests.core.node.requests.test_partition_queries import EARLIEST, listed
 from tests.core.node.restart.test_leader_epochs import fill_disk, start, stop
 

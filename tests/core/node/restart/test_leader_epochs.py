@@ -13,8 +13,8 @@ from rafka.core.log.formats.log_ends import LOG_ENDS, digest_in
 from rafka.core.node.quorum.restored_copy import RESTORED
 from rafka.core.record.builder import Record, build_batch
 from tests.core.node.datapath.test_fetch import Topic, rows, values
-from tests.core.node.requests.test_partition_queries import LATEST, ended, listed
 from tests.core.node.datapath.test_produce import producing
+from tests.core.node.requests.test_partition_queries import LATEST, ended, listed
 from tests.core.node.world import WALL_MS
 
 FIVE = [b"a", b"b", b"c", b"d", b"e"]

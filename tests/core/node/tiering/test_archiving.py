@@ -16,8 +16,8 @@ from rafka.core.node.requests.partition_queries import EARLIEST, EARLIEST_LOCAL,
 from rafka.core.node.services import services_of
 from rafka.core.store.extents import object_id_of
 from rafka.core.store.failures import StoreFailure
-from tests.core.node.encryption.test_encrypted_topics import alter
 from tests.core.node.datapath.test_fetch import values
+from tests.core.node.encryption.test_encrypted_topics import alter
 from tests.core.node.tiering.tiered import APART_MS, CHECK_MS, LOCAL_START, VALUES, Tiered
 from tests.core.node.world import World
 

@@ -26,9 +26,9 @@ from rafka.core.store.failures import StoreFailure
 from rafka.net.assembly import limits_of
 from rafka.net.kafka.session import request_bytes
 from tests.core.node.backup.test_restore_points import catalogue_of, enable, restored
-from tests.core.node.encryption.test_encrypted_topics import A, alter
 from tests.core.node.datapath.test_fetch import values
 from tests.core.node.datapath.test_produce import only, producing
+from tests.core.node.encryption.test_encrypted_topics import A, alter
 from tests.core.node.tiering.test_archiving import delete
 from tests.core.node.tiering.test_descriptions import report
 from tests.core.node.tiering.test_forks import create, fork, read

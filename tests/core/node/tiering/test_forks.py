@@ -27,10 +27,10 @@ from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
 from rafka.core.store.extents import Extent, Extents
 from rafka.core.store.failures import StoreFailure
-from tests.core.node.encryption.test_encrypted_topics import A, B, alter
-from tests.core.node.erasure.test_erasure import erase, pending
 from tests.core.node.datapath.test_fetch import rows, values
 from tests.core.node.datapath.test_produce import producing
+from tests.core.node.encryption.test_encrypted_topics import A, B, alter
+from tests.core.node.erasure.test_erasure import erase, pending
 from tests.core.node.security.acl_cases import AclWorld, acl
 from tests.core.node.tiering.test_archiving import BATCH_BYTES, delete, ends
 from tests.core.node.tiering.test_descriptions import report

@@ -18,8 +18,8 @@ from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
 from rafka.core.store.failures import StoreFailure
-from tests.core.node.encryption.test_encrypted_topics import A
 from tests.core.node.datapath.test_fetch import rows, values
+from tests.core.node.encryption.test_encrypted_topics import A
 from tests.core.node.share.sharing import deliveries, results
 from tests.core.node.tiering.tiered import CHECK_MS, LOCAL_START, VALUES, Tiered, time_of
 

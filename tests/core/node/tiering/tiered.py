@@ -15,8 +15,8 @@ from rafka.core.record.builder import Record, build_batch
 from rafka.core.store.owners import OWNERS
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.store import SimStore
-from tests.core.node.encryption.test_encrypted_topics import alter
 from tests.core.node.datapath.test_fetch import Topic, rows, values
+from tests.core.node.encryption.test_encrypted_topics import alter
 from tests.core.node.share.test_share_consumers import Queue
 from tests.core.node.world import WALL_MS
 

@@ -9,8 +9,8 @@ from rafka.core.record.compression import ZSTD
 from rafka.core.time_units import SECOND
 from rafka.net.compression import Compression
 from tests.core.node.datapath.test_fetch import Topic, rows
-from tests.core.node.requests.test_partition_queries import MAX_TIMESTAMP, listed, place
 from tests.core.node.datapath.test_produce import send
+from tests.core.node.requests.test_partition_queries import MAX_TIMESTAMP, listed, place
 from tests.core.node.world import WALL_MS, World
 from tests.core.record.test_validate import batch_of, timed, with_body, with_max
 

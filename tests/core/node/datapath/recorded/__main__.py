@@ -1,8 +1,8 @@
 """Records the responses of 0.3.0 to the scripts, or shows where those of this checkout differ.
 
-    python -m tests.core.node.datapath.recorded record          rewrite digests.txt, after a change of the scripts
-    python -m tests.core.node.datapath.recorded diff NAME...    show the first difference; any seed may be named
-    python -m tests.core.node.datapath.recorded show NAME...    print this checkout's transcripts
+python -m tests.core.node.datapath.recorded record          rewrite digests.txt, after a change of the scripts
+python -m tests.core.node.datapath.recorded diff NAME...    show the first difference; any seed may be named
+python -m tests.core.node.datapath.recorded show NAME...    print this checkout's transcripts
 """
 
 import argparse

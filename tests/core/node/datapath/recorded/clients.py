@@ -3,7 +3,13 @@
 from collections import Counter
 
 from rafka.core.api.end_txn_request import EndTxnRequest
-from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState
+from rafka.core.api.fetch_request import (
+    FetchPartition,
+    FetchRequest,
+    FetchTopic,
+    ForgottenTopic,
+    ReplicaState,
+)
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -54,12 +60,24 @@ class Producer(ScriptedClient):
 
     def act(self):
         version = self.rng.randint(3, 13)
-        names = self.mostly([self.rng.choice("ttu")], ["t", "u"], ["u", "absent", "t"], ["t", "t"], ["absent"], ["__transaction_state"])
-        indexes = self.mostly(self.rng.choice([[0], [0], [1], [2], [0, 1], [2, 1, 0]]), [], [0, 0], [1, 7], [-1])
+        names = self.mostly(
+            [self.rng.choice("ttu")],
+            ["t", "u"],
+            ["u", "absent", "t"],
+            ["t", "t"],
+            ["absent"],
+            ["__transaction_state"],
+        )
+        indexes = self.mostly(
+            self.rng.choice([[0], [0], [1], [2], [0, 1], [2, 1, 0]]), [], [0, 0], [1, 7], [-1]
+        )
         request = ProduceRequest(
             acks=self.mostly(self.rng.choice([-1, -1, 1]), 0, 0, 2, -2),
             timeout_ms=self.mostly(1000, 50, 0, -1),
-            topic_data=[self.topic_data(name, version, [(index, self.any_batch()) for index in indexes]) for name in names],
+            topic_data=[
+                self.topic_data(name, version, [(index, self.any_batch()) for index in indexes])
+                for name in names
+            ],
         )
         client_id = self.mostly(RESTORE_CLIENT_ID if self.site.kind == "restoring" else "test", "", None)
         return self.send(self.node_for(names[0], indexes[0] if indexes else 0), request, version, client_id)
@@ -74,7 +92,9 @@ class Producer(ScriptedClient):
             Record(
                 self.mostly(b"k", b"other", b"", None),
                 self.mostly(rng.randbytes(rng.randint(1, 30)), None, rng.randbytes(120)),
-                timestamp=self.mostly(now_ms, now_ms - 5, now_ms + 5, now_ms + 3000, now_ms - DAY_MS, now_ms + DAY_MS),
+                timestamp=self.mostly(
+                    now_ms, now_ms - 5, now_ms + 5, now_ms + 3000, now_ms - DAY_MS, now_ms + DAY_MS
+                ),
             )
             for _ in range(rng.randint(1, 3))
         ]
@@ -114,7 +134,8 @@ class IdempotentProducer(Producer):
         mistake = self.rng.choice(self.mistakes) if may_err else ""
         version = self.rng.choice([12, 13, self.rng.randint(3, 13)])
         batch = build_batch(
-            [Record(b"k", b"w" if mistake == "changed repeat" else b"v")] * (1 + (mistake == "longer repeat")),
+            [Record(b"k", b"w" if mistake == "changed repeat" else b"v")]
+            * (1 + (mistake == "longer repeat")),
             timestamp=self.site.brokers[1].now.wall,
             producer_id=self.producer_id,
             producer_epoch=self.epoch - (mistake == "old epoch"),
@@ -149,7 +170,9 @@ class TransactionalProducer(IdempotentProducer):
         super().__init__(site, rng)
         connection = self.connections[1]
         connection.ask(FindCoordinatorRequest(key_type=1, coordinator_keys=["writer"]))
-        state = connection.ask(InitProducerIdRequest(transactional_id="writer", transaction_timeout_ms=900_000))
+        state = connection.ask(
+            InitProducerIdRequest(transactional_id="writer", transaction_timeout_ms=900_000)
+        )
         assert not state.error_code, state
         self.producer_id, self.epoch = state.producer_id, state.producer_epoch
 
@@ -158,7 +181,9 @@ class TransactionalProducer(IdempotentProducer):
             return super().act()
         self.in_flight = "end"
         ids = {"producer_id": self.producer_id, "producer_epoch": self.epoch}
-        return self.send(1, EndTxnRequest(transactional_id="writer", committed=self.rng.random() < 0.5, **ids), 5)
+        return self.send(
+            1, EndTxnRequest(transactional_id="writer", committed=self.rng.random() < 0.5, **ids), 5
+        )
 
     def received(self, response):
         if self.in_flight != "end":
@@ -212,12 +237,16 @@ class Consumer(ScriptedClient):
         )
         if self.session_id and self.places and self.rng.random() < 0.05:
             name, index = self.places.pop()
-            request.forgotten_topics_data = [ForgottenTopic(partitions=[index], **self.naming(name, self.version, "topic"))]
+            request.forgotten_topics_data = [
+                ForgottenTopic(partitions=[index], **self.naming(name, self.version, "topic"))
+            ]
         for place in self.places:
             wanted = self.wanted(*place)
             if not self.session_id or wanted != self.named.get(place):
                 self.named[place] = wanted
-                request.topics.append(FetchTopic(partitions=[wanted], **self.naming(place[0], self.version, "topic")))
+                request.topics.append(
+                    FetchTopic(partitions=[wanted], **self.naming(place[0], self.version, "topic"))
+                )
         return request
 
     def wanted(self, name, index):
@@ -225,7 +254,10 @@ class Consumer(ScriptedClient):
         wanted = FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=1 << 20)
         if self.rng.random() < 0.25:
             changes = [
-                ("fetch_offset", self.rng.choice([0, offset // 2, offset + 1, offset + 100, -1, (1 << 63) - 1])),
+                (
+                    "fetch_offset",
+                    self.rng.choice([0, offset // 2, offset + 1, offset + 100, -1, (1 << 63) - 1]),
+                ),
                 ("partition_max_bytes", self.rng.choice([100, 200, 0, -1])),
                 ("current_leader_epoch", self.rng.choice([0, 0, 1, 5])),
                 ("last_fetched_epoch", self.rng.choice([0, 0, 1, 5]) if self.version >= 12 else -1),

@@ -8,7 +8,11 @@ from hashlib import sha256
 from pathlib import Path
 from random import Random
 
-from rafka.core.api.delete_records_request import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from rafka.core.api.delete_records_request import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsTopic,
+)
 from rafka.core.message import Message
 from tests.core.node.datapath.recorded.clients import (
     Consumer,
@@ -32,7 +36,9 @@ class Trimmer(ScriptedClient):
     def act(self):
         index = self.rng.randrange(PARTITIONS)
         partition = DeleteRecordsPartition(partition_index=index, offset=self.rng.randrange(10))
-        request = DeleteRecordsRequest(topics=[DeleteRecordsTopic(name="t", partitions=[partition])], timeout_ms=1000)
+        request = DeleteRecordsRequest(
+            topics=[DeleteRecordsTopic(name="t", partitions=[partition])], timeout_ms=1000
+        )
         return self.send(self.node_for("t", index), request, 2)
 
 
@@ -52,7 +58,14 @@ def transcript(name):
     size, kind, _ = name.split("-")
     rng = Random(name)
     site = SITES[size][0](kind, rng)
-    roles = [(Producer, 8), (Producer, 4), (IdempotentProducer, 6), *[(Consumer, 6)] * 3, (StrayFollower, 1), (Trimmer, 1)]
+    roles = [
+        (Producer, 8),
+        (Producer, 4),
+        (IdempotentProducer, 6),
+        *[(Consumer, 6)] * 3,
+        (StrayFollower, 1),
+        (Trimmer, 1),
+    ]
     if site.has_coordinator:
         roles.append((TransactionalProducer, 6))
     clients = [role(site, rng) for role, _ in roles]
@@ -66,7 +79,9 @@ def transcript(name):
         site.wait(rng.choice([0, 0, 0, 1, 60, 60, 600]) if step < STEPS - 1 else 1500)
         yield from _responses(site, clients)
     for node_id, broker in site.brokers.items():
-        for partition in sorted(broker.node.partitions, key=lambda partition: (partition.topic, partition.index)):
+        for partition in sorted(
+            broker.node.partitions, key=lambda partition: (partition.topic, partition.index)
+        ):
             if partition.topic.removeprefix(site.prefix) in ("t", "u"):
                 log = partition.log
                 segments = [(segment.base_offset, segment.size_bytes) for segment in log.segments]

@@ -1,8 +1,10 @@
 """The brokers and topics that the scripts run against, and the changes that they undergo meanwhile."""
 
 import errno
+from types import SimpleNamespace
 
 from rafka.client.security.acls import creation, deletion
+from rafka.core.api.broker_registration_request import Feature
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.api.incremental_alter_configs_request import (
@@ -15,19 +17,21 @@ from rafka.core.config.topic import MIRROR_STATE, MIRRORING
 from rafka.core.effects import StoreEffect, Write
 from rafka.core.events import Failed
 from rafka.core.machine import Decision
+from rafka.core.metadata.configs.encryption import registered_features
 from rafka.core.metadata.image import BROKER, TOPIC
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.tenant.names import prefix_for
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.store import SimStore
 from tests.core.node.brokers import Cluster
-from tests.core.node.encryption.test_encrypted_topics import A as KEYS, features
 from tests.core.node.security.acl_cases import acl
-from tests.core.node.tiering.tiered import empty_store
 from tests.core.tenant.tenant_world import AUTHORIZER, TenantWorld
 
 PARTITIONS = 3
+KEYS = "a=" + "a" * 64
 SETTINGS = {
     "plain": {},
     "unsynced": {"flush": "os"},
@@ -72,13 +76,19 @@ class FallibleBroker(TenantWorld):
     is_full = False
 
     def __init__(self, *tenants, **settings):
-        self.store = empty_store()
+        clock = SimpleNamespace(time_ns=0, at=lambda _, method, subject: method(subject))
+        self.store = SimStore(clock, RandomStream(1), SimpleNamespace(kinds={}))
         super().__init__(*tenants, **settings)
 
     def perform(self, effect):
         if isinstance(effect, StoreEffect):
             self.store.submit(effect, "host", self.disk, lambda: True, self._deliver)
-        elif self.is_full and isinstance(effect, Write) and effect.file[:2] in ("t-", "u-") and effect.file.endswith(".log"):
+        elif (
+            self.is_full
+            and isinstance(effect, Write)
+            and effect.file[:2] in ("t-", "u-")
+            and effect.file.endswith(".log")
+        ):
             self._deliver(Failed(effect.file, effect.token, "write", errno.ENOSPC, "full"))
         else:
             super().perform(effect)
@@ -174,7 +184,9 @@ class ObservedCluster(Cluster):
         for (node_id, _), line in target.lines.items():
             if line.sent:
                 unread = bytearray(line.sent), dict(line.asked)
-                self.responses += [(f"{target.node_id} to {node_id}", body) for body in line.answers().values()]
+                self.responses += [
+                    (f"{target.node_id} to {node_id}", body) for body in line.answers().values()
+                ]
                 line.sent, line.asked = unread
         return super().bring(target)
 
@@ -188,16 +200,22 @@ class ThreeBrokers:
     def __init__(self, kind, rng):
         self.kind, self.rng = kind, rng
         settings = broker_settings(rng) | {"replica.lag.time.max.ms": "2000"}
-        settings |= rng.choice([{}, {}, {"replica.fetch.max.bytes": "100"}, {"replica.fetch.min.bytes": "150"}])
+        settings |= rng.choice(
+            [{}, {}, {"replica.fetch.max.bytes": "100"}, {"replica.fetch.min.bytes": "150"}]
+        )
         if kind == "racks":
             settings["replica.selector.class"] = RACK_AWARE
         self.cluster = ObservedCluster(**settings)
         self.brokers = self.cluster.brokers
         if kind == "encrypted":
+            features = [
+                Feature(name=name, min_supported_version=low, max_supported_version=high)
+                for name, (low, high) in registered_features(self.brokers[1].node.settings).items()
+            ]
             for node_id in self.brokers:
-                self.cluster.controlled.register(node_id, 1, features=features(KEYS))
+                self.cluster.controlled.register(node_id, 1, features=features)
         self.cluster.topic("t", (1, 2, 3), (1, 3, 2), (2, 1, 3), **SETTINGS.get(kind, {}))
-        self.cluster.topic("u", (1, 2, 3), (1,), (2, 3))
+        self.cluster.topic("u", (1, 2), (1, 3), (2, 3))
         self.producer_id = 1000
 
     def connect(self, node_id):
@@ -229,7 +247,9 @@ class ThreeBrokers:
         elif change == "heal":
             self.cluster.cuts = set()
         elif change == "move":
-            self.cluster.reassign("t", self.rng.randrange(PARTITIONS), self.rng.choice([[2, 3], [3, 1], [1, 2, 3]]))
+            self.cluster.reassign(
+                "t", self.rng.randrange(PARTITIONS), self.rng.choice([[2, 3], [3, 1], [1, 2, 3]])
+            )
         else:
             self._transact()
         return change
@@ -246,12 +266,17 @@ class ThreeBrokers:
         else:
             self.producer_id += 1
             ids = {"producer_id": self.producer_id, "producer_epoch": 0, "base_sequence": 0}
-            view = memoryview(build_batch([Record(b"k", b"v")], timestamp=broker.now.wall, transactional=True, **ids))
+            view = memoryview(
+                build_batch([Record(b"k", b"v")], timestamp=broker.now.wall, transactional=True, **ids)
+            )
         broker.node.partitions.append(partition, [(view, Header(view))], broker.now)
 
 
 SITES = {
     "one": (SingleBroker, [*SETTINGS, "fork", "tenant", "bounded", "acls"]),
-    "three": (ThreeBrokers, [*(kind for kind in SETTINGS if kind not in (*IN_STORE, "restoring")), "mirrored", "racks"]),
+    "three": (
+        ThreeBrokers,
+        [*(kind for kind in SETTINGS if kind not in (*IN_STORE, "restoring")), "mirrored", "racks"],
+    ),
 }
 """By the number of brokers: the class, and its kinds."""
