@@ -129,7 +129,9 @@ def set_name(released_name: str, new_name: str) -> None:
     CHANGES["names"][released_name] = new_name
     for table in ("fields", "methods", "initial"):
         if former_name in CHANGES[table]:
-            CHANGES[table][new_name] = CHANGES[table].pop(former_name)
+            rows = CHANGES[table].pop(former_name)
+            if new_name:
+                CHANGES[table][new_name] = rows
 
 
 def add_row(missing: MissingRow) -> None:
@@ -183,7 +185,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     for option, metavar, text in (
-        ("--name", "OLD=NEW", "today's name of a class or function"),
+        ("--name", "OLD=NEW", "today's name of a class or function; empty if code translates its objects"),
         ("--field", "CLASS.OLD=NEW", "today's name of a field; empty if the field is obsolete"),
         ("--method", "CLASS.OLD=NEW", "today's name of a method that is stored as a callback"),
         ("--initial", "CLASS.FIELD=EXPRESSION", "the value of a new field in an old snapshot"),

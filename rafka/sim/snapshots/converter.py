@@ -48,6 +48,10 @@ class MissingRow(RecordingError):
         """The class of the field or method. None if the row is about a class or a function."""
 
 
+class Removed:
+    """An object of a class whose row in `changes.toml` is empty. It keeps all its fields, for code to translate."""
+
+
 class Converter:
     """Converts one snapshot. added: by class, the initial values of new fields that have no attrs default.
 
@@ -76,6 +80,14 @@ class Converter:
         while self._unfilled:  # a queue, because chains of objects can be deeper than the stack
             self._fill(self._unfilled.popleft())
         return new
+
+    def removed(self, class_name: str) -> list[Any]:
+        """Return the objects of a removed class, by its short name in release 0.2.0."""
+        return [
+            new
+            for new in self.objects.values()
+            if isinstance(new, Removed) and type(new).__name__ == class_name
+        ]
 
     def complete(self, *gradual: type) -> None:
         """Give every object the fields that it still lacks. Raises: MissingRow.
@@ -124,7 +136,7 @@ class Converter:
         name = self._renames["methods"].get(old_owner.name, {}).get(old_name, old_name)
         kind = type(owner)
         current_name = today(kind, name, "methods")
-        if not current_name:
+        if not current_name or isinstance(owner, Removed):
             return None  # the method is gone, and `migration.py` replaces the state that refers to it
         if not hasattr(owner, current_name):
             raise MissingRow(f"unknown method {kind.__name__}.{name}", "methods", name, kind)
@@ -155,6 +167,8 @@ def resolve(old_name: str, renames: Renames = RENAMES) -> Any:
     """Return today's class or function for a name in a snapshot. Raises: RecordingError."""
     released_name = renames["names"].get(old_name, old_name)
     module, _, name = CHANGES["names"].get(released_name, released_name).rpartition(".")
+    if not name:
+        return type(released_name.rpartition(".")[2], (Removed,), {})
     try:
         return SnapshotUnpickler(b"", None).find_class(f"rafka.{module}", name)
     except (AttributeError, ImportError, RecordingError) as error:
@@ -199,7 +213,7 @@ def _locate(root: Any, path: list[str]) -> tuple[Any, str] | None:
             if not hasattr(owner, part):  # the value has moved into a part that the release lacked
                 object.__setattr__(owner, part, _value_of_new_field(owner, part))
             owner = getattr(owner, part)
-        if field not in declared_fields(owner.__class__):
+        if not isinstance(owner, Removed) and field not in declared_fields(owner.__class__):
             raise MissingRow(f"unknown field {kind.__name__}.{released_name}", "fields", released_name, kind)
     return owner, field
 

@@ -1,4 +1,4 @@
-"""Gives the fetches and fetch sessions of a released snapshot their entries. None of them is idle at first."""
+"""Translates the fetches and fetch sessions of a released snapshot."""
 
 from typing import Any
 
@@ -10,7 +10,7 @@ from rafka.sim.snapshots.converter import Converter
 
 
 def renew_fetches(converter: Converter, handler: FetchHandler) -> None:
-    """Translate all that the converter has met. A divided attempt begins again."""
+    """Give the fetches and sessions of 0.1.0 their entries, none of them idle. A divided attempt begins again."""
     for old, new in list(converter.objects.items()):
         match new:
             case Partition():
@@ -29,3 +29,16 @@ def renew_fetches(converter: Converter, handler: FetchHandler) -> None:
                 pass
     for fetch, attempt in handler._divided.items():
         attempt.entries = fetch.context.own
+
+
+def connect_fetches(converter: Converter, handler: FetchHandler) -> None:
+    """Share the handler's recorded state with its responder, and derive what fetches now compute when they begin."""
+    responder = handler._responder
+    responder.errors = handler.errors
+    responder.repeats = handler.repeats
+    responder.throttle = handler._reader.throttle
+    for new in converter.objects.values():
+        if isinstance(new, DelayedFetch):
+            new.seeks_replica = handler.nearest is not None and bool(new.request.rack_id)
+    for fetch, attempt in handler._divided.items():
+        attempt.limit_bytes = min(max(fetch.request.max_bytes, 0), handler.bytes_max)

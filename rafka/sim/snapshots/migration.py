@@ -24,9 +24,7 @@ from rafka.core.api.broker_registration_response import BrokerRegistrationRespon
 from rafka.core.api.fetch_request import FetchPartition
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.metadata_response import MetadataResponseTopic
-from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api.update_mirror_request import SourceTopic
-from rafka.core.append import AppendOptions, AppendResult
 from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.config.broker import AUTO_UPGRADE
 from rafka.core.config.log import RECEIPTS_HOLD, LogConfig
@@ -35,7 +33,6 @@ from rafka.core.coordinator.group.history import GroupHistory
 from rafka.core.coordinator.group.shard import GroupShard
 from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.counters import Histogram
-from rafka.core.events import Requested
 from rafka.core.log.compaction.removals import LogErasure, Removals
 from rafka.core.log.log import Log
 from rafka.core.log.segment import Segment
@@ -50,7 +47,6 @@ from rafka.core.node.coordinators.fan_out import SplitRequest
 from rafka.core.node.coordinators.runtime import _Continuation, _Load, _StableRead, _Write
 from rafka.core.node.datapath.delayed_fetch import DelayedFetch
 from rafka.core.node.datapath.loaded_replies import SliceLoad
-from rafka.core.node.datapath.produce import DelayedProduce, PartitionAppend
 from rafka.core.node.node import Node
 from rafka.core.node.quota.stage import _QUOTA_KEYS, _OpenRequest
 from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
@@ -64,7 +60,7 @@ from rafka.core.node.share.dead_letters import DeadLetterWriter
 from rafka.core.node.share.handler import ShareFetchHandler
 from rafka.core.node.share.unsent import UnsentRecords
 from rafka.core.node.startup import Stage
-from rafka.core.plain_produce import PlainHead, PlainProduce
+from rafka.core.plain_produce import PlainProduce
 from rafka.core.quota.entity import CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE
 from rafka.core.record.encryption import NO_KEYS
 from rafka.core.recording.format import RecordingError
@@ -87,7 +83,7 @@ from rafka.net.native.topic_journal import TopicJournal
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.snapshots.converter import RENAMES, AddedFields, Converter
 from rafka.sim.snapshots.copiers import split_copiers
-from rafka.sim.snapshots.fetches import renew_fetches
+from rafka.sim.snapshots.fetches import connect_fetches, renew_fetches
 from rafka.sim.snapshots.produces import renew_produces
 from rafka.sim.snapshots.senders import renew_senders
 from rafka.sim.snapshots.stand_ins import StandIn, read_stand_ins
@@ -119,7 +115,6 @@ ADDED: AddedFields = {
         "doubted_ns": None,
         "hides_fillers": False,
     },
-    DelayedProduce: lambda: {"acks": -1},
     FetchPartition: lambda: {"verify": False},
     IsrProposal: lambda: {"confirms": True},  # the releases confirmed no ISR anew
     KafkaSession: lambda: {"authenticator": None},
@@ -220,12 +215,13 @@ def _add_new_parts(converter: Converter, node: Node) -> None:
     """Add the parts that the releases lacked, and that depend on other objects: policies, supervision and checks."""
     node.services.supervise()
     renew_produces(converter, node)
+    connect_fetches(converter, node.fetches)
     node.log_manager.image = node.image
     for new in converter.objects.values():
         if isinstance(new, Partition):
             new.policy = node.partitions.policy_for(new.log.config)
         elif isinstance(new, LogConfig):
-            new.__attrs_post_init__()  # finds its shortcuts
+            new.__attrs_post_init__()  # derives its flags
         elif isinstance(new, LeaderHints):
             new.partitions = node.partitions
         elif isinstance(new, ShareFetchHandler):
@@ -284,31 +280,6 @@ def _give_context(new: Any, node: Node) -> None:
             pass
 
 
-def _carry_options(new: object, produces: dict[str, Any]) -> None:
-    """Give a native session's append what the produce handler kept for it. produces: that handler's recorded fields."""
-    conditions, repeats = produces["conditions"], produces["repeats"]
-    match new:
-        case PlainHead(is_built_here=True):
-            object.__setattr__(new, "options", AppendOptions(compares_repeats=True))
-        case Requested(body=ProduceRequest() as body) if new.conn in repeats:
-            options = AppendOptions(conditions.get((new.conn, new.correlation)), compares_repeats=True)
-            for topic in body.topic_data:
-                topic.partition_data = [
-                    options.append_of(partition_data.index, partition_data.records or b"")
-                    for partition_data in topic.partition_data
-                ]
-        case DelayedProduce() if new.correlation in repeats.get(new.conn, ()):
-            results = new.response.responses[0].partition_responses
-            (former,) = results
-            result = AppendResult(**{name: getattr(former, name) for name in former.__slots__})
-            result.is_repeat = True
-            results[0] = result
-            for part in new.parts:
-                part.result = result
-        case _:
-            pass
-
-
 def _restore_secrets(server: StandIn, converter: Converter, recorded: Settings | None) -> None:
     """Give the snapshot's settings their secrets, which the constructor of a node needs."""
     if recorded is not None:
@@ -339,7 +310,6 @@ def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
         if isinstance(new, Log):
             old = stand_in.fields
             new.move_hold(RECEIPTS_HOLD, keep_from=old["hashed_offset"], compact_to=old["kept_offset"])
-        _carry_options(new, server.fields["node"].fields["produces"].fields)
         if isinstance(new, DeadLetterWriter):
             new.brokers = node.context.brokers
         elif isinstance(new, _OpenRequest):
@@ -379,12 +349,6 @@ def _reshape(new: object, old: dict[str, Any], node: Node) -> None:
             new.admission.writes = unanswered - sum(
                 request.api_key in WRITES for request in new.admission.held
             )
-        case PartitionAppend():
-            new.owner = node.produces
-        case Partition() if new.kept is not new.acks:
-            for _, waiter in new.kept._queue:
-                if isinstance(waiter, PartitionAppend):
-                    waiter.request.acks = 1
         case OffsetWaiters():
             new._queue = [(offset, _commit_waiter(waiter, node)) for offset, waiter in new._queue]
         case Histogram():
@@ -474,11 +438,10 @@ def _bind_timeouts(node: Node) -> None:
     methods: dict[type, Any] = {
         DelayedDeleteRecords: node.queries._timed_out,
         DelayedFetch: node.fetches._timed_out,
-        DelayedProduce: node.produces._timed_out,
     }
     parked: dict[Any, Any] = node.purgatory._parked
     for ticket, request in parked.items():
-        if not isinstance(request, tuple):  # `renew_produces` has already paired the plain produces
+        if not isinstance(request, tuple):  # `renew_produces` has already paired the produces
             parked[ticket] = request, methods[type(request)]
 
 

@@ -10,18 +10,17 @@ from rafka.core.log.formats import producer_snapshot
 from rafka.core.metadata.partitions import elections
 from rafka.core.node import metadata_publisher, node
 from rafka.core.node.coordinators import loader
+from rafka.core.node.datapath import backlog, fetch
 from rafka.core.node.replicas import fetcher
-from rafka.core.node.requests import controller, fetch
+from rafka.core.node.requests import controller
 from rafka.core.node.routing import bulk
-from rafka.core.node.validation import backlog, division
 from rafka.core.record.stream import TURN_NS
-from rafka.net.kafka import plain_produce
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
 from tests.core.node.requests.test_request_cost import set_part_size
 
 STEPS = {
-    "divide": division.DividedProduces,
+    "_serve": backlog.Backlog,
     "_continue": metadata_publisher.MetadataPublisher,
     "drop_stale_slices": fetch.FetchAttempt,
     "_give_way": controller.ControllerRuntime,
@@ -36,12 +35,9 @@ def steps(monkeypatch):
     monkeypatch.setattr(metadata_publisher, "LOGS_A_TURN", 1)
     monkeypatch.setattr(metadata_publisher, "DELETIONS_A_TURN", 1)
     monkeypatch.setattr(controller, "RECORDS_AT_ONCE", 1)
-    monkeypatch.setattr(division, "PART_PARTITIONS", 1)
-    monkeypatch.setattr(fetch, "PARTITIONS_A_TURN", 1)
-    monkeypatch.setattr(fetch, "FAST_PARTITIONS_A_TURN", 1)
-    monkeypatch.setattr(plain_produce, "PLAIN_PARTITIONS_MAX", 1)
+    monkeypatch.setattr(fetch, "WORK_A_TURN", 1)
     monkeypatch.setattr(fetcher, "BATCHES_A_TURN", 2)
-    monkeypatch.setattr(backlog, "PART_PARTITIONS", 1)
+    monkeypatch.setattr(backlog, "PORTION_WEIGHT", 1)
     monkeypatch.setattr(sweep, "SWEEP_NS", 1)
     monkeypatch.setattr(node, "ALARMS_A_TURN", 1)
     monkeypatch.setattr(loader, "STEP_BYTES", 100)

@@ -24,7 +24,15 @@ from rafka.core.replication.leader import LeaderState
 from rafka.core.types import FileSlice
 from rafka.net.server import Server
 from rafka.sim.replay.replayer import Chain, Replay, ReplayEntropy, life_in
-from rafka.sim.snapshots.converter import RENAMES, Converter, declared_fields, name_of, resolve, today
+from rafka.sim.snapshots.converter import (
+    RENAMES,
+    Converter,
+    Removed,
+    declared_fields,
+    name_of,
+    resolve,
+    today,
+)
 from rafka.sim.snapshots.migration import SECOND_SOURCE, migrate
 from rafka.sim.snapshots.stand_ins import read_stand_ins
 from tests.cli.process import ENVIRONMENT, ROOT
@@ -110,7 +118,7 @@ def test_migrated_snapshots_have_todays_fields_and_one_of_each_part(segments):
         assert {name: counts[name] for name in PARTS} == dict.fromkeys(PARTS, 1), "extend converter.PARTS"
         seen |= set(counts) | {"producer state" for one in node.partitions if one.log.producers._states}
     assert seen >= {
-        *("producer state", "PendingWrite", "Cohort", "DelayedProduce", "DelayedFetch", "_Session"),
+        *("producer state", "PendingWrite", "Arrivals", "DelayedProduce", "DelayedFetch", "_Session"),
         *("ReplyAddress", "_Write", "_Load", "LeaderState", "FollowerState", "ReplicaFetcher", "_Forwarded"),
     }
 
@@ -224,6 +232,8 @@ print(json.dumps({name: getattr(one, "__slots__", ()) for name, one in found.ite
     slots = json.loads(run_released(released, "-c", code, *RENAMES["names"], *RENAMES["fields"]))
     for name, fields in slots.items():
         kind, renames = resolve(name), RENAMES["fields"].get(name, {})
+        if isinstance(kind, type) and issubclass(kind, Removed):
+            continue
         for field in set(fields) - {"__weakref__"}:
             released_name = renames.get(field, field).partition(".")[0]
             current_name = today(kind, released_name).partition(".")[0]

@@ -8,8 +8,8 @@ import pytest
 
 from rafka.core.events import Unanswered
 from rafka.core.log.segment import Segment
-from rafka.core.node.datapath.produce import DelayedProduce
 from rafka.core.recording.frozen import SnapshotUnpickler, freeze
+from rafka.core.node.datapath.delayed_fetch import DelayedFetch
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.replay.replayer import ReplayEntropy
 from rafka.sim.snapshots.converter import CHANGES, Converter, MissingRow, name_of
@@ -42,11 +42,13 @@ def test_a_new_field_needs_no_row(monkeypatch):
 
 
 def test_a_new_field_that_only_the_caller_knows_names_the_tool(monkeypatch):
-    monkeypatch.delitem(ADDED, DelayedProduce)
-    with pytest.raises(MissingRow, match=r"DelayedProduce.acks: run `python -m tools.migrate_snapshots`"):
+    monkeypatch.setitem(CHANGES["fields"][name_of(DelayedFetch)], "until_ns", "")  # as if the release lacked it
+    with pytest.raises(
+        MissingRow, match=r"DelayedFetch.until_ns: run `python -m tools.migrate_snapshots`"
+    ):
         migrated_classes(RELEASED_SOURCE)
-    monkeypatch.setitem(CHANGES["initial"], name_of(DelayedProduce), {"acks": "-1"})
-    assert "DelayedProduce" in migrated_classes(RELEASED_SOURCE)
+    monkeypatch.setitem(CHANGES["initial"], name_of(DelayedFetch), {"until_ns": "0"})
+    assert "DelayedFetch" in migrated_classes(RELEASED_SOURCE)
 
 
 class Example:
