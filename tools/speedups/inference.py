@@ -14,7 +14,7 @@ from tools.speedups.sources import Class, Definition, Function, Module, Variable
 
 @dataclass(frozen=True)
 class Type:
-    """A static type. Every type but INT and BOOL includes None."""
+    """A static type. Every type but INT, BOOL and tuples of INT includes None."""
 
     name: str
     arguments: tuple["Type", ...] = ()
@@ -32,7 +32,12 @@ class Type:
 
     @property
     def optional(self) -> "Type":
-        return OBJECT if self in (INT, BOOL) else self
+        return OBJECT if self in (INT, BOOL) or self.is_int_tuple else self
+
+    @property
+    def is_int_tuple(self) -> bool:
+        """Whether a function returns such a value as a C struct."""
+        return self.name == "tuple" and set(self.arguments) == {INT}
 
     @property
     def item(self) -> "Type":
@@ -112,6 +117,7 @@ def field_type(cls: Class, name: str) -> Type:
     return Scope(constructor.module, constructor).type_of(variable.value)
 
 
+@cache
 def result_type(function: Function) -> Type:
     return annotated(function.module, function.node.returns)
 
@@ -133,7 +139,7 @@ class Scope:
 
     def is_global(self, node: ast.expr) -> bool:
         """Return whether an expression uses no local variable."""
-        return not any(isinstance(part, ast.Name) and part.id in self.local_names for part in ast.walk(node))
+        return self.local_names.isdisjoint(_names_in(node))
 
     def resolve(self, node: ast.expr) -> Definition | None:
         return self.module.resolve(node) if self.is_global(node) else None
@@ -227,6 +233,10 @@ class Scope:
                 return join(self.type_of(first), self.type_of(second))
             case ast.Name("range"), _:
                 return Type("sequence", (INT,))
+            case ast.Name("memoryview"), _:
+                return BUFFER
+            case ast.Name("reversed"), [items]:
+                return Type("sequence", (self.type_of(items).item,))
             case ast.Name("list" | "sorted"), [items]:
                 return Type("list", (self.type_of(items).item,))
             case ast.Name("enumerate"), [items]:
@@ -255,6 +265,13 @@ class Scope:
             case "int", "bit_length", _:
                 return INT
         return OBJECT
+
+
+@cache
+def _names_in(node: ast.AST) -> frozenset[str]:
+    if isinstance(node, ast.Name):
+        return frozenset([node.id])
+    return frozenset().union(*map(_names_in, ast.iter_child_nodes(node)))
 
 
 def _variable_type(variable: Variable) -> Type:
