@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def protocol_of(served: Mapping[int, tuple[int, int]], *, has_plain: bool = True) -> KafkaProtocol:
-    """Return the protocol for a node's APIs. `has_plain` enables the fast path of `core/plain_produce.py`."""
+    """Return the protocol for a node's APIs. `has_plain` enables the short form of `core/plain_produce.py`."""
     encoders: dict[int, Any] = {
         PRODUCE: produce.encode_response,
         FETCH: fetch.encode_response,

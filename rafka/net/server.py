@@ -447,7 +447,7 @@ class Server(Generic[W]):
 
     @hot
     def _acknowledge(self, produces: Sequence[PlainProduce]) -> None:
-        """Answer committed produces of the fast path (`core/plain_produce.py`)."""
+        """Answer committed plain produces (`core/plain_produce.py`)."""
         connections = self._connections
         for produce in produces:
             conn = produce.conn

@@ -91,7 +91,7 @@ class Session(Protocol):
         """Take a response, and return the requests that it releases. Raises LocalProtocolError."""
 
     def acknowledge(self, produce: PlainProduce) -> Sequence[ClientRequest]:
-        """Like `answer`, for a committed request of this session that took the fast path (`core/plain_produce.py`)."""
+        """Like `answer`, for a committed plain produce of this session (`core/plain_produce.py`)."""
 
     def error_for(self, correlation: int) -> object | None:
         """Return a substitute for a response that cannot be encoded; None closes the connection."""

@@ -125,7 +125,7 @@ class Runner:
             self.node_id = directory.node_id
             self._node = Node(settings, identity, SystemEntropy(), Compression())
             server = serving(self._node, settings)
-            server.protocol.has_plain = False  # no fast path: the faults must see every request decoded
+            server.protocol.has_plain = False  # the faults must see every request decoded
             server.node = wrap(self._node)
             self._harness = Harness(server, clock)
             self._driver = choice.driver(self._note)

@@ -1,6 +1,6 @@
 """Recognises *plain* produces, those for partitions of one topic, by their repeated prefix.
 
-`core/plain_produce.py` describes the fast path that they take. Apart from the correlation id, the bytes before the
+`core/plain_produce.py` describes their form inside the node. Apart from the correlation id, the bytes before the
 partitions are the same in each request of a producer to a topic. They are looked up in a cache instead of being
 decoded, and the response is a template with a few numbers for each partition. A prefix is cached only if the general
 codec has decoded its request and encodes it to the same bytes. Its meaning does not depend on the bytes after it, so

@@ -3,7 +3,7 @@
 Requests may be processed concurrently (`request_order.py`), but their responses leave in request order, as Kafka
 guarantees. Each request therefore gets a *slot* in a queue, where an early response waits. `unanswered` counts the
 open requests, so that the server can stop reading. A *plain* produce is one for partitions of a single
-topic, which takes a fast path (`plain_produce.py`).
+topic, which has a cheaper decoder (`plain_produce.py`).
 
 If a request cannot be understood, its sender could not understand a response either. The session raises
 RemoteProtocolError, and the caller closes the connection, as Kafka's SocketServer does. Requests that came in the
@@ -86,7 +86,7 @@ class _Dialect:
         self.head_tags = (0,) if is_tagged else ()
         """The values that `head` needs after the correlation id: the count of tagged fields, if it has one."""
         self.plains: PrefixCache | None = None
-        """The cached prefixes of plain produces; None if this version has no fast path."""
+        """The cached prefixes of plain produces; None if this version has none."""
 
 
 @hot
@@ -111,7 +111,7 @@ class KafkaProtocol:
         """By API key, the hand-written decoders, and below the encoders. Other APIs use the generated codecs."""
         self.encoders = encoders or {}
         self.has_plain = has_plain
-        """Whether plain produces take the fast path."""
+        """Whether produces may be plain."""
         self._dialects: dict[tuple[int, int], _Dialect] = {}
         self.meters: dict[int, Meter] = {}
         """The counters of each API that has been used."""
@@ -317,7 +317,7 @@ class KafkaSession:
         return admission.released() if admission.held else ()
 
     def _plain_slot(self, correlation: int) -> _PlainSlot:
-        """Find the slot of a plain produce that the node served on the general path. It is usually near the front."""
+        """Find the slot of a plain produce that the node answered with a `Reply`. It is usually near the front."""
         for slot in self._order:
             if isinstance(slot, _PlainSlot) and slot.correlation == correlation:
                 assert slot.pieces is None, "a request is answered once"

@@ -87,7 +87,7 @@ class NativeConnection:
     conn: ConnId
     node: NodeContext
     has_plain: bool
-    """Whether produces may take the fast path."""
+    """Whether produces may be plain."""
     outcomes: CommandOutcomes
     client_id: str | None = None
     selected: PartitionName | None = None

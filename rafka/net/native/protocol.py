@@ -28,7 +28,7 @@ class NativeProtocol:
     listener: str
     node: NodeContext
     kafka: KafkaProtocol
-    """The node's Kafka protocol, which says whether produces may take the fast path."""
+    """The node's Kafka protocol, which says whether produces may be plain."""
     journal: TopicJournal
     members: dict[tuple[str, str], NativeCommand]
     shared: SharedBatches

@@ -179,7 +179,7 @@ class SeedRun:
     ) -> CheckedBroker:
         """Return a broker that applies the test's aimed faults."""
         broker = current_broker(settings, identity, entropy, quorum)
-        broker.protocol.has_plain = False  # no fast path: the faults must see every request decoded
+        broker.protocol.has_plain = False  # the faults must see every request decoded
         broker.node = FaultyNode(
             broker.core,
             self._aimed_faults[identity.node_id],

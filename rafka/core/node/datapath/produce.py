@@ -18,6 +18,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import Outbox
 from rafka.core.node.broker_client import BrokerClient
@@ -185,7 +186,7 @@ class ProduceHandler:
     def leadership_proven(self, partition: Partition, now: Now) -> None:
         """Send the sequence errors that waited for proof that this broker still leads the partition."""
         for part in partition.proven():
-            part.committed(now)
+            part.lost(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, now)
 
     @hot
     def end_turn(self) -> None:

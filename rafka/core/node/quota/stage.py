@@ -161,7 +161,7 @@ class QuotaStage:
         return response
 
     def allows_plain(self, produce: PlainProduce, client: ClientIdentity, now: Now) -> bool:
-        """Return whether a produce stays within its quotas: the fast path cannot report a throttle time."""
+        """Return whether a produce stays within its quotas: a plain response cannot report a throttle time."""
         if produce.conn in self.mutes.muted or produce.head.client_id != client.client_id:
             return False
         limits = self._quotas_of(produce.conn, client).limits

@@ -43,7 +43,7 @@ class RequestLog:
         return request
 
     def allows_plain(self, _produce: PlainProduce, _client: ClientIdentity, _now: Now, /) -> bool:
-        """Refuse the fast path, whose responses no stage sees."""
+        """Refuse plain produces, whose responses no stage sees."""
         return False
 
     def disconnected(self, _conn: ConnId, /) -> None:

@@ -81,7 +81,7 @@ def produce_response(topics: list[TopicProduceResponse]) -> ProduceResponse:
 
 
 def requested(produce: PlainProduce) -> Requested:
-    """Convert a produce in the fast path's form into a general request."""
+    """Convert a plain produce into a fully decoded request."""
     head = produce.head
     assert head.api_version >= PLAIN_FROM
     make_data = partition_data if head.options is None else head.options.append_of

@@ -7,7 +7,7 @@ A stage may answer a request, replace it, or register an amendment: a function t
 sent, and may change it. A request out of an Envelope passes the stages again at the controller, with
 `client.is_forwarded`. A node's requests to itself pass no stage.
 
-A plain produce is a simple Produce request that takes the fast path (`core/plain_produce.py`). A stage does not see
+A plain produce is a simple Produce request that is not fully decoded (`core/plain_produce.py`). A stage does not see
 it in `admit`, and is only asked whether to allow it.
 """
 
@@ -55,7 +55,7 @@ class RequestStage(Protocol):
         """Return the request or its replacement, with the same conn and correlation; None: it is disposed of."""
 
     def allows_plain(self, produce: PlainProduce, client: ClientIdentity, now: Now, /) -> bool:
-        """Return whether a produce may take the fast path. Even then it may arrive in `admit` instead.
+        """Return whether a produce may stay plain. Even then it may arrive in `admit` instead.
 
         Its client id is in `produce.head`; that of `client` may be older.
         """
@@ -74,7 +74,7 @@ class RequestStages:
     ordered: tuple[RequestStage, ...] = ()
     """The stages that exist, in the order in which a request passes them."""
     plain_observers: list[Callable[[PlainProduce, ClientIdentity, Now], None]] = field(factory=list)
-    """Called for each produce that the fast path has appended."""
+    """Called for each plain produce that is served."""
     decision_observers: list["DecisionObserver"] = field(factory=list)
     """Called with each decision of the authorizer."""
     denial_observers: list[Callable[[ClientIdentity, str, str, Now], None]] = field(factory=list)

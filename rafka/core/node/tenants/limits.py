@@ -74,7 +74,7 @@ class LimitStage:
         return account is None or not account.is_full(STORAGE)
 
     def plain_appended(self, produce: PlainProduce, client: ClientIdentity, _now: Now) -> None:
-        """Count a produce of the fast path."""
+        """Count a plain produce."""
         if account := self.meter.accounts.get(client.tenant):
             account.counted[REQUESTS] += 1
             if account.limit(STORAGE) is not None:

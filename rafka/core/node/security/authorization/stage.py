@@ -85,7 +85,7 @@ class AuthorizationStage:
         return self.policy.decide(client, "", rights.CLUSTER_ACTION, CLUSTER_NAME).is_allowed
 
     def allows_plain(self, produce: PlainProduce, _client: ClientIdentity, now: Now) -> bool:
-        """See `RequestStage`. A topic's first produce takes the general path, which fills the cache."""
+        """See `RequestStage`. A topic's first produce goes through `admit`, which fills the cache."""
         grants, stages = self.records.current(produce.conn, now), self._stages
         if grants is None:
             return False
