@@ -14,10 +14,12 @@ from rafka.core.api.produce_response import (
 from rafka.core.events import Requested
 from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, PlainProduce
 from rafka.core.types import Buffer, Uuid
+from rafka.speedups import hot
 
 _NO_LEADER = LeaderIdAndEpoch()
 
 
+@hot
 def partition_data(index: int, records: Buffer) -> PartitionProduceData:
     """Return one partition of a request."""
     data = object.__new__(PartitionProduceData)
@@ -47,6 +49,7 @@ def produce_request(
     return request
 
 
+@hot
 def accepted(index: int) -> PartitionProduceResponse:
     """Return a partition's result without an error."""
     result = object.__new__(PartitionProduceResponse)
@@ -78,7 +81,7 @@ def produce_response(topics: list[TopicProduceResponse]) -> ProduceResponse:
 
 
 def requested(produce: PlainProduce) -> Requested:
-    """Convert a produce in the fast path's form into a general request."""
+    """Convert a plain produce into a fully decoded request."""
     head = produce.head
     assert head.api_version >= PLAIN_FROM
     make_data = partition_data if head.options is None else head.options.append_of
