@@ -170,6 +170,15 @@ def array_item(index: int) -> int:
 
 
 @hot
+def array_append(number: int, is_signed: bool) -> object:
+    numbers = array("q" if is_signed else "I")
+    for count in range(9):
+        numbers.append(count)
+        numbers.append(number)
+    return numbers
+
+
+@hot
 def list_items(numbers: list[int], index: int) -> object:
     numbers[index] += 1
     return numbers[index], numbers

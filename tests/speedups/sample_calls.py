@@ -70,6 +70,7 @@ def leaks() -> object:
         while calls > 0:
             calls -= len(list(outcomes_of(function)))
         gc.collect()
+        sys._clear_type_cache()  # it keeps up to 4,096 names alive
         shared = (None, True, False, DATA, sample.Account, sample.Plain, *NUMBERS)
         return [sys.getallocatedblocks(), *map(sys.getrefcount, shared)]
 

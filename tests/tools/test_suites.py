@@ -43,7 +43,7 @@ def test_every_combination_of_marks_has_a_suite_that_looks_everywhere_for_it():
 
 
 def test_the_table_names_paths_that_exist():
-    paths = [path for suite in SUITES.values() for path in expanded(f"{suite.paths} {suite.brief_paths}")]
+    paths = [path for suite in SUITES.values() for path in expanded(suite.paths)]
     paths += [prefix.partition("::")[0] for prefixes in MARKS_BY_PREFIX.values() for prefix in prefixes]
     assert [path for path in (*paths, *UNDIVIDED_FILES) if not (ROOT / path).exists()] == []
 
