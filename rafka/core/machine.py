@@ -137,6 +137,7 @@ class Alarms(Generic[K]):
         """Return whether the alarm `key` is set."""
         return key in self._due
 
+    @hot
     def set(self, key: K, at: MonoNs) -> None:
         """Set, or move, the alarm `key`."""
         if self._due.get(key) == at:
@@ -381,8 +382,11 @@ class Timeouts:
         """Return the earliest deadline."""
         return self.earliest if self._queues else None
 
+    @hot
     def _find_earliest(self) -> None:
-        self.earliest = min([queue[0][0] for queue in self._queues.values()]) if self._queues else NEVER
+        self.earliest = NEVER
+        for queue in self._queues.values():
+            self.earliest = min(self.earliest, queue[0][0])
 
     @hot
     def _prune(self, timeout_ms: int) -> None:

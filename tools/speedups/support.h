@@ -376,17 +376,27 @@ static PyObject *expose_fields(const char *c_name, PyObject *types) {
 #define PARAMETERS_MAX 16
 static int is_interpreted;
 
-/* Stands in for a Python function, which supplies its attributes, and takes the calls with keyword arguments. */
-typedef struct { PyObject_HEAD vectorcallfunc call; FunctionRow *row; PyObject *function; } Entry;
+/* Stands in for a Python function, which supplies its attributes, and takes the calls whose arguments need sorting.
+   `names` has the names of the parameters if some are keyword-only, and is NULL otherwise. */
+typedef struct { PyObject_HEAD vectorcallfunc call; FunctionRow *row; PyObject *function, *names; } Entry;
+
+/* Whether a call's keywords are exactly the keyword-only parameters, in their order. */
+static int are_in_order(Entry *entry, Py_ssize_t count, PyObject *keywords) {
+    PyCodeObject *code = (PyCodeObject *)PyFunction_GET_CODE(entry->function);
+    if (!entry->names || count != code->co_argcount || count + Py_SIZE(keywords) != entry->row->parameter_count) return 0;
+    for (Py_ssize_t index = 0; index < Py_SIZE(keywords); index++)
+        if (PyTuple_GET_ITEM(keywords, index) != PyTuple_GET_ITEM(entry->names, count + index)) return 0;
+    return 1;
+}
 
 static PyObject *call_entry(PyObject *self, PyObject *const *arguments, size_t flags, PyObject *keywords) {
     Entry *entry = (Entry *)self;
     Py_ssize_t count = PyVectorcall_NARGS(flags), missing = entry->row->parameter_count - count;
-    if (!is_interpreted && !keywords) {
+    if (!is_interpreted && keywords && are_in_order(entry, count, keywords)) return entry->row->enter((PyObject **)arguments);
+    if (!is_interpreted && !keywords && !entry->names) {
         if (!missing) return entry->row->enter((PyObject **)arguments);
         PyObject *defaults = PyFunction_GET_DEFAULTS(entry->function), *all[PARAMETERS_MAX];
-        int has_named = ((PyCodeObject *)PyFunction_GET_CODE(entry->function))->co_kwonlyargcount;
-        if (defaults && !has_named && 0 < missing && missing <= Py_SIZE(defaults) && count + missing <= PARAMETERS_MAX) {
+        if (defaults && 0 < missing && missing <= Py_SIZE(defaults) && count + missing <= PARAMETERS_MAX) {
             for (Py_ssize_t index = 0; index < count + missing; index++)
                 all[index] = index < count ? arguments[index]
                                            : PyTuple_GET_ITEM(defaults, Py_SIZE(defaults) - missing + index - count);
@@ -412,6 +422,7 @@ static PyObject *reduce_entry(PyObject *self, PyObject *protocol) { return PyObj
 
 static void free_entry(PyObject *self) {
     Py_DECREF(((Entry *)self)->function);
+    Py_XDECREF(((Entry *)self)->names);
     PyObject_Free(self);
 }
 
@@ -437,5 +448,8 @@ static PyObject *new_entry(const char *c_name, PyObject *function) {
     entry->call = call_entry;
     entry->row = row;
     entry->function = Py_NewRef(function);
+    PyCodeObject *code = (PyCodeObject *)PyFunction_GET_CODE(function);
+    entry->names = NULL;
+    if (code->co_kwonlyargcount && !(entry->names = PyCode_GetVarnames(code))) Py_CLEAR(entry);
     return (PyObject *)entry;
 }

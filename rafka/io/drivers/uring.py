@@ -162,6 +162,7 @@ class UringDriver:
             elif kind == DESCRIPTOR:
                 self._signalled(number, flags)
 
+    @hot
     def _number(self) -> int:
         self._last_number += 1
         return self._last_number
@@ -267,6 +268,7 @@ class UringDriver:
             offset=operation.position(),
         )
 
+    @hot
     def _remember(self, operation: DiskOperation) -> int:
         number = self._number()
         self._operations[number] = operation

@@ -119,11 +119,13 @@ class Disk:
             Measure: self._measure,
         }
 
+    @hot
     def answer(self, event: DiskEvent) -> None:
         """Report an event if it has a token or is a failure."""
         if event.token or isinstance(event, Failed):
             self.answers.append(event)
 
+    @hot
     def synced(self, kind: int, began: int, result: int) -> None:
         """Count a sync that has ended. `kind` is FILE or DIRECTORY, and `began` is its start in monotonic ns."""
         self.tally.syncs[kind].add(monotonic_ns() - began)
@@ -144,6 +146,7 @@ class Disk:
         self._queued.append(effect)
         return True
 
+    @hot
     def retry_queued(self) -> None:
         """Perform the queued effects after an operation has ended, until descriptors run out again."""
         if not self._queued:
@@ -193,6 +196,7 @@ class Disk:
 
         return self._headroom.retry(effect, write)
 
+    @hot
     def _in_order(self, effect: Sync | Read | Truncate) -> None:
         """Start an effect on an existing file, or let it wait for the file's earlier operations."""
         if self._queued:
@@ -240,12 +244,13 @@ class Disk:
         self.files.hold(opened)
         self.pending += 1
 
-    @staticmethod
-    def _may_start(opened: OpenFile, effect: DiskEffect) -> bool:
+    @hot
+    def _may_start(self, opened: OpenFile, effect: DiskEffect) -> bool:
         if isinstance(effect, Sync):
             return not opened.syncing
         return isinstance(effect, Read) or opened.reads == 0
 
+    @hot
     def _start(self, opened: OpenFile, effect: DiskEffect) -> None:
         if isinstance(effect, Sync):
             opened.syncing, opened.is_dirty = True, False
@@ -271,10 +276,12 @@ class Disk:
         self._begin(opened)
         self.background.sync(EvictionSync(self, opened), is_dir=False)
 
+    @hot
     def _begin(self, opened: OpenFile) -> None:
         self.files.hold(opened)
         self.pending += 1
 
+    @hot
     def ended(self, opened: OpenFile) -> None:
         """Release a file after an operation, and start the effects that waited for it."""
         while opened.waiting and self._may_start(opened, opened.waiting[0]):
@@ -283,6 +290,7 @@ class Disk:
         self._release(opened)
         self.retry_queued()
 
+    @hot
     def _release(self, opened: OpenFile) -> None:
         self.pending -= 1
         self.files.release(opened)
@@ -414,11 +422,13 @@ class Disk:
         self.background.sync(PendingDirSync(self, fd, effect), is_dir=True)
 
 
+@hot
 class PendingSync:
     """One fdatasync in flight."""
 
     __slots__ = ("began", "disk", "effect", "fd", "opened")
 
+    @hot
     def __init__(self, disk: Disk, opened: OpenFile, effect: Sync) -> None:
         self.began = monotonic_ns()
         self.disk = disk
@@ -426,6 +436,7 @@ class PendingSync:
         self.effect = effect
         self.fd = opened.fd
 
+    @hot
     def finish(self, result: int) -> None:
         """Answer Synced or Failed, and let the next one start."""
         effect = self.effect

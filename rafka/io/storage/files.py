@@ -46,6 +46,7 @@ _CREATED = _EXISTING | os.O_CREAT
 _NAME = attrgetter("name")
 
 
+@hot
 class OpenFile:
     """One open file, with the state of the operations on it."""
 
@@ -159,14 +160,17 @@ class OpenFiles:
                 raise OSError(errno.EINVAL, "a name that is not a plain relative path")
         return f"{self.root}/{file}"
 
+    @hot
     def existing(self, file: str) -> OpenFile:
         """Open an existing file."""
         return self._opened(file, _EXISTING)
 
+    @hot
     def created(self, file: str) -> OpenFile:
         """Open a file, creating it if necessary."""
         return self._opened(file, _CREATED)
 
+    @hot
     def _opened(self, file: str, flags: int) -> OpenFile:
         opened = self._open.get(file)
         if opened is not None:
@@ -211,6 +215,7 @@ class OpenFiles:
         if opened.is_cached and opened.holds == 1 and not (opened.is_dirty or opened.sync_error):
             self._drop(opened)
 
+    @hot
     def write(self, opened: OpenFile, position: int, buffers: Sequence[Buffer]) -> None:
         """Write to a file. If a consumer is reading at its end, keep a copy of a small write as the tail."""
         tail, opened.tail = opened.tail, b""
@@ -246,10 +251,12 @@ class OpenFiles:
         self._with_tails.clear()
         self._tails_bytes = 0
 
+    @hot
     def hold(self, opened: OpenFile) -> None:
         """Keep a file open until `release`."""
         opened.holds += 1
 
+    @hot
     def release(self, opened: OpenFile) -> None:
         """Release a file. One that has left the cache is closed when its last holder releases it."""
         assert opened.holds > 0

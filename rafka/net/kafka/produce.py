@@ -27,6 +27,7 @@ from rafka.core.message import decode_prefix, encode
 from rafka.core.message.wire import ARRAY_LENGTH_MAX, STRING_LENGTH_MAX, put_uvarint, read_uvarint
 from rafka.core.node.routing.produce_messages import partition_data, produce_request, topic_data
 from rafka.core.types import ZERO_UUID, Piece
+from rafka.speedups import hot
 
 _LOG_START_FROM = 5
 """The first version with the log start offset."""
@@ -209,11 +210,13 @@ def _result(version: int, result: PartitionProduceResponse) -> bytes:
     return _NUMBERS.pack(index, code, offset, time_ms, log_start)
 
 
+@hot
 def array_length(version: int, count: int) -> bytes:
     """Encode the length of an array."""
     return _compact(count) if version >= FLEXIBLE_FROM else _INT32.pack(count)
 
 
+@hot
 def _compact(length: int) -> bytes:
     if length < 0x7F:
         return _BYTE.pack(length + 1)

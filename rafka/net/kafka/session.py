@@ -464,6 +464,7 @@ def _framed(slot: _Slot | _PlainSlot, body: object) -> list[Piece]:
     return pieces
 
 
+@hot
 def _join(pieces: list[Piece], small: int) -> None:
     """Make one buffer of the last `small` pieces."""
     if small > 1:

@@ -18,6 +18,7 @@ from typing import Final
 
 from rafka.core.record.crc32c import crc32c
 from rafka.core.types import Buffer, File
+from rafka.speedups import hot
 
 JOURNAL: Final = File("journal")
 FINALIZED: Final = File(".finalized")
@@ -46,6 +47,7 @@ def id_of(name: str) -> bytes | None:
     return bytes.fromhex(digits) if is_id else None
 
 
+@hot
 def frame(file_id: bytes, parts: list[Buffer]) -> list[Buffer]:
     """Return the buffers of a frame. For each entry, `parts` has the packed ENTRY, the path and the data."""
     body = b"".join(parts)

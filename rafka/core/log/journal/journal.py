@@ -210,6 +210,7 @@ class Journal:
         file.size_bytes += len(buffers[0]) + len(buffers[1])
         queue.is_open = file.size_bytes < 2 * self.file_bytes
 
+    @hot
     def _count_writes(self, count: int, now: Now) -> None:
         """Let the node count as busy until the end of the next second, if this one has had enough writes."""
         if now.mono >= self._second_end:
@@ -261,6 +262,7 @@ class Journal:
     def _wake(self, _now: Now) -> None:
         """Cause a turn, which ends with `flush`."""
 
+    @hot
     def _maintain(self, now: Now) -> None:
         """Take the next step towards having an open file and a spare; in a pause or at shutdown, towards no files."""
         is_wanted = not self._is_closing and now.mono >= self._paused_until
@@ -310,6 +312,7 @@ class Journal:
         self._sync_interval_ns = spread_ns // max(len(self._unsynced), 1)
         self._rotated_at = self._next_sync_at = now.mono
 
+    @hot
     def _sync_logs(self, closed: JournalFile, now: Now) -> bool:
         """Have a few logs of the closed file sync their segments; return whether all have done so, or have failed."""
         for log, end_offset in list(self._syncing.items()):

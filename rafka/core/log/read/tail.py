@@ -7,6 +7,8 @@ from rafka.speedups import hot
 
 TAIL_BATCHES = 1024
 """A filled tail has between this many batches and twice as many."""
+NEAR_BATCHES = 7
+"""Most reads begin within this many batches of the last one."""
 
 
 @hot
@@ -27,21 +29,24 @@ class Tail:
         if len(self.offsets) >= 2 * TAIL_BATCHES:
             del self.offsets[:TAIL_BATCHES], self.positions[:TAIL_BATCHES]
 
+    @hot
     def find(self, offset: int) -> int:
         """Return the index of the batch that holds `offset`, or -1 when it is older than all."""
         last = len(self.offsets) - 1
-        if last >= 0 and offset >= self.offsets[last]:  # a bisection would visit memory that is in no cache
+        # A bisection would visit memory that is in no cache.
+        if last >= NEAR_BATCHES and offset >= self.offsets[last - NEAR_BATCHES]:
+            while self.offsets[last] > offset:
+                last -= 1
             return last
         return bisect_right(self.offsets, offset) - 1
 
     @hot
     def position_of(self, base_offset: int) -> int | None:
         """Return the position of the batch that begins exactly at `base_offset`."""
-        if self.offsets and self.offsets[-1] == base_offset:  # as in `find`
+        if self.offsets and self.offsets[-1] == base_offset:
             return self.positions[-1]
-        index = bisect_left(self.offsets, base_offset)
-        is_found = index < len(self.offsets) and self.offsets[index] == base_offset
-        return self.positions[index] if is_found else None
+        index = self.find(base_offset)
+        return self.positions[index] if index >= 0 and self.offsets[index] == base_offset else None
 
     def advance(self, offset: int) -> None:
         """Forget every batch that begins before `offset`."""

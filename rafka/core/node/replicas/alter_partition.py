@@ -19,6 +19,7 @@ from rafka.core.replication.leader import LiveBrokers
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Uuid
+from rafka.speedups import hot
 
 if TYPE_CHECKING:  # a single node never sends AlterPartition, so its messages are imported on first use
     from rafka.core.api.alter_partition_request import PartitionData
@@ -37,6 +38,7 @@ class _NoController:
         return None
 
 
+@hot
 @mutable(repr=False)
 class AlterPartitionManager:
     """The queue of the ISR changes that this broker's leaders propose."""
@@ -74,6 +76,7 @@ class AlterPartitionManager:
             self.reporter.report(now)
 
     @property
+    @hot
     def is_busy(self) -> bool:
         """Whether proposals are queued or in flight."""
         return self._asked is not None or bool(self._line)
