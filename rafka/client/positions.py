@@ -15,7 +15,7 @@ stream applications store ids in a shortened form, so ids are compared as `Ident
 
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, auto
-from typing import NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from rafka.client.batches.reader import EpochQuery, epoch_request
 from rafka.client.errors import BrokerError, ClientError, Unanswered, Unsupported, check
@@ -28,6 +28,8 @@ from rafka.core.errors import ErrorCode
 
 Identity: TypeAlias = bytes | str | int | None
 """A topic id in the form in which a consumer stores it. A false value, such as 0 or "", stands for an unknown id."""
+FAILOVER_LEAP: Final = 500
+"""A gap in the leader epochs that elections do not explain. A failover skips twice as many epochs."""
 
 
 class TopicAncestry(NamedTuple):
@@ -85,6 +87,11 @@ class Continuity(Enum):
     """
     UNVERIFIED = auto()
     """It is of the same history as far as is known, but without leader epochs a cut would not show."""
+    DISCARDED = auto()
+    """It has no record of the failover after which the position was taken, so it may diverge anywhere below.
+
+    A drill was undone, and this cluster does not remember where the drill began. Otherwise the log counts as CUT.
+    """
 
 
 class Resumption(NamedTuple):
@@ -132,6 +139,10 @@ def resume_from(
             # No later epoch has begun in the copy, so the rest of this one may still come.
             return Resumption(Continuity.BEHIND, None, has_moved=has_moved)
         return Resumption(Continuity.CUT, end, range(end.offset, stored.offset), has_moved)
+    if end is not None and stored.leader_epoch - end.leader_epoch >= FAILOVER_LEAP:
+        return Resumption(
+            Continuity.DISCARDED, Position(stored.offset, end.leader_epoch), has_moved=has_moved
+        )
     # A leader never truncates its own epoch. But the epoch of a mirror's leader is not that of the records.
     is_current_epoch = 0 <= stored.leader_epoch == facts.leader_epoch and not facts.history.is_mirrored
     if end is not None or is_current_epoch:
@@ -146,6 +157,14 @@ def loss_message(partition: TopicPartition, lost: range) -> str:
     return (
         f"offsets {lost.start} to {lost.stop - 1} of {partition} were processed, but no longer exist after a restore,"
         f" a failover or an unclean election: going on at offset {lost.start}"
+    )
+
+
+def discard_message(partition: TopicPartition, stored: StoredPosition) -> str:
+    """Return the sentence by which a consumer reports a position that is DISCARDED."""
+    return (
+        f"{partition} was read up to offset {stored.offset} in leader epoch {stored.leader_epoch}, of which the log has"
+        " no records: if that was in a drill, the records that have replaced the drill's are being skipped"
     )
 
 

@@ -325,7 +325,8 @@ class LatestRecords:
     rows: dict[tuple[int, bytes], RecordRow] = attrs.Factory(dict)
     """The latest record, by partition index and key."""
     _positions: dict[TopicPartition, int] = attrs.Factory(dict)
-    _topic_id: object = None
+    _origin: object = None
+    """The topic id and the leader epochs under which the rows were read. A new leader may have cut its log."""
     _size_bytes: int = 0
 
     def refresh(self, topology: Topology, codecs: Codecs) -> Steps[None]:
@@ -334,8 +335,12 @@ class LatestRecords:
         """
         (metadata,) = (yield from fetch_metadata([self.topic], topology)).topics
         check_exists(metadata.error_code, self.topic)
-        if metadata.topic_id != self._topic_id:
-            self.rows, self._positions, self._topic_id, self._size_bytes = {}, {}, metadata.topic_id, 0
+        leader_epochs = {
+            partition.partition_index: partition.leader_epoch for partition in metadata.partitions
+        }
+        origin = metadata.topic_id, leader_epochs
+        if origin != self._origin:
+            self.rows, self._positions, self._origin, self._size_bytes = {}, {}, origin, 0
         partitions = [
             TopicPartition(self.topic, partition_metadata.partition_index)
             for partition_metadata in metadata.partitions
@@ -352,7 +357,7 @@ class LatestRecords:
                 if self._size_bytes > self.bytes_max or offset >= ends[partition]:
                     break
             if self._size_bytes > self.bytes_max:
-                self._topic_id = None
+                self._origin = None
                 raise ViewTooLarge(
                     f"{self.topic} has over {self.bytes_max >> 20} MiB: query it with `rafka sql`"
                 )

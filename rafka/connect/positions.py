@@ -24,6 +24,7 @@ from rafka.client.positions import (
     StoredPosition,
     TopicAncestry,
     behind_message,
+    discard_message,
     loss_message,
     resume_from,
 )
@@ -176,6 +177,8 @@ class OffsetLedger:
             report_gap(f"{place} was made anew, and is read from its beginning")
         elif resumption.continuity is Continuity.CUT:
             report_gap(loss_message(place, resumption.lost))
+        elif resumption.continuity is Continuity.DISCARDED:
+            report_gap(discard_message(place, stored))
         elif not resumption.has_moved:
             self._superseded.pop(place, None)
             return

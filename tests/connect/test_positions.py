@@ -46,6 +46,13 @@ def test_after_a_cut_only_one_worker_rewrites_the_offsets_and_the_old_cluster_no
             ledger.advanced(PARTITION, covered, stored)
 
 
+def test_a_position_from_a_forgotten_drill_is_reported_and_may_be_overwritten():
+    stored, ledger, gaps = ledger_at(1010).advanced(PARTITION, range(9), None), ledger_at(0), []
+    ledger.accept(PARTITION, stored.position, Resumption(Continuity.DISCARDED, Position(9, 0)), gaps.append)
+    assert "drill" in gaps[0]
+    assert ledger.advanced(PARTITION, range(9, 12), stored).next == 12
+
+
 def test_a_pair_without_history_goes_on_in_a_copy_of_its_topic():
     pair = SinkOffset(*ledger_at(0).advanced(PARTITION, range(9), None))
     west, gaps = ledger_at(1000, b"west", (b"east",)), []

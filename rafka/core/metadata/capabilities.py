@@ -53,6 +53,7 @@ from rafka.core.metadata.nodes.releases import previous_release
 from rafka.core.metadata.opaque_records import (
     BACKUP_ID,
     CONFIG,
+    DISCARDED_EPOCHS,
     EARLIER_IDS,
     LAST_FAILOVER,
     MIRRORED_ENTITY,
@@ -180,6 +181,10 @@ def _has_topic_record(image: Image, *names: str) -> bool:
 
 def _has_histories(image: Image) -> bool:
     return _has_topic_record(image, EARLIER_IDS, LAST_FAILOVER)
+
+
+def _has_discarded_epochs(image: Image) -> bool:
+    return _has_topic_record(image, f"{DISCARDED_EPOCHS}0")
 
 
 def _has_tiering_ends(image: Image) -> bool:
@@ -340,6 +345,8 @@ CLOSED_RESTORES: Final = Capability("closed topics during a restore", 300, is_on
 PRESERVATION: Final = Capability("legal holds that preserve all records", 300, is_on_topic=is_preserved)
 DISKLESS_ERASURES: Final = Capability("erasures in diskless topics", 300, is_required=_has_diskless_erasures)
 
+UNDONE_FAILOVERS: Final = Capability("records of undone failovers", 400, is_required=_has_discarded_epochs)
+
 CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(ACLS, QUOTAS, SCRAM, TOKENS),
     *(TENANTS, RECEIPTS, SCHEMA_CHECKS, ENCRYPTION),
@@ -354,6 +361,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(STORE_IDENTITIES, BACKUP_CHOICES),
     CLOSED_RESTORES,
     *(PRESERVATION, DISKLESS_ERASURES),
+    UNDONE_FAILOVERS,
 )
 BY_API: Final = {name: capability for capability in CAPABILITIES for name in capability.apis}
 

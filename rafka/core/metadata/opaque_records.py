@@ -32,6 +32,8 @@ The image keeps them here, and also parses them.
 EARLIER_IDS: Final = "rafka.history.ids"
 LAST_FAILOVER: Final = "rafka.history.failover"
 """The names of the two ConfigRecords that store a topic's history; see `topics/histories.py`."""
+DISCARDED_EPOCHS: Final = "rafka.history.discarded."
+"""With a partition's index, the name of the ConfigRecord that lists its undone failovers; see `mirrors/discards.py`."""
 TIERING_END: Final = "rafka.tiering.ended"
 """The name of the ConfigRecord that says when a topic's tiering was switched off; see `topics/tiering_ends.py`."""
 STORE_FACTS: Final = 119

@@ -204,6 +204,9 @@ SERVICES: Final = {
         families=(Family.MIRRORS,),
         modules=("mirrors",),
     ),
+    "discards": ServiceRow(
+        "mirrors.discards:DiscardedEpochEnds", if_asked=lambda _: True, checks=("OffsetForLeaderEpoch",)
+    ),
     "share_state": ServiceRow(
         "share.routes:ShareRoutes", if_set=lambda _: True, families=(Family.SHARE_STATE,)
     ),

@@ -29,7 +29,7 @@ from rafka.client.errors import (
     is_retriable,
 )
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
-from rafka.client.positions import Continuity, TopicAncestry, behind_message
+from rafka.client.positions import Continuity, TopicAncestry, behind_message, discard_message
 from rafka.connect import (
     ConnectorContext,
     ConnectRecord,
@@ -332,6 +332,8 @@ class MirrorSource(SourceConnector):
                     f"the source cluster has lost offsets {lost.start} to {lost.stop - 1} of {partition}, which were"
                     f" copied: delete {copy_name} here, or exclude it"
                 )
+            if resumption.continuity is Continuity.DISCARDED:
+                self.context.report_gap(discard_message(partition, position))
             if resumption.has_moved:
                 self._copies.pop(partition, None)
                 if resumption.continuity is Continuity.UNVERIFIED and history.failover_epoch:

@@ -72,6 +72,7 @@ from rafka.core.metadata.mirrors.model import (
     topics_of,
 )
 from rafka.core.metadata.mirrors.points import without_point
+from rafka.core.metadata.mirrors.discards import discard_records
 from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch, without_facts
 from rafka.core.metadata.partition_image import RECOVERING
 from rafka.core.metadata.producer_ids import leap_records
@@ -347,7 +348,9 @@ def _rewind(request: AlterMirrorRequest, wanted: AlteredMirrorTopic, image: Imag
     records: list[Message] = []
     if overrides.get(MIRROR_STATE, STOPPED) == STOPPED:
         records += _adopt(mirror, wanted, image)
-        records += without_failover(image, topic.name) if request.is_rejoin else ()
+        if request.is_rejoin:
+            records += without_failover(image, topic.name)
+            records += discard_records(image, topic)
     elif (overrides[MIRROR_NAME], overrides[MIRROR_STATE]) != (mirror, MIRRORING):
         raise _Refused(f"{topic.name} is {overrides[MIRROR_STATE]} in the mirror {overrides[MIRROR_NAME]}.")
     for partition, offset in zip(topic.partitions, wanted.offsets, strict=True):

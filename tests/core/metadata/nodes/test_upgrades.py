@@ -37,6 +37,7 @@ NEW_SINCE_0_2 = [
     capabilities.CLOSED_RESTORES.subject,
     capabilities.PRESERVATION.subject,
     capabilities.DISKLESS_ERASURES.subject,
+    capabilities.UNDONE_FAILOVERS.subject,
     NEW_FORMAT.subject,
 ]
 
