@@ -8,7 +8,7 @@ import click
 from rafka.cli.command import CommandGroup
 from rafka.cli.node.forget import forget
 from rafka.cli.node.log import KEY_FILE, KEY_PROVIDER, inspected, keyring_from, logs_in, show_findings
-from rafka.cli.options import with_json
+from rafka.cli.options import with_broker, with_json
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.core.config.security.encryption import KEYS_MAX, wrong_with_key_name
 from rafka.core.errors import RafkaError
@@ -24,7 +24,7 @@ from rafka.core.record.encryption import Keyring, fingerprint_in, fingerprint_of
 def key() -> None:
     """Create and inspect the keys that encrypt topics on disk, or forget a person's key.
 
-    Only `forget` needs a broker.
+    Only `count` and `forget` need a broker.
     """
 
 
@@ -80,7 +80,27 @@ def list_keys(*, key_file: str | None, key_provider: str | None, as_json: bool) 
 
 
 @key.command(
-    short_help="Count the stored records under each key.",
+    name="count", short_help="Count a topic's records under each key.", examples=["rafka key count payments"]
+)
+@click.argument("topic")
+@with_broker
+def count_in_topic(*, topic: str, bootstrap: str, as_json: bool) -> None:
+    """Count the records of TOPIC by encryption key, on every replica and in the object store.
+
+    The topic does not need a key that is not listed. The brokers read all its records to find that out.
+    """
+    from rafka.cli.network.pool import ConnectionPool
+    from rafka.cli.network.scripts import perform
+    from rafka.client.reports.storage.keys import count_keys
+
+    with ConnectionPool(bootstrap, [topic]) as cluster:
+        uses = perform(cluster, count_keys, topic)
+    rows: list[list[object]] = [[use.partition, use.place, use.key_id or None, use.records] for use in uses]
+    show_listing(["partition", "place", "key", "records"], rows, as_json=as_json)
+
+
+@key.command(
+    short_help="Count the records in local files under each key.",
     examples=["rafka key usage ./data --key-file rafka.keys"],
 )
 @click.argument(
@@ -93,10 +113,12 @@ def usage(*, paths: tuple[Path, ...], key_file: str | None, key_provider: str | 
     """Count the records in partition or data directories by encryption key. Unencrypted records count as plain.
 
     Keys that are not given are shown by their fingerprints. Damage makes the counts incomplete, and gives exit code 1.
+    Records that are only in the object store are not counted: `rafka key count` includes them.
     """
     ids = {fingerprint_in(key_id): key_id for key_id in keyring_from(key_file, key_provider).ids.values()}
     counts: Counter[str] = Counter()
     rows: list[list[object]] = []
+    partial_logs: list[str] = []
     is_damaged = False
 
     def count(_file: str, _position: int, header: Header, batch: memoryview) -> None:
@@ -110,8 +132,16 @@ def usage(*, paths: tuple[Path, ...], key_file: str | None, key_provider: str | 
             [report.directory, ids.get(fingerprint, fingerprint) or None, records]
             for fingerprint, records in counts.items()
         )
+        if report.segments and report.segments[0].base_offset:
+            partial_logs.append(report.directory)
         if report.is_damaged:
             is_damaged = True
             show_findings(report.findings)
     show_listing(["log", "key", "records"], rows, as_json=as_json)
+    if partial_logs:
+        click.echo(
+            f"warning: the files of {', '.join(partial_logs)} do not begin at offset 0. Older records may be in the"
+            " object store, and need other keys: run `rafka key count TOPIC` before you retire a key",
+            err=True,
+        )
     click.get_current_context().exit(1 if is_damaged else 0)

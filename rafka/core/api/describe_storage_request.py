@@ -8,17 +8,20 @@ from rafka.core.message.base import Message, Schema
 
 
 class DescribeStorageRequest(Message):
-    __slots__ = ("only_tiered",)
+    __slots__ = ("only_tiered", "keys_of_topic")
     API_KEY: ClassVar[int] = 10021
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("only_tiered", "bool", None, "0+", "", "", False, False),
+        ("keys_of_topic", "string", None, "0+", "", "0:0+", "", False),
     )
 
     def __init__(
         self,
         *,
         only_tiered: bool = False,
+        keys_of_topic: str = "",
     ) -> None:
         self.only_tiered: bool = only_tiered
+        self.keys_of_topic: str = keys_of_topic

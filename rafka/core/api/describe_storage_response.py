@@ -125,6 +125,31 @@ class DescribedServiceFailure(Message):
         self.retry_in_ms: int = retry_in_ms
 
 
+class DescribedKeyUsage(Message):
+    __slots__ = ("partition_index", "is_in_store", "key_id", "records")
+    VERSIONS = range(0, 1)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("partition_index", "int32", None, "0+", "", "", 0, False),
+        ("is_in_store", "bool", None, "0+", "", "", False, False),
+        ("key_id", "string", None, "0+", "", "", "", False),
+        ("records", "int64", None, "0+", "", "", 0, False),
+    )
+
+    def __init__(
+        self,
+        *,
+        partition_index: int = 0,
+        is_in_store: bool = False,
+        key_id: str = "",
+        records: int = 0,
+    ) -> None:
+        self.partition_index: int = partition_index
+        self.is_in_store: bool = is_in_store
+        self.key_id: str = key_id
+        self.records: int = records
+
+
 class DescribeStorageResponse(Message):
     __slots__ = (
         "throttle_time_ms",
@@ -136,6 +161,9 @@ class DescribeStorageResponse(Message):
         "upload_interval_ms",
         "topics",
         "failed_services",
+        "key_usage",
+        "is_counting",
+        "led_partitions",
     )
     API_KEY: ClassVar[int] = 10021
     VERSIONS = range(0, 1)
@@ -150,6 +178,9 @@ class DescribeStorageResponse(Message):
         ("upload_interval_ms", "int64", None, "0+", "", "", 300000, False),
         ("topics", "[]struct", DescribedStorageTopic, "0+", "", "", (), False),
         ("failed_services", "[]struct", DescribedServiceFailure, "0+", "", "0:0+", (), False),
+        ("key_usage", "[]struct", DescribedKeyUsage, "0+", "", "1:0+", (), False),
+        ("is_counting", "bool", None, "0+", "", "2:0+", False, False),
+        ("led_partitions", "[]int32", None, "0+", "", "3:0+", (), False),
     )
 
     def __init__(
@@ -164,6 +195,9 @@ class DescribeStorageResponse(Message):
         upload_interval_ms: int = 300000,
         topics: list[DescribedStorageTopic] | None = None,
         failed_services: list[DescribedServiceFailure] | None = None,
+        key_usage: list[DescribedKeyUsage] | None = None,
+        is_counting: bool = False,
+        led_partitions: list[int] | None = None,
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.error_code: int = error_code
@@ -176,3 +210,6 @@ class DescribeStorageResponse(Message):
         self.failed_services: list[DescribedServiceFailure] = (
             [] if failed_services is None else failed_services
         )
+        self.key_usage: list[DescribedKeyUsage] = [] if key_usage is None else key_usage
+        self.is_counting: bool = is_counting
+        self.led_partitions: list[int] = [] if led_partitions is None else led_partitions

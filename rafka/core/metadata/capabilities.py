@@ -346,6 +346,7 @@ PRESERVATION: Final = Capability("legal holds that preserve all records", 300, i
 DISKLESS_ERASURES: Final = Capability("erasures in diskless topics", 300, is_required=_has_diskless_erasures)
 
 UNDONE_FAILOVERS: Final = Capability("records of undone failovers", 400, is_required=_has_discarded_epochs)
+KEY_COUNTS: Final = Capability("counts of records by encryption key", 400)
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(ACLS, QUOTAS, SCRAM, TOKENS),
@@ -361,7 +362,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(STORE_IDENTITIES, BACKUP_CHOICES),
     CLOSED_RESTORES,
     *(PRESERVATION, DISKLESS_ERASURES),
-    UNDONE_FAILOVERS,
+    *(UNDONE_FAILOVERS, KEY_COUNTS),
 )
 BY_API: Final = {name: capability for capability in CAPABILITIES for name in capability.apis}
 

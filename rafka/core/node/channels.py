@@ -135,6 +135,7 @@ MIRRORED_OFFSETS: Final = Channel(
     timeout_ms=10_000,
 )
 EXTENTS: Final = Channel("extents", INTER_BROKER, ("UpdateExtents",), timeout_ms=10_000, backoff_ms=10)
+KEY_USAGE: Final = Channel("key-usage", INTER_BROKER, ("DescribeStorage",), timeout_ms=10_000)
 CUT_OFFSETS: Final = Channel("cut-offsets", INTER_BROKER, ("ListGroups", "OffsetFetch"), timeout_ms=10_000)
 BACKUP_CUTS: Final = Channel("backup-cuts", INTER_BROKER, ("BackUpLogs",), timeout_ms=10_000)
 BACKUP_COPIES: Final = Channel("backup-copies", INTER_BROKER, ("BackUpLogs",), timeout_ms=120_000)

@@ -37,6 +37,7 @@ from rafka.core.config.remote.store import STORE_URL, is_backed_up
 from rafka.core.config.remote.tiering import is_diskless, is_tiered
 from rafka.core.config.resolve import broker_number
 from rafka.core.config.security.audit import is_audited
+from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.tenants import TENANT_LISTENERS
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.config.settings import Settings
@@ -176,6 +177,13 @@ SERVICES: Final = {
         ),
         checks=("DescribeConfigs", "IncrementalAlterConfigs"),
     ),
+    "key_retirement": ServiceRow(
+        "config.key_retirement:KeyRetirementGuard",
+        if_asked=lambda request: any(
+            config.name == KEY_IDS for resource in request.body.resources for config in resource.configs
+        ),
+        checks=("AlterConfigs", "IncrementalAlterConfigs"),
+    ),
     "lag_reader": ServiceRow(
         "lag.reader:LagReader",
         if_set=_measures_lag,
@@ -227,7 +235,9 @@ SERVICES: Final = {
     ),
     "scrub": ServiceRow("scrub.service:ScrubService", if_set=_scrubs, modules=("scrub",)),
     "storage": ServiceRow(
-        "tiering.descriptions:StorageDescriber", families=(Family.STORAGE,), modules=("tiering.descriptions",)
+        "tiering.descriptions:StorageDescriber",
+        families=(Family.STORAGE,),
+        modules=("tiering.descriptions", "tiering.key_census"),
     ),
     "erasure": ServiceRow(
         "erasure.service:ErasureService",

@@ -100,7 +100,7 @@ def with_encryption(
     )
     if isinstance(current, Refusal):
         return current
-    # A request may shorten KEY_IDS, to retire old keys.
+    # A request may shorten KEY_IDS, to retire old keys. `node/config/key_retirement.py` has checked the records.
     kept = entries(own[KEY_IDS]) if own.get(KEY_IDS) else previous_ids
     if not {current, *previous_ids}.issuperset(kept):
         return _invalid(f"Only the controller adds to {KEY_IDS}: set {ENCRYPTION_KEY} instead.")

@@ -54,6 +54,7 @@ from rafka.core.metadata.configs.topic_configs import parsed
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import MIRROR, TOPIC, Image, TopicImage
 from rafka.core.metadata.mirrors.acls import acl_changes, adoption_records
+from rafka.core.metadata.mirrors.discards import discard_records
 from rafka.core.metadata.mirrors.entities import mark_records, marked_entities
 from rafka.core.metadata.mirrors.model import (
     NEEDS_KEY,
@@ -72,7 +73,6 @@ from rafka.core.metadata.mirrors.model import (
     topics_of,
 )
 from rafka.core.metadata.mirrors.points import without_point
-from rafka.core.metadata.mirrors.discards import discard_records
 from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch, without_facts
 from rafka.core.metadata.partition_image import RECOVERING
 from rafka.core.metadata.producer_ids import leap_records

@@ -27,6 +27,7 @@ from rafka.core.types import MonoNs, Now, Uuid
 if TYPE_CHECKING:
     from rafka.core.node.tiering.archiver import Archiver
     from rafka.core.node.tiering.diskless.service import DisklessService
+    from rafka.core.node.tiering.key_census import KeyCensus
     from rafka.core.node.tiering.service import TieringService
 
 PARTITION_NS: Final = 3_000
@@ -51,6 +52,7 @@ class StorageDescriber:
         self._served: list[Requested] = []
         """The requests that the running pass will answer."""
         self._topics: dict[Uuid, DescribedStorageTopic] = {}
+        self._census: KeyCensus | None = None
 
     @property
     def _tiering(self) -> "TieringService | None":
@@ -62,8 +64,20 @@ class StorageDescriber:
 
     def handle(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
         """Take a request."""
+        assert isinstance(event.body, DescribeStorageRequest)
+        if event.body.keys_of_topic:
+            from rafka.core.node.tiering.key_census import KeyCensus
+
+            self._census = self._census or KeyCensus(self._node)
+            self._census.handle(event, event.body.keys_of_topic, now)
+            return
         self._waiting.append(event)
         self._begin(now)
+
+    def on_metadata(self, _topics: list[str], now: Now) -> None:
+        """Forget the counts of topics whose keys have changed."""
+        if self._census is not None:
+            self._census.forget_outdated(now)
 
     def _begin(self, now: Now) -> None:
         if self._waiting and not self._served:
