@@ -39,6 +39,7 @@ from rafka.net.native.shared_batches import UnbatchedProduce
 from rafka.sim.snapshots.converter import Converter
 
 _NATIVE_OPTIONS = AppendOptions(compares_repeats=True)
+_NO_HEAD = PlainHead(0, None, -1, 0, "", ZERO_UUID)
 
 
 def renew_produces(converter: Converter, node: Node) -> None:
@@ -144,7 +145,7 @@ class _ProducesInFlight:
 
     def _from_response(self, conn: ConnId, correlation: int, response: ProduceResponse) -> DelayedProduce:
         """Return a request with the results so far. Its caller supplies the real head."""
-        produce = DelayedProduce(conn, correlation, PlainHead(0, None, -1, 0, "", ZERO_UUID), [])
+        produce = DelayedProduce(conn, correlation, _NO_HEAD, [])
         for topic in response.responses:
             key = topic.name or topic.topic_id
             _add_topic(produce, (key, len(topic.partition_responses)))
@@ -153,11 +154,16 @@ class _ProducesInFlight:
                 if correlation in self._repeats.get(conn, ()):
                     part.options = _NATIVE_OPTIONS
                     part.is_repeat = True
+                if result.error_code:  # today it is counted when the response leaves
+                    self._node.produces.errors[result.error_code] -= 1
                 produce.parts.append(part)
         produce.served = len(produce.parts)
         return produce
 
     def _add_appended(self, request: Any) -> None:
+        if request.ticket not in self._node.purgatory._parked:  # it has timed out, or has acks=0
+            self._successors |= {id(waiter): [_ignored_part()] for waiter in request.parts}
+            return
         key = request.conn, request.correlation
         produce = self._divided.get(key) or self._from_response(*key, request.response)
         acks = getattr(request, "acks", -1)
@@ -172,7 +178,7 @@ class _ProducesInFlight:
                 part.refuse(BatchRejection(waiter.verdict, ""))
             # In release d79be88, only a waiter's queue shows that it has acks=1.
             is_in_disk_queue = any(waiter is queued for _, queued in partition.kept._queue)
-            if acks and is_in_disk_queue and partition.kept is not partition.acks:
+            if is_in_disk_queue and partition.kept is not partition.acks:
                 acks = 1
         # After the append, the version decides only whether the response may name the leader.
         version = HINTS_FROM if request.is_hinted else HINTS_FROM - 1
@@ -233,6 +239,11 @@ class _ProducesInFlight:
             purgatory._parked[ticket] = arrivals, waiters._timed_out
             for produce in produces:
                 produce.arrivals = arrivals
+
+
+def _ignored_part() -> PartitionAppend:
+    """Return a waiter whose result nobody needs."""
+    return PartitionAppend(DelayedProduce(ConnId(0), 0, _NO_HEAD, []), "", 0, None, None)
 
 
 def _add_topic(produce: DelayedProduce, topic: TopicParts) -> None:

@@ -33,11 +33,11 @@ from rafka.sim.snapshots.converter import (
     resolve,
     today,
 )
-from rafka.sim.snapshots.migration import SECOND_SOURCE, migrate
+from rafka.sim.snapshots.migration import SECOND_SOURCE, THIRD_SOURCE, migrate
 from rafka.sim.snapshots.stand_ins import read_stand_ins
 from tests.cli.process import ENVIRONMENT, ROOT
-from tests.releases import FIRST, SECOND, source_of
-from tests.sim.snapshots import stable_read, waiting_appends
+from tests.releases import FIRST, SECOND, THIRD, source_of
+from tests.sim.snapshots import stable_read, waiting_appends, waiting_produces
 
 ALTER_REASSIGNMENTS = 45
 PARTS = ("Outbox", "Image", "Partitions", "Controller", "Raft", "Purgatory", "Settings")
@@ -221,6 +221,28 @@ def test_waiting_appends_keep_their_conditions_and_remain_repeats(tmp_path_facto
     assert [f"{status} {code.strip('[]')}" for status, code in answers] == list(
         waiting_appends.ANSWERS.values()
     )
+
+
+def test_produces_in_flight_get_the_responses_that_they_get_without_a_snapshot(tmp_path_factory):
+    source = source_of(THIRD, tmp_path_factory.getbasetemp())
+    helpers = subprocess.check_output(["git", "archive", THIRD, "tests"], cwd=ROOT)
+    subprocess.run(["tar", "-x"], input=helpers, cwd=source, check=True)
+    snapshots = pickle.loads(run_released(source, waiting_produces.__file__))
+    for class_name in (b"Cohort", b"_DividedProduce", b"_WaitingProduce", b"PendingRepeat", b"_Queue"):
+        assert class_name in snapshots[1]
+    world, clients = waiting_produces.begin()
+    world.run()
+    expected = [client.answers() for client in clients]
+    assert [len(answers) for answers in expected] == [2, 1, 3]
+    errors = world.node.produces.errors
+    for snapshot in snapshots:
+        world, clients = waiting_produces.begin()
+        world.server = migrate(snapshot, world.chance, THIRD_SOURCE, world.node.settings)
+        world.node = world.server.node
+        world.run()
+        assert [client.answers() for client in clients] == expected
+        assert world.node.produces.errors == errors
+        assert not len(world.node.purgatory)
 
 
 def test_the_tables_also_fit_the_classes_that_the_recordings_lack(released):

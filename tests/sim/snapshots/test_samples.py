@@ -8,8 +8,8 @@ import pytest
 
 from rafka.core.events import Unanswered
 from rafka.core.log.segment import Segment
-from rafka.core.recording.frozen import SnapshotUnpickler, freeze
 from rafka.core.node.datapath.delayed_fetch import DelayedFetch
+from rafka.core.recording.frozen import SnapshotUnpickler, freeze
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.replay.replayer import ReplayEntropy
 from rafka.sim.snapshots.converter import CHANGES, Converter, MissingRow, name_of
@@ -36,16 +36,30 @@ def test_stored_snapshots_get_all_of_todays_fields(source):
     assert migrated_classes(source) >= {"Log", "Traffic", "DelayedFetch", "LeaderState", "ReplicaFetcher"}
 
 
+@pytest.mark.parametrize("source", MIGRATED_SOURCES, ids=["d79be88", "cd8a2fb", "56d6f019"])
+def test_the_parts_of_the_data_path_stay_connected(source):
+    data, settings = stored_snapshots(source)[0]
+    node = migrate(data, ReplayEntropy(), source, settings).node
+    produces, fetches = node.produces, node.fetches
+    assert node.router.handle_plain == produces.handle_plain
+    assert produces.waiters.on_plain_failed == node.router.translate_errors
+    assert produces.waiters.errors is produces.errors
+    assert produces.waiters.hints is produces.appender.hints is produces.hints
+    assert fetches._responder.errors is fetches.errors
+    assert fetches._responder.repeats is fetches.repeats
+    assert fetches._responder.throttle is fetches._reader.throttle
+
+
 def test_a_new_field_needs_no_row(monkeypatch):
     monkeypatch.delitem(ADDED, Segment)
     assert "Segment" in migrated_classes(RELEASED_SOURCE)
 
 
 def test_a_new_field_that_only_the_caller_knows_names_the_tool(monkeypatch):
-    monkeypatch.setitem(CHANGES["fields"][name_of(DelayedFetch)], "until_ns", "")  # as if the release lacked it
-    with pytest.raises(
-        MissingRow, match=r"DelayedFetch.until_ns: run `python -m tools.migrate_snapshots`"
-    ):
+    monkeypatch.setitem(
+        CHANGES["fields"][name_of(DelayedFetch)], "until_ns", ""
+    )  # as if the release lacked it
+    with pytest.raises(MissingRow, match=r"DelayedFetch.until_ns: run `python -m tools.migrate_snapshots`"):
         migrated_classes(RELEASED_SOURCE)
     monkeypatch.setitem(CHANGES["initial"], name_of(DelayedFetch), {"until_ns": "0"})
     assert "DelayedFetch" in migrated_classes(RELEASED_SOURCE)
