@@ -68,6 +68,8 @@ class Expressions:
         """The variables' C types. `scope.types` may be narrower, after `isinstance`."""
         self.pinned: set[str] = set()
         """The buffers whose address is held for the whole call."""
+        self._read_early: set[ast.expr] = set()
+        """The operands with a field that a later operand may change. Cython would read such a field last."""
 
     def unsupported(self, node: ast.AST, what: str) -> UnsupportedSource:
         return UnsupportedSource(
@@ -97,6 +99,35 @@ class Expressions:
                     self.narrow(part)
 
     def text(self, node: ast.expr) -> str:
+        self._note_early_reads(node)
+        text = self._plain_text(node)
+        if node not in self._read_early:
+            return text
+        kind = self.scope.type_of(node)
+        if kind in (INT, BOOL):
+            self.declared[f"0{kind.name}"] = kind  # no Python variable has such a name
+            return f"(v_0{kind.name} := {text})"
+        return f"(<{kind.c_type}>held({text}))" if self._has_c_type(node) else text
+
+    def _note_early_reads(self, node: ast.expr) -> None:
+        if not isinstance(node, ast.BinOp | ast.Compare | ast.Call | ast.Tuple | ast.List | ast.Subscript):
+            return
+        if isinstance(node, ast.Call):
+            operands = [*node.args, *(argument.value for argument in node.keywords)]
+        else:
+            operands = [part for part in ast.iter_child_nodes(node) if isinstance(part, ast.expr)]
+        for index, operand in enumerate(operands):
+            later = operands[index + 1 :]
+            if isinstance(getattr(operand, "ctx", None), ast.Store) or not any(map(_may_change_state, later)):
+                continue
+            if self._reads_field(operand) or any(map(assigned_names, later)):
+                self._read_early.add(operand)
+
+    def _reads_field(self, node: ast.expr) -> bool:
+        attributes = (part for part in ast.walk(node) if isinstance(part, ast.Attribute))
+        return any(self.scope.type_of(attribute.value).is_hot for attribute in attributes)
+
+    def _plain_text(self, node: ast.expr) -> str:
         if (number := self.scope.integer(node)) is not None:
             return literal(number)
         match node:
@@ -229,14 +260,6 @@ class Expressions:
             return None
         return f"{self._bound(index.lower) or 0}, {self._bound(index.upper) or 'PY_SSIZE_T_MAX'}"
 
-    def _operands(self, nodes: list[ast.expr]) -> list[str]:
-        """Translate integers in order. Cython would read a field only after the calls in the later operands."""
-        texts = [self.typed(node) for node in nodes]
-        return [
-            f"evaluated({text})" if any(map(_may_change_state, nodes[index + 1 :])) else text
-            for index, text in enumerate(texts)
-        ]
-
     def _instance_test(self, value: ast.expr, cls: ast.expr) -> str:
         """Translate `isinstance`. Python's own is slow to say no, because it then asks the object for its class."""
         match cls:
@@ -252,7 +275,7 @@ class Expressions:
     def _arithmetic(self, node: ast.expr, left: ast.expr, sign: ast.operator, right: ast.expr) -> str:
         if self.scope.type_of(node) != INT:
             return _unparsed(ast.BinOp(ast.Name(self.boxed(left)), sign, ast.Name(self.boxed(right))))
-        first, second = self._operands([left, right])
+        first, second = self.typed(left), self.typed(right)
         if function := _CHECKED_OPERATIONS.get(type(sign)):
             return f"{function}({first}, {second})"
         return _unparsed(ast.BinOp(ast.Name(first), sign, ast.Name(second)))
@@ -261,11 +284,7 @@ class Expressions:
         operands = [node.left, *node.comparators]
         is_ordering = all(isinstance(sign, _ORDERINGS) for sign in node.ops)
         is_numeric = is_ordering and all(self.scope.type_of(operand) == INT for operand in operands)
-        if is_numeric:
-            texts = self._operands(operands)
-        else:
-            texts = [self.text(operand) for operand in operands]
-        left, *others = map(ast.Name, texts)
+        left, *others = map(ast.Name, map(self.typed if is_numeric else self.text, operands))
         return _unparsed(ast.Compare(left, node.ops, list(others)))
 
     def _choice(self, node: ast.IfExp) -> str:
@@ -329,8 +348,10 @@ class Expressions:
                 call, "calls in keyword arguments that are not in the order of the parameters"
             )
         at_definition = Expressions(Scope(callee.module), self.needs)
-        for parameter in callee.parameters[len(texts) :]:
-            texts.append(named.get(parameter.arg) or at_definition.text(callee.defaults[parameter.arg]))
+        texts += [
+            named.get(parameter.arg) or at_definition.text(callee.defaults[parameter.arg])
+            for parameter in callee.parameters[len(texts) :]
+        ]
         return ", ".join(filter(None, texts))
 
     def _built_in_call(self, call: ast.Call) -> str | None:
@@ -371,6 +392,8 @@ class Expressions:
                 return f"range({', '.join(map(self.text if len(bounds) == 3 else self.typed, bounds))})"
             case ast.Attribute(ast.Name("object"), "__new__"), [cls]:
                 return f"blank_instance({self.text(cls)})"
+            case ast.Attribute(data, "startswith"), [word, position] if type_of(position) == INT:
+                return f"starts_with({self.text(data)}, {self.text(word)}, {self.text(position)})"
             case ast.Attribute(number, "bit_length"), [] if type_of(number) == INT:
                 return f"bit_length({self.text(number)})"
         return None

@@ -34,7 +34,6 @@ INLINE int fits(wide number) { return number >> WIDE_BITS == number >> 127; }
 INLINE wide overflow(void) { return fail(PyExc_OverflowError, "an integer is too large for compiled code"); }
 INLINE wide minimum(wide first, wide second) { return second < first ? second : first; }
 INLINE wide maximum(wide first, wide second) { return second > first ? second : first; }
-INLINE wide evaluated(wide number) { return number; }
 OUTLINE Py_ssize_t clamped(wide index) { return maximum(minimum(index, PY_SSIZE_T_MAX), -PY_SSIZE_T_MAX); }
 
 INLINE wide bit_length(wide number) {
@@ -53,7 +52,7 @@ INLINE wide shift_right(wide number, wide count) {
 
 INLINE wide shift_left(wide number, wide count) {
     if (count < 0) return fail(PyExc_ValueError, "negative shift count");
-    if (count > WIDE_BITS || number >> (WIDE_BITS - (int)count) != number >> 127) return overflow();
+    if (count > WIDE_BITS || number >> (WIDE_BITS - (int)count) != number >> 127) return number ? overflow() : 0;
     return (wide)((unsigned __int128)number << (int)count);
 }
 
@@ -167,11 +166,31 @@ OUTLINE wide number_at(PyObject *numbers, wide index) {
     Py_buffer *view = plain_view(numbers);
     if (view) return pinned_byte(view, index);
     if (index != (Py_ssize_t)index) return fail(PyExc_IndexError, "index out of range");
+    if (PyBytes_CheckExact(numbers) && (size_t)index < (size_t)Py_SIZE(numbers))
+        return (unsigned char)PyBytes_AS_STRING(numbers)[(size_t)index];
+    if (index < 0) { /* a memoryview would add its length a second time */
+        Py_ssize_t length = PySequence_Size(numbers);
+        if (length < 0) return -1;
+        if ((index += length) < 0) return fail(PyExc_IndexError, "index out of range");
+    }
     PyObject *item = PySequence_GetItem(numbers, index);
     if (!item) return -1;
     wide number = unbox(item);
     Py_DECREF(item);
     return number;
+}
+
+OUTLINE int starts_with(PyObject *data, PyObject *word, wide position) {
+    if (PyBytes_CheckExact(data) && PyBytes_CheckExact(word) && position >= 0)
+        return position <= Py_SIZE(data) - Py_SIZE(word) &&
+               !memcmp(PyBytes_AS_STRING(data) + (size_t)position, PyBytes_AS_STRING(word), Py_SIZE(word));
+    PyObject *name = PyUnicode_InternFromString("startswith"), *start = name ? box(position) : NULL;
+    PyObject *result = start ? PyObject_CallMethodObjArgs(data, name, word, start, NULL) : NULL;
+    Py_XDECREF(name);
+    Py_XDECREF(start);
+    int truth = result ? PyObject_IsTrue(result) : -1;
+    Py_XDECREF(result);
+    return truth;
 }
 
 OUTLINE int struct_error(const char *message) {
