@@ -54,6 +54,7 @@ from rafka.core.metadata.configs.topic_configs import parsed
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import MIRROR, TOPIC, Image, TopicImage
 from rafka.core.metadata.mirrors.acls import acl_changes, adoption_records
+from rafka.core.metadata.mirrors.discards import discard_records
 from rafka.core.metadata.mirrors.entities import mark_records, marked_entities
 from rafka.core.metadata.mirrors.model import (
     NEEDS_KEY,
@@ -347,7 +348,9 @@ def _rewind(request: AlterMirrorRequest, wanted: AlteredMirrorTopic, image: Imag
     records: list[Message] = []
     if overrides.get(MIRROR_STATE, STOPPED) == STOPPED:
         records += _adopt(mirror, wanted, image)
-        records += without_failover(image, topic.name) if request.is_rejoin else ()
+        if request.is_rejoin:
+            records += without_failover(image, topic.name)
+            records += discard_records(image, topic)
     elif (overrides[MIRROR_NAME], overrides[MIRROR_STATE]) != (mirror, MIRRORING):
         raise _Refused(f"{topic.name} is {overrides[MIRROR_STATE]} in the mirror {overrides[MIRROR_NAME]}.")
     for partition, offset in zip(topic.partitions, wanted.offsets, strict=True):
