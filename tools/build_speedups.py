@@ -142,7 +142,7 @@ def compile_library(translation: Translation, folder: Path, extra_flags: Sequenc
 
 def _redirected(c_code: str) -> str:
     """Rename the calls of the REDIRECTED functions. Their declarations and definitions begin with `static`."""
-    names = re.compile("|".join(REDIRECTED))
+    names = re.compile(rf"\b(?:{'|'.join(REDIRECTED)})\b")
     return "".join(
         line if line.startswith("static") else names.sub(lambda name: REDIRECTED[name[0]], line)
         for line in c_code.splitlines(keepends=True)
