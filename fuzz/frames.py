@@ -2,7 +2,7 @@
 
 A case interleaves one well-behaved client with a few hostile connections, whose streams are split at random. Each
 attack is one of `STREAMS`: requests of every API and version with valid, damaged or random bodies; false sizes; false
-counts; damaged produces and fetches on their fast paths; other protocols; incomplete frames.
+counts; damaged produces and fetches with a cached prefix; other protocols; incomplete frames.
 
 After every turn: the machine's invariants hold; the well-behaved client is answered in the same turn; only
 RemoteProtocolError closes a connection, and only its own. At the end: connections with a partial frame have timed out,
@@ -149,7 +149,7 @@ def a_wide(cls: type[Message], version: int, rng: Random, width: int) -> Message
 
 
 def a_damaged_plain_produce(rng: Random) -> bytes:
-    """A valid Produce, whose prefix the server caches for the fast path, and then the same with a damaged end."""
+    """A valid Produce, whose prefix the server caches, and then the same with a damaged end."""
     partitions = [
         PartitionProduceData(index=rng.choice((0, 1, -1)), records=rng.randbytes(rng.choice((0, 1, 5, 130))))
         for _ in range(rng.randrange(1, 5))

@@ -1,4 +1,4 @@
-"""`check_usual` accepts only what `check_records` returns unchanged. tests/speedups tests the twin in C."""
+"""`check_usual` accepts only what `check_records` returns unchanged."""
 
 import pytest
 from hypothesis import given, settings
@@ -9,10 +9,11 @@ from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.record.builder import Record
 from rafka.core.record.compression import GZIP, LZ4, NONE, PIECE_BYTES, SNAPPY, ZSTD
 from rafka.core.record.scan import UNUSUAL, count_items
-from rafka.core.record.stream import HEADERS_MAX, RUN_ITEMS
+from rafka.core.record.stream import HEADERS_MAX, PIECE_NS, RUN_ITEMS
 from rafka.core.record.validate import (
     COMPILED_BATCH_NS,
     COMPILED_ITEM_NS,
+    SCAN_BATCH_NS,
     bounds_of,
     check_records,
     check_usual,
@@ -75,7 +76,7 @@ def test_a_usual_batch_has_the_result_and_the_cost_of_the_steps(records, splices
     costs = list(steps())
     if cost := usual_cost(view, config):
         assert results[0][0] is view
-        assert cost == sum(costs) or len(costs) > 1
+        assert cost - SCAN_BATCH_NS == sum(costs) - PIECE_NS or len(costs) > 1
     else:
         assert splices or is_compacted
 

@@ -22,7 +22,6 @@ from rafka.core.record.validate import (
     bounds_of,
     check_header,
     check_records,
-    check_records_at_once,
     check_usual,
     needs_records,
 )
@@ -316,20 +315,16 @@ def test_records_that_cannot_be_read_are_invalid_where_they_must_be_read(codec, 
         max_message_bytes=st.sampled_from([90, 1 << 20]),
     ),
 )
-def test_a_small_batch_has_the_same_result_and_cost_without_steps(records, edits, config):
+def test_the_scan_before_a_compression_has_the_result_of_reading_each_record(records, edits, config):
     view = batch_of(records)
     for at, byte in edits:
         sealed(view, min(at, len(view) - 1), byte)
-    batch, results = (view, Header(view)), []
 
-    def steps():
-        results.append((yield from check_records(batch, config, Compression(), NOW, bounds_of(config))))
+    def outcome():
+        result = finish(check_records((view, Header(view)), config, Compression(), NOW, bounds_of(config)))
+        return result if isinstance(result, BatchRejection) else bytes(result[0])
 
-    cost = sum(steps())
-    result, its_cost = check_records_at_once(batch, config, Compression(), NOW, cost + 10**9)
-    if isinstance(results[0], BatchRejection):
-        assert result is None
-        return
-    assert (result[0], its_cost) == (results[0][0], cost)
-    assert check_records_at_once(batch, config, Compression(), NOW, cost)[0] is not None
-    assert check_records_at_once(batch, config, Compression(), NOW, cost - 1)[0] is None
+    scanned = outcome()
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        monkeypatch.setattr("rafka.core.record.validate._scan", lambda *_: 0)
+        assert scanned == outcome()

@@ -7,7 +7,8 @@ from rafka.core.config.log import LogConfig
 from rafka.core.record.batch import Header, check
 from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.record.compression import NONE, ZSTD
-from rafka.core.record.validate import BatchRejection, check_header, check_records_at_once
+from rafka.core.record.stream import finish
+from rafka.core.record.validate import BatchRejection, bounds_of, check_header, check_records
 from rafka.net.compression import Compression
 
 CODECS = Compression()
@@ -73,7 +74,7 @@ def test_a_partition_without_records_keeps_its_end():
 )
 def test_only_an_undelete_may_leave_gaps_and_its_offsets_must_ascend(offsets, is_valid):
     batch = build_batch(list(map(record, offsets)), timestamp=0, base_offset=5, end_offset=9)
-    stored, _ = check_records_at_once((memoryview(batch), Header(batch)), UNDELETING, CODECS, 2000, 10**9)
-    assert (stored is not None) == is_valid
+    steps = check_records((memoryview(batch), Header(batch)), UNDELETING, CODECS, 2000, bounds_of(UNDELETING))
+    assert isinstance(finish(steps), BatchRejection) != is_valid
     for config in (LogConfig(), LogConfig(is_restoring=True), LogConfig(is_mirrored=True)):
         assert isinstance(check_header(Header(batch), config), BatchRejection)

@@ -76,6 +76,9 @@ def transcript(name):
         for client in rng.choices(clients, [weight for _, weight in roles], k=rng.randint(2, 6)):
             if sent := client.act():
                 yield f"client {clients.index(client)} sends {sent[0]}: {text_of(sent[1])}"
+            # How many turns a lookup on disk takes is not promised, so no append may race with one.
+            if site.has_cold_logs:
+                site.broker.run()
         site.wait(rng.choice([0, 0, 0, 1, 60, 60, 600]) if step < STEPS - 1 else 1500)
         yield from _responses(site, clients)
     for node_id, broker in site.brokers.items():

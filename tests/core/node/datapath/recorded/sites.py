@@ -101,6 +101,7 @@ class SingleBroker:
     """One broker. Beside those in SETTINGS, it has the kinds "fork", "tenant", "bounded" and "acls"."""
 
     has_coordinator = True
+    has_cold_logs = False
 
     def __init__(self, kind, rng):
         self.kind, self.rng = kind, rng
@@ -170,6 +171,7 @@ class SingleBroker:
             self._ask(altering("u", {"read.only": self.rng.choice(["true", "false"])}))
         elif self.kind not in IN_STORE:
             self.wait(130_000)
+            self.has_cold_logs = True
         return change
 
 
@@ -195,6 +197,7 @@ class ThreeBrokers:
     """A cluster without internal topics. Beside those in SETTINGS, it has the kinds "mirrored" and "racks"."""
 
     has_coordinator = False
+    has_cold_logs = False
     prefix = ""
 
     def __init__(self, kind, rng):
@@ -207,7 +210,7 @@ class ThreeBrokers:
             settings["replica.selector.class"] = RACK_AWARE
         self.cluster = ObservedCluster(**settings)
         self.brokers = self.cluster.brokers
-        if kind == "encrypted":
+        if kind in ("encrypted", "held"):
             features = [
                 Feature(name=name, min_supported_version=low, max_supported_version=high)
                 for name, (low, high) in registered_features(self.brokers[1].node.settings).items()
