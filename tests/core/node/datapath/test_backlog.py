@@ -8,6 +8,7 @@ from rafka.core.events import Terminated
 from rafka.core.node.datapath.backlog import ACTIVE_MAX
 from rafka.core.record.compression import ZSTD
 from rafka.net.compression import Compression
+from rafka.sim.tenants.client import creation
 from tests.core.node.datapath.test_fetch import Topic
 from tests.core.node.datapath.test_produce import batch, only, producing
 
@@ -83,3 +84,13 @@ def test_a_full_backlog_does_not_delay_a_batch_for_a_sample():
         client.send(producing(topic.id, LARGE))
     topic.writer.send(producing(other, LARGE))
     assert topic.world.node.partitions.find("other", 0).log.log_end_offset == COUNT
+
+
+def test_a_batch_is_not_stored_in_a_topic_that_has_replaced_the_one_that_it_was_validated_for():
+    topic = Topic(cleanup_policy="compact")
+    topic.writer.send(producing("t", LARGE), 9)
+    topic.reader.send(DeleteTopicsRequest(topic_names=["t"], timeout_ms=1000), 5)
+    topic.reader.send(creation("t", 1))
+    topic.world.run()
+    assert only(*topic.writer.answers().values()).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert topic.world.node.partitions.find("t", 0).log.log_end_offset == 0
