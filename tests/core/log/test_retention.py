@@ -9,7 +9,7 @@ from rafka.core.effects import Rename, SyncDir
 from rafka.core.log.formats.checkpoint import LOG_START
 from rafka.core.log.producers import Duplicate
 from rafka.core.log.retention import expired
-from rafka.core.log.roll import must_roll, roll_ms
+from rafka.core.log.roll import _must_roll, roll_ms
 from rafka.core.log.segment import Segment
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
@@ -38,6 +38,10 @@ def gone(some, now=WALL, hw=1000, **config):
 
 
 # ---- rolling -----------------------------------------------------------------------------------------
+
+
+def must_roll(segment, header, config, wall_ms):
+    return _must_roll(segment, header, segment.base_offset, config, wall_ms)
 
 
 def test_segment_ms_counts_from_the_first_batch_to_the_one_that_comes():
