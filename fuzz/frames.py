@@ -2,7 +2,7 @@
 
 A case interleaves one well-behaved client with a few hostile connections, whose streams are split at random. Each
 attack is one of `STREAMS`: requests of every API and version with valid, damaged or random bodies; false sizes; false
-counts; damaged plain produces and fetches; other protocols; incomplete frames.
+counts; damaged produces and fetches with a cached prefix; other protocols; incomplete frames.
 
 After every turn: the machine's invariants hold; the well-behaved client is answered in the same turn; only
 RemoteProtocolError closes a connection, and only its own. At the end: connections with a partial frame have timed out,
