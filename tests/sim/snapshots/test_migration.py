@@ -12,10 +12,13 @@ import pytest
 
 from rafka.core.config.security.secret import Secret
 from rafka.core.effects import Note, Send, Write
+from rafka.core.log.log import Log
 from rafka.core.log.segment import Segment
 from rafka.core.metadata.features import RELEASE
 from rafka.core.metadata.nodes import releases
+from rafka.core.node.datapath import partition_reader
 from rafka.core.node.datapath.fetch import FetchHandler
+from rafka.core.node.datapath.lookups import LookupScheduler
 from rafka.core.node.free_space import FreeSpaceGuard
 from rafka.core.recording.digest import digests
 from rafka.core.recording.format import RecordingError
@@ -83,6 +86,23 @@ def registers(effect):
     return isinstance(effect, Send) and any(
         b"streams.version" in bytes(one) for one in effect.pieces if not isinstance(one, FileSlice)
     )
+
+
+def look_up_as_released(monkeypatch):
+    """Start the lookups of all partitions of a fetch at once and in their order, even if the response is full."""
+    plan_lookup = partition_reader._plan_lookup
+    start = LookupScheduler.start
+
+    def plan_without_limit(fetch, key, partition, requested, _room_bytes, attempt):
+        plan_lookup(fetch, key, partition, requested, sys.maxsize, attempt)
+
+    def start_in_order(scheduler, fetch, lookups, now):
+        scheduler._looked_up_at[fetch.conn] = {}
+        start(scheduler, fetch, lookups, now)
+
+    monkeypatch.setattr(partition_reader, "_plan_lookup", plan_without_limit)
+    monkeypatch.setattr(LookupScheduler, "start", start_in_order)
+    monkeypatch.setattr(Log, "estimate_lookup", lambda *_, **__: (0, 0))
 
 
 def run_released(source, *arguments):
@@ -171,6 +191,7 @@ def test_a_replay_continues_with_the_recorded_effects_but_for_deliberate_changes
     monkeypatch.setattr(FreeSpaceGuard, "configure", lambda *_: None)
     # It trusted the batches that it had written for as long as it ran.
     monkeypatch.setattr(Segment, "distrust_before", lambda *_: None)
+    look_up_as_released(monkeypatch)
     # Its nodes were not in the middle of an upgrade.
     monkeypatch.setattr(releases, "_oldest", lambda *_, **__: RELEASE)
     monkeypatch.setattr(Server, "_answer", watch_answer)
