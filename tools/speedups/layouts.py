@@ -28,26 +28,35 @@ class Layout:
         return f"{method}_{'big' if self.format[0] == '>' else 'little'}_{self.format[1:]}"
 
     def definition(self, method: str) -> str:
-        """Return the Cython function for a method. `support.h` checks the bounds and the ranges."""
+        """Return the Cython function for a method. After a failed check, `struct` raises its own exception."""
         order, codes = self.format[0], self.format[1:]
         places = [
             f"raw + {struct.calcsize(order + codes[:index])}, {struct.calcsize(order + code)}, "
             f"{code.islower()}, {order == '>'}"
             for index, code in enumerate(codes)
         ]
-        numbers = ", ".join(f"wide number{index}" for index in range(len(codes)))
-        stores = [f"store_number({place}, number{index})" for index, place in enumerate(places)]
+        numbers = [f"number{index}" for index in range(len(codes))]
+        parameters = ", ".join(f"wide {number}" for number in numbers)
+        steps = [f"store_number({place}, {number})" for place, number in zip(places, numbers, strict=True)]
         if method == "pack":
-            signature = f"bytes {self.c_name(method)}({numbers})"
-            body = [*stores, f"return raw[:{self.size}]"]
+            signature = f"bytes {self.c_name(method)}({parameters})"
+            arguments, result = numbers, f"raw[:{self.size}]"
         elif method == "pack_into":
-            signature = f"object {self.c_name(method)}(data, wide position, {numbers})"
-            body = [*stores, f"copy_into(data, position, raw, {self.size})"]
+            signature = f"object {self.c_name(method)}(data, wide position, {parameters})"
+            steps.append(f"copy_into(data, position, raw, {self.size})")
+            arguments, result = ["data", "position", *numbers], "None"
         else:
             signature = f"({'wide, ' * len(codes)}) {self.c_name(method)}(data, wide position)"
-            loads = "".join(f"load_number({place}), " for place in places)
-            body = [f"copy_from(data, position, raw, {self.size})", f"return ({loads})"]
-        return "\n    ".join([f"cdef {signature}:", f"cdef unsigned char[{self.size}] raw", *body])
+            steps = [f"copy_from(data, position, raw, {self.size})"]
+            arguments, result = ["data", "position"], "".join(f"load_number({place}), " for place in places)
+        lines = [
+            f"cdef {signature}:",
+            f"cdef unsigned char[{self.size}] raw",
+            f"if not ({' and '.join(steps)}):",
+            f"    raise_like_struct({self.format!r}, {method!r}, ({', '.join(arguments)},))",
+            f"return ({result})",
+        ]
+        return "\n    ".join(lines)
 
 
 def layout_of(module: Module, node: ast.expr) -> Layout | None:

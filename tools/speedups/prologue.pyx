@@ -6,6 +6,8 @@
 cimport cython
 from cpython.object cimport PyObject
 
+import struct
+
 cdef extern from "support.h":
     ctypedef long long wide  # Cython needs only the kind of an external type, and not its size
     ctypedef struct SlotCache:
@@ -28,10 +30,10 @@ cdef extern from "support.h":
     object buffer_slice(object, Py_ssize_t, Py_ssize_t)
     object copied_slice(object, Py_ssize_t, Py_ssize_t)
     bint starts_with(object, object, wide) except -1
-    int copy_from(object, wide, unsigned char *, int) except -1
-    int copy_into(object, wide, unsigned char *, int) except -1
+    bint copy_from(object, wide, unsigned char *, int)
+    bint copy_into(object, wide, unsigned char *, int)
     wide load_number(unsigned char *, int, bint, bint)
-    int store_number(unsigned char *, int, bint, bint, wide) except -1
+    bint store_number(unsigned char *, int, bint, bint, wide)
 
     object held "Py_NewRef"(object)
     object global_of(int, object)
@@ -68,3 +70,7 @@ def interpret(bint is_wanted):
     is_interpreted = is_wanted
     return was_interpreted
 
+
+cdef raise_like_struct(layout, method, tuple arguments):
+    getattr(struct.Struct(layout), method)(*arguments)
+    raise SystemError("struct accepts what the compiled code has refused")

@@ -193,28 +193,23 @@ OUTLINE int starts_with(PyObject *data, PyObject *word, wide position) {
     return truth;
 }
 
-OUTLINE int struct_error(const char *message) {
-    PyObject *module = PyImport_ImportModule("struct");
-    PyObject *error = module ? PyObject_GetAttrString(module, "error") : NULL;
-    if (error) PyErr_SetString(error, message);
-    Py_XDECREF(module);
-    Py_XDECREF(error);
-    return -1;
-}
-
+/* `copy` and `store_number` return whether they succeeded. They leave the exception to the module `struct`. */
 OUTLINE int copy(PyObject *data, wide position, unsigned char *raw, int size, int flags) {
     Py_buffer view, *plain = plain_view(data);
     if (plain && flags == PyBUF_SIMPLE && 0 <= position && position <= plain->len - size) {
         memcpy(raw, (char *)plain->buf + (size_t)position, size);
+        return 1;
+    }
+    if (PyObject_GetBuffer(data, &view, flags) < 0) {
+        PyErr_Clear();
         return 0;
     }
-    if (PyObject_GetBuffer(data, &view, flags) < 0) return -1;
     if (position < 0) position += view.len;
     int is_inside = position >= 0 && position <= view.len - size;
     if (is_inside && flags == PyBUF_WRITABLE) memcpy((char *)view.buf + (size_t)position, raw, size);
     else if (is_inside) memcpy(raw, (char *)view.buf + (size_t)position, size);
     PyBuffer_Release(&view);
-    return is_inside ? 0 : struct_error("the buffer is too short");
+    return is_inside;
 }
 
 #define copy_from(data, position, raw, size) copy(data, position, raw, size, PyBUF_SIMPLE)
@@ -234,10 +229,10 @@ INLINE wide load_number(unsigned char *raw, int size, int is_signed, int is_big_
 
 INLINE int store_number(unsigned char *raw, int size, int is_signed, int is_big_endian, wide number) {
     wide lowest = is_signed ? -((wide)1 << (8 * size - 1)) : 0;
-    if ((number - lowest) >> 8 * size) return struct_error("a number is out of range");
+    if ((number - lowest) >> 8 * size) return 0;
     uint64_t bits = is_big_endian ? __builtin_bswap64((uint64_t)number << (64 - 8 * size)) : (uint64_t)number;
     memcpy(raw, &bits, size);
-    return 0;
+    return 1;
 }
 
 /* ---- objects of classes that are not hot ------------------------------------------------------------------------- */
