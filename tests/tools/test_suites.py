@@ -53,7 +53,9 @@ def run_suites(tmp_path):
     """Runs suites in a project whose only tests are EXAMPLE. Returns the process, and the tests that ran."""
     for folder in ("tests", "tools", ".ci"):
         (tmp_path / folder).mkdir()
-    plugins = "tests/conftest.py tests/quick.py tests/selection.py tests/suites.py tests/*.txt"
+    plugins = (
+        "tests/conftest.py tests/patches.py tests/quick.py tests/selection.py tests/suites.py tests/*.txt"
+    )
     for path in expanded(f"pyproject.toml tools/run_suites.py {plugins}"):
         shutil.copy(ROOT / path, tmp_path / path)
     (tmp_path / "tests/test_example.py").write_text(EXAMPLE)
