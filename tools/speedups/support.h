@@ -370,6 +370,7 @@ static PyObject *expose_fields(const char *c_name, PyObject *types) {
     PyTypeObject *cls = (PyTypeObject *)PyDict_GetItemString(types, c_name);
     if (!cls) return PyErr_Format(PyExc_LookupError, "%s is not compiled", c_name);
     cls->tp_flags &= ~Py_TPFLAGS_IMMUTABLETYPE;
+    cls->tp_vectorcall = NULL; /* on newer Pythons, Cython sets a constructor that skips an __init__ added later */
     PyObject *names = PyList_New(0);
     for (FieldRow *row = field_rows; names && row->owner; row++) {
         if (strcmp(row->owner, c_name)) continue;
