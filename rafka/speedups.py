@@ -42,6 +42,7 @@ MODULE, REASON = _load()
 """The C module that this process uses. If it is None, REASON says why."""
 BUILD = "pure" if MODULE is None else "compiled"
 """The name of the build that this process runs."""
+_linked_names: set[str] = set()
 _open_contexts: list[None] = []
 """One item for each context of `interpreted` that has not ended. They may end in any order."""
 
@@ -58,6 +59,11 @@ def hot(definition: T) -> T:
     module_name = definition.__module__
     c_name = f"{module_name.replace('.', '_')}__{definition.__qualname__.replace('.', '__')}"
     MODULE.link_module(module_name.encode(), vars(sys.modules[module_name]))
+    if c_name in _linked_names:
+        # The module is imported again, and compiled code remembers the classes and constants of the first import.
+        _open_contexts.append(None)
+        interpret(is_wanted=True)
+    _linked_names.add(c_name)
     try:
         if isinstance(definition, type):
             field_names = MODULE.link_class(c_name.encode())
@@ -106,6 +112,8 @@ def _completed(compiled: Any, source: type, field_names: list[str]) -> Any:
         if name in compiled.__field_names__:
             if not isinstance(attribute, MemberDescriptorType):
                 raise TypeError(f"{source.__name__}.{name} must be a ClassVar, or get its value in __init__")
+        elif name == "__slots__":
+            compiled.__slots__ = tuple(slot for slot in attribute if slot != "__weakref__")
         elif name not in ("__dict__", "__weakref__"):
             setattr(compiled, name, attribute)
             _redirect_super(attribute, source, compiled)

@@ -34,7 +34,6 @@ INLINE int fits(wide number) { return number >> WIDE_BITS == number >> 127; }
 INLINE wide overflow(void) { return fail(PyExc_OverflowError, "an integer is too large for compiled code"); }
 INLINE wide minimum(wide first, wide second) { return second < first ? second : first; }
 INLINE wide maximum(wide first, wide second) { return second > first ? second : first; }
-INLINE wide evaluated(wide number) { return number; }
 OUTLINE Py_ssize_t clamped(wide index) { return maximum(minimum(index, PY_SSIZE_T_MAX), -PY_SSIZE_T_MAX); }
 
 INLINE wide bit_length(wide number) {
@@ -53,7 +52,7 @@ INLINE wide shift_right(wide number, wide count) {
 
 INLINE wide shift_left(wide number, wide count) {
     if (count < 0) return fail(PyExc_ValueError, "negative shift count");
-    if (count > WIDE_BITS || number >> (WIDE_BITS - (int)count) != number >> 127) return overflow();
+    if (count > WIDE_BITS || number >> (WIDE_BITS - (int)count) != number >> 127) return number ? overflow() : 0;
     return (wide)((unsigned __int128)number << (int)count);
 }
 
@@ -167,6 +166,13 @@ OUTLINE wide number_at(PyObject *numbers, wide index) {
     Py_buffer *view = plain_view(numbers);
     if (view) return pinned_byte(view, index);
     if (index != (Py_ssize_t)index) return fail(PyExc_IndexError, "index out of range");
+    if (PyBytes_CheckExact(numbers) && (size_t)index < (size_t)Py_SIZE(numbers))
+        return (unsigned char)PyBytes_AS_STRING(numbers)[(size_t)index];
+    if (index < 0) { /* a memoryview would add its length a second time */
+        Py_ssize_t length = PySequence_Size(numbers);
+        if (length < 0) return -1;
+        if ((index += length) < 0) return fail(PyExc_IndexError, "index out of range");
+    }
     PyObject *item = PySequence_GetItem(numbers, index);
     if (!item) return -1;
     wide number = unbox(item);
@@ -174,28 +180,36 @@ OUTLINE wide number_at(PyObject *numbers, wide index) {
     return number;
 }
 
-OUTLINE int struct_error(const char *message) {
-    PyObject *module = PyImport_ImportModule("struct");
-    PyObject *error = module ? PyObject_GetAttrString(module, "error") : NULL;
-    if (error) PyErr_SetString(error, message);
-    Py_XDECREF(module);
-    Py_XDECREF(error);
-    return -1;
+OUTLINE int starts_with(PyObject *data, PyObject *word, wide position) {
+    if (PyBytes_CheckExact(data) && PyBytes_CheckExact(word) && position >= 0)
+        return position <= Py_SIZE(data) - Py_SIZE(word) &&
+               !memcmp(PyBytes_AS_STRING(data) + (size_t)position, PyBytes_AS_STRING(word), Py_SIZE(word));
+    PyObject *name = PyUnicode_InternFromString("startswith"), *start = name ? box(position) : NULL;
+    PyObject *result = start ? PyObject_CallMethodObjArgs(data, name, word, start, NULL) : NULL;
+    Py_XDECREF(name);
+    Py_XDECREF(start);
+    int truth = result ? PyObject_IsTrue(result) : -1;
+    Py_XDECREF(result);
+    return truth;
 }
 
+/* `copy` and `store_number` return whether they succeeded. They leave the exception to the module `struct`. */
 OUTLINE int copy(PyObject *data, wide position, unsigned char *raw, int size, int flags) {
     Py_buffer view, *plain = plain_view(data);
     if (plain && flags == PyBUF_SIMPLE && 0 <= position && position <= plain->len - size) {
         memcpy(raw, (char *)plain->buf + (size_t)position, size);
+        return 1;
+    }
+    if (PyObject_GetBuffer(data, &view, flags) < 0) {
+        PyErr_Clear();
         return 0;
     }
-    if (PyObject_GetBuffer(data, &view, flags) < 0) return -1;
     if (position < 0) position += view.len;
     int is_inside = position >= 0 && position <= view.len - size;
     if (is_inside && flags == PyBUF_WRITABLE) memcpy((char *)view.buf + (size_t)position, raw, size);
     else if (is_inside) memcpy(raw, (char *)view.buf + (size_t)position, size);
     PyBuffer_Release(&view);
-    return is_inside ? 0 : struct_error("the buffer is too short");
+    return is_inside;
 }
 
 #define copy_from(data, position, raw, size) copy(data, position, raw, size, PyBUF_SIMPLE)
@@ -215,10 +229,10 @@ INLINE wide load_number(unsigned char *raw, int size, int is_signed, int is_big_
 
 INLINE int store_number(unsigned char *raw, int size, int is_signed, int is_big_endian, wide number) {
     wide lowest = is_signed ? -((wide)1 << (8 * size - 1)) : 0;
-    if ((number - lowest) >> 8 * size) return struct_error("a number is out of range");
+    if ((number - lowest) >> 8 * size) return 0;
     uint64_t bits = is_big_endian ? __builtin_bswap64((uint64_t)number << (64 - 8 * size)) : (uint64_t)number;
     memcpy(raw, &bits, size);
-    return 0;
+    return 1;
 }
 
 /* ---- objects of classes that are not hot ------------------------------------------------------------------------- */
@@ -376,17 +390,27 @@ static PyObject *expose_fields(const char *c_name, PyObject *types) {
 #define PARAMETERS_MAX 16
 static int is_interpreted;
 
-/* Stands in for a Python function, which supplies its attributes, and takes the calls with keyword arguments. */
-typedef struct { PyObject_HEAD vectorcallfunc call; FunctionRow *row; PyObject *function; } Entry;
+/* Stands in for a Python function, which supplies its attributes, and takes the calls whose arguments need sorting.
+   `names` has the names of the parameters if some are keyword-only, and is NULL otherwise. */
+typedef struct { PyObject_HEAD vectorcallfunc call; FunctionRow *row; PyObject *function, *names; } Entry;
+
+/* Whether a call's keywords are exactly the keyword-only parameters, in their order. */
+static int are_in_order(Entry *entry, Py_ssize_t count, PyObject *keywords) {
+    PyCodeObject *code = (PyCodeObject *)PyFunction_GET_CODE(entry->function);
+    if (!entry->names || count != code->co_argcount || count + Py_SIZE(keywords) != entry->row->parameter_count) return 0;
+    for (Py_ssize_t index = 0; index < Py_SIZE(keywords); index++)
+        if (PyTuple_GET_ITEM(keywords, index) != PyTuple_GET_ITEM(entry->names, count + index)) return 0;
+    return 1;
+}
 
 static PyObject *call_entry(PyObject *self, PyObject *const *arguments, size_t flags, PyObject *keywords) {
     Entry *entry = (Entry *)self;
     Py_ssize_t count = PyVectorcall_NARGS(flags), missing = entry->row->parameter_count - count;
-    if (!is_interpreted && !keywords) {
+    if (!is_interpreted && keywords && are_in_order(entry, count, keywords)) return entry->row->enter((PyObject **)arguments);
+    if (!is_interpreted && !keywords && !entry->names) {
         if (!missing) return entry->row->enter((PyObject **)arguments);
         PyObject *defaults = PyFunction_GET_DEFAULTS(entry->function), *all[PARAMETERS_MAX];
-        int has_named = ((PyCodeObject *)PyFunction_GET_CODE(entry->function))->co_kwonlyargcount;
-        if (defaults && !has_named && 0 < missing && missing <= Py_SIZE(defaults) && count + missing <= PARAMETERS_MAX) {
+        if (defaults && 0 < missing && missing <= Py_SIZE(defaults) && count + missing <= PARAMETERS_MAX) {
             for (Py_ssize_t index = 0; index < count + missing; index++)
                 all[index] = index < count ? arguments[index]
                                            : PyTuple_GET_ITEM(defaults, Py_SIZE(defaults) - missing + index - count);
@@ -412,6 +436,7 @@ static PyObject *reduce_entry(PyObject *self, PyObject *protocol) { return PyObj
 
 static void free_entry(PyObject *self) {
     Py_DECREF(((Entry *)self)->function);
+    Py_XDECREF(((Entry *)self)->names);
     PyObject_Free(self);
 }
 
@@ -437,5 +462,8 @@ static PyObject *new_entry(const char *c_name, PyObject *function) {
     entry->call = call_entry;
     entry->row = row;
     entry->function = Py_NewRef(function);
+    PyCodeObject *code = (PyCodeObject *)PyFunction_GET_CODE(function);
+    entry->names = NULL;
+    if (code->co_kwonlyargcount && !(entry->names = PyCode_GetVarnames(code))) Py_CLEAR(entry);
     return (PyObject *)entry;
 }

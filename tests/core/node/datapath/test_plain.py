@@ -1,11 +1,10 @@
 """Plain produces and all others are one thing to the world: the same effects, and the same bytes to every client.
 
 Two brokers get the same bytes in the same turns over disks that fail alike. One has sessions that know plain produces,
-the other has not, so that each request is taken apart into messages and waits for itself.
+the other has not, so that each request is taken apart into messages.
 """
 
 import errno
-import struct
 from itertools import count
 
 import pytest
@@ -22,17 +21,15 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Failed
 from rafka.core.node.datapath.produce_waiters import Arrivals
 from rafka.core.plain_produce import PlainProduce
-from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import LZ4
-from rafka.core.record.crc32c import crc32c
 from rafka.core.types import ConnId
 from rafka.net.compression import Compression
 from rafka.net.kafka.session import request_bytes
 from tests.core.node.brokers import Cluster
-from tests.core.node.requests.test_produce import batch, only, producing
+from tests.core.node.datapath.batches import DAY_MS, EDITS, damaged, doctored, made
+from tests.core.node.datapath.test_produce import batch, only, producing
 from tests.core.node.world import WALL_MS, World
 
-DAY_MS = 86_400_000
 TOPICS = {
     "plain": {},
     "os": {"flush": "os"},
@@ -62,12 +59,6 @@ class Twin(World):
         self.failing = 0
         self.heard = []
         super().__init__(transaction_state_log_num_partitions="1", **settings)
-
-    def turn(self):
-        if not self.has_plain:  # nor do its logs have a shortcut
-            for partition in self.node.partitions:
-                partition.log.config.has_roll_limits = False
-        return super().turn()
 
     def perform(self, effect):
         is_append = (
@@ -125,41 +116,7 @@ def twins(*names):
     return pair
 
 
-def made(values, timestamp=WALL_MS, key=None, **fields):
-    return bytes(build_batch([Record(key, value) for value in values], timestamp=timestamp, **fields))
-
-
-def damaged(data, at, by):
-    return bytes(byte ^ by if n == at else byte for n, byte in enumerate(data))
-
-
-def doctored(data, edit):
-    """Another header, with the sum that it should have."""
-    position, form, number = edit
-    changed = bytearray(data)
-    struct.pack_into(form, changed, position, number)
-    changed[17:21] = crc32c(bytes(changed[21:])).to_bytes(4, "big")
-    return bytes(changed)
-
-
 NOW = [WALL_MS, WALL_MS, WALL_MS, -1, WALL_MS - 2 * DAY_MS, WALL_MS + DAY_MS, WALL_MS + 3000]
-EDITS = [
-    (0, ">q", 1),  # base offset
-    (8, ">i", 48),  # length
-    (12, ">i", 9),  # leader epoch
-    (16, ">b", 1),  # magic
-    *((21, ">h", attributes) for attributes in (-1, 4, 5, 7, 8, 16, 32, 64, 128)),
-    (23, ">i", 1),  # last offset delta
-    (23, ">i", -1),
-    (57, ">i", 0),  # count
-    (57, ">i", -1),
-    (27, ">q", WALL_MS - 2 * DAY_MS),  # the first timestamp
-    (35, ">q", WALL_MS + DAY_MS),  # the largest
-    (35, ">q", -1),
-    (35, ">q", WALL_MS + 5),
-    (61, ">b", 4),  # the length of the first record
-    (43, ">q", 5),  # producer id, of sequence -1
-]
 values = st.lists(st.binary(min_size=1, max_size=60), min_size=1, max_size=3)
 sound = st.builds(lambda values, key: made(values, key=key), values, st.sampled_from([None, b"k"]))
 packed = st.builds(lambda values: made(values, key=b"k", codec=LZ4, codecs=Compression()), values)
@@ -466,10 +423,10 @@ def test_produces_of_one_turn_wait_together_and_leave_in_one_write():
     for client in clients:
         client.send(producing("t", batch(b"v")), 8)
     partition = world.node.partitions.find("t", 0)
-    assert len(partition.acks) == len(world.node.purgatory) == 1
+    assert len(partition.acks) == 5
     (arrivals,) = world.node.purgatory.all()
-    (cohort,) = arrivals.cohorts
-    assert len(cohort.members) == 5
+    assert len(arrivals.produces) == 5
+    assert sum(isinstance(effect, Write) for effect in world.turn()) == 1
     world.run()
     offsets = [only(answer).base_offset for client in clients for answer in client.answers().values()]
     assert offsets == [1, 2, 3, 4, 5]
@@ -541,7 +498,7 @@ def test_a_bad_batch_does_not_affect_the_good_one_before_it_in_a_request(topic):
     assert pair[0].heard == pair[1].heard
 
 
-def test_requests_for_many_partitions_share_one_timer_and_one_waiter_in_each_partition():
+def test_requests_for_many_partitions_share_one_timer():
     world = World()
     world.create("t", partitions=50)
     clients = [world.connect() for _ in range(3)]
@@ -549,7 +506,7 @@ def test_requests_for_many_partitions_share_one_timer_and_one_waiter_in_each_par
     for client in clients:
         client.send(producing_to("t", [(index, made([b"v"])) for index in range(50)]), 9)
     assert waiting_kinds(world) == [Arrivals]
-    assert {len(world.node.partitions.find("t", index).acks) for index in range(50)} == {1}
+    assert {len(world.node.partitions.find("t", index).acks) for index in range(50)} == {len(clients)}
     world.run()
     for offset, client in enumerate(clients, 1):
         assert results(client) == [(index, 0, offset) for index in range(50)]
@@ -561,7 +518,7 @@ def test_requests_for_many_partitions_share_one_timer_and_one_waiter_in_each_par
         st.tuples(st.sampled_from("ab"), st.sampled_from([6, 9, 9]), st.sampled_from([1, -1])), min_size=5
     )
 )
-def test_the_history_names_the_writers_of_one_turn_on_both_paths(steps):
+def test_the_history_names_the_writers_of_one_turn_in_both_forms(steps):
     cluster = Cluster()
     cluster.topic("t", (1, 2))
     clients = {name: cluster[1].connect() for name in "ab"}

@@ -8,8 +8,9 @@ from rafka.core.events import Terminated
 from rafka.core.node.datapath.backlog import ACTIVE_MAX
 from rafka.core.record.compression import ZSTD
 from rafka.net.compression import Compression
-from tests.core.node.requests.test_fetch import Topic
-from tests.core.node.requests.test_produce import batch, only, producing
+from rafka.sim.tenants.client import creation
+from tests.core.node.datapath.test_fetch import Topic
+from tests.core.node.datapath.test_produce import batch, only, producing
 
 COUNT = 40
 LARGE = batch(*[bytes(1_000_000)] * COUNT, codec=ZSTD, codecs=Compression())
@@ -36,7 +37,7 @@ def test_connections_beyond_the_active_ones_wait_without_decompressed_data():
         client.send(producing(topic.id, LARGE))
     queues = topic.world.node.produces.backlog.queues
     while queues:
-        assert sum(queue.steps is not None for queue in queues.values()) <= ACTIVE_MAX
+        assert sum(queue.portion is not None for queue in queues.values()) <= ACTIVE_MAX
         topic.world.server.tick(topic.world.now)
     topic.world.run()
     found = [offsets(client) for client in clients]
@@ -53,7 +54,6 @@ def test_a_closed_connection_keeps_only_batches_that_its_client_will_not_retry(a
     assert not topic.world.node.produces.backlog.queues
 
 
-@pytest.mark.pure
 def test_the_batches_of_closed_connections_are_bounded_in_bytes(monkeypatch):
     monkeypatch.setattr("rafka.core.node.datapath.backlog.CLOSED_BYTES_MAX", 100)
     topic = Topic(cleanup_policy="compact")
@@ -84,3 +84,13 @@ def test_a_full_backlog_does_not_delay_a_batch_for_a_sample():
         client.send(producing(topic.id, LARGE))
     topic.writer.send(producing(other, LARGE))
     assert topic.world.node.partitions.find("other", 0).log.log_end_offset == COUNT
+
+
+def test_a_batch_is_not_stored_in_a_topic_that_has_replaced_the_one_that_it_was_validated_for():
+    topic = Topic(cleanup_policy="compact")
+    topic.writer.send(producing("t", LARGE), 9)
+    topic.reader.send(DeleteTopicsRequest(topic_names=["t"], timeout_ms=1000), 5)
+    topic.reader.send(creation("t", 1))
+    topic.world.run()
+    assert only(*topic.writer.answers().values()).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert topic.world.node.partitions.find("t", 0).log.log_end_offset == 0
