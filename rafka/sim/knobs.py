@@ -84,6 +84,8 @@ class Knobs:
     """The compression of batches: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd."""
     first_sequence: int = 0
     """The first sequence number of producers: a high one soon wraps."""
+    raises_epochs: bool = False
+    """Whether scripted producers raise their epoch after a sequence error, as librdkafka does; never drawn."""
     think_ms: int = 60
     """The longest pause of a client between requests; the mean is half of it."""
     fetch_bytes: int = 1 << 20

@@ -5,6 +5,10 @@ idempotent producer sends a window of batches, each to a random partition. It re
 with the same sequences, until all are acknowledged. A plain (not idempotent) producer never retries, so the result
 of an unanswered batch is unknown.
 
+A batch behind a refused one may get OUT_OF_ORDER_SEQUENCE_NUMBER. The producer retries both, as the Java client does.
+With the knob `raises_epochs` it acts like librdkafka instead: it waits for all responses, and raises its epoch without
+asking a broker. Sources: `rd_kafka_handle_idempotent_Produce_error`, `rd_kafka_idemp_drain_done`.
+
 Sends and acknowledgements are reported to the ledger, which checks reads against them, and are noted in a
 Jepsen-style history: "ok" is a success, "fail" a certain failure, and "info" an unknown result.
 """
@@ -61,8 +65,7 @@ class UnackedBatch:
     index: int
     """The index of the partition."""
     values: list[str]
-    sequence: int
-    """The base sequence, or -1 for a plain producer."""
+    records: list[Record]
     request: ProduceRequest
     attempts: int = 0
 
@@ -131,21 +134,9 @@ class ScriptedProducer:
         index = chance.below(topic.partitions)
         key = topic.key(index)
         values = [shared.value(self.name) for _ in range(1 + chance.below(knobs.batch_records))]
-        sequence = -1
-        if not self.is_plain:
-            sequence = self._sequences.get(key, knobs.first_sequence)
-            self._sequences[key] = (sequence + len(values)) % SEQUENCES
         padding = bytes(1 + chance.below(knobs.value_bytes))
-        now_ms = 1_700_000_000_000 + shared.clock.time_ns // 1_000_000
-        batch = build_batch(
-            [Record(None, value.encode() + b"\0" + padding) for value in values],
-            timestamp=now_ms,
-            codec=knobs.codec,
-            codecs=shared.codecs,
-            producer_id=self._id,
-            producer_epoch=self._epoch,
-            base_sequence=sequence,
-        )
+        records = [Record(None, value.encode() + b"\0" + padding) for value in values]
+        sequence, batch = self._build(key, records)
         data = PartitionProduceData(index=index, records=batch)
         topic_data = TopicProduceData(name=topic.name, topic_id=topic.topic_id, partition_data=[data])
         acks = 1 if chance.happens(0.2) else -1
@@ -153,7 +144,25 @@ class ScriptedProducer:
         process = shared.process(f"{self.name}.{slot}.{self._incarnation}")
         shared.ledger.sends(key, values)
         self._note_invoked(process, key, values, sequence)
-        return UnackedBatch(slot, process, topic, index, values, sequence, request)
+        return UnackedBatch(slot, process, topic, index, values, records, request)
+
+    def _build(self, key: str, records: list[Record]) -> tuple[int, bytearray]:
+        """Build a partition's next batch. Return its base sequence, which is -1 for a plain producer, and its bytes."""
+        shared, knobs = self.shared, self.shared.knobs
+        sequence = -1
+        if not self.is_plain:
+            sequence = self._sequences.get(key, 0 if self._epoch else knobs.first_sequence)
+            self._sequences[key] = (sequence + len(records)) % SEQUENCES
+        batch = build_batch(
+            records,
+            timestamp=1_700_000_000_000 + shared.clock.time_ns // 1_000_000,
+            codec=knobs.codec,
+            codecs=shared.codecs,
+            producer_id=self._id,
+            producer_epoch=self._epoch,
+            base_sequence=sequence,
+        )
+        return sequence, batch
 
     def _note_invoked(self, process: int, key: str, values: list[str], sequence: int) -> None:
         shared = self.shared
@@ -181,6 +190,7 @@ class ScriptedProducer:
         blocked_partitions: set[str] = set()
         needs_new_id = False
         needs_metadata = False
+        has_sequence_error = False
         for unacked, answer in zip(window, answers, strict=True):
             assert isinstance(answer, ProduceResponse)
             (result,) = answer.responses[0].partition_responses
@@ -191,14 +201,29 @@ class ScriptedProducer:
                 to_retry.append(unacked)
                 blocked_partitions.add(unacked.key)
                 needs_metadata |= code in UNKNOWN_TOPIC
+                has_sequence_error |= code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
             else:  # later batches would leave a sequence gap
                 needs_new_id |= not self.is_plain
         self._window = to_retry
         if needs_new_id:
             yield from self._start_anew()
+        elif has_sequence_error and self.shared.knobs.raises_epochs:
+            self._raise_epoch()
         if needs_metadata:
             yield from self._look_up()
         self._give_up_some()
+
+    def _raise_epoch(self) -> None:
+        """Renumber the unacknowledged batches of all partitions in the next epoch, even those that may be stored.
+
+        The history keeps their first numbers, which have the same order.
+        """
+        self.shared.ledger.count("producer epochs raised")
+        self._epoch += 1
+        self._sequences = {}
+        for unacked in self._window:
+            _, batch = self._build(unacked.key, unacked.records)
+            unacked.request.topic_data[0].partition_data[0].records = batch
 
     def _should_retry(self, unacked: UnackedBatch, code: int, blocked: set[str]) -> bool:
         """Return whether to retry a rejected batch."""

@@ -19,13 +19,13 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Any, Protocol
 
-from rafka.core.effects import DiskEffect, MakeDir, Read, Rename, Sync, SyncDir, Truncate, Write
-from rafka.core.events import DiskEvent, Failed, Loaded, Synced, Written
+from rafka.core.effects import DiskEffect, MakeDir, Measure, Read, Rename, Sync, SyncDir, Truncate, Write
+from rafka.core.events import DiskEvent, Failed, Loaded, Measured, Synced, Written
 from rafka.core.time_units import MS
 from rafka.core.types import NO_ANSWER
 from rafka.sim.faults import FaultSchedule, Source, no_faults
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.world.disk import OPS, SECTOR_BYTES, Inode, SimDisk
+from rafka.sim.world.disk import OPS, SECTOR_BYTES, VOLUME_BYTES, Inode, SimDisk
 
 FULL_NS = 1_500 * MS
 """The longest time that the disk stays full."""
@@ -263,6 +263,8 @@ class DiskFaults:
         effect_type = type(effect)
         if (effect_type is Write or effect_type is MakeDir) and self._is_full(time_ns):
             return self._disk.fail_now(effect, errno.ENOSPC, self._chance.draw())
+        if isinstance(effect, Measure) and time_ns < self._full_until:
+            return Measured(effect.file, effect.token, VOLUME_BYTES, 0)
         source = self._eio.get(effect_type)
         strength = source.strikes() if source is not None else 0.0
         if strength:

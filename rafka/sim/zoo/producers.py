@@ -241,3 +241,28 @@ def _cleans_the_former(plant: Plant) -> None:
         return True
 
     plant.patch(Producers, "needs", needs)
+
+
+@bug(
+    "T57",
+    "here",
+    "the batch behind a refused one gets a sequence error, so that librdkafka resends stored batches in a new epoch",
+    "LO2",
+    profile="calm",
+    faults=("disk.full", "disk.eio-sync", "net.slow", "net.delay", "net.partial"),
+    raises_epochs=True,
+    in_flight=5,
+    producers=8,
+    plain_share=0.0,
+    library_share=0.0,
+    think_ms=100,
+    partitions=3,
+    journal_bytes=4000,
+    segment_bytes=1000,
+    topics=1,
+    groups=0,
+    readers=0,
+    has_admin=False,
+)
+def _sequence_error_behind_refusal(plant: Plant) -> None:
+    plant.replace_result(Producers, "refuse_like_previous", lambda *_: None)

@@ -88,6 +88,18 @@ def test_a_batch_whose_sync_failed_is_stored_once_if_it_is_resent_in_a_new_epoch
     assert world.produce() == (ErrorCode.NONE, 3)
 
 
+def test_after_a_restart_a_batch_whose_sync_failed_is_recognised_only_in_its_epoch():
+    world = FailingWorld()
+    producer = Producer(world, world.topic_id)
+    world.fails = lambda effect: isinstance(effect, Sync)
+    assert producer.send(0, b"a") == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
+    world.fails = None
+    world.restart()
+    producer.client = world.connect()
+    assert producer.send(0, b"a") == (ErrorCode.NONE, 1)
+    assert producer.send(0, b"a", epoch=1) == (ErrorCode.NONE, 2)
+
+
 def test_nothing_is_touched_while_the_disk_keeps_failing():
     world = FailingWorld()
     partition = world.partition
