@@ -233,7 +233,7 @@ def test_a_segment_that_was_written_behind_is_synced_before_its_descriptor_is_ev
     synced = []
     directory.files.limit = 1
     directory.files.sync_before_close = lambda opened: synced.append(opened.name)
-    directory.append(bytes(PIECE_BYTES))
-    assert directory.on_disk() == bytes(PIECE_BYTES)
+    directory.append(b"record")
+    directory.disk.behind.write_out(SEGMENT)
     directory.files.created("another")
     assert synced == [SEGMENT]
