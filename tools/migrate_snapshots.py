@@ -79,7 +79,7 @@ def renamed_fields(released: Fields, current: Fields) -> dict[str, str]:
     """Pair each field that is gone with a new field that has its position, and its annotation or initial value."""
     old_names = list(released)
     new_names = list(current)
-    renames = {}
+    renames: dict[str, str] = {}
     changes = SequenceMatcher(None, old_names, new_names, autojunk=False).get_opcodes()
     for _, old_start, old_end, new_start, new_end in changes:
         removed = [name for name in old_names[old_start:old_end] if name not in current]
