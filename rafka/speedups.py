@@ -43,6 +43,7 @@ MODULE, REASON = _load()
 BUILD = "pure" if MODULE is None else "compiled"
 """The name of the build that this process runs."""
 _linked_names: set[str] = set()
+_linked_functions: list[Any] = []
 _open_contexts: list[None] = []
 """One item for each context of `interpreted` that has not ended. They may end in any order."""
 
@@ -68,7 +69,8 @@ def hot(definition: T) -> T:
         if isinstance(definition, type):
             field_names = MODULE.link_class(c_name.encode())
             return cast("T", _completed(getattr(MODULE, c_name), definition, field_names))
-        return cast("T", MODULE.link_function(c_name.encode(), definition))
+        _linked_functions.append(MODULE.link_function(c_name.encode(), definition))
+        return cast("T", _linked_functions[-1])
     except LookupError:  # its module had no hot code at the time of the build
         return definition
 
@@ -91,6 +93,17 @@ def interpreted() -> Iterator[None]:
     finally:
         _open_contexts.pop()
         interpret(is_wanted=bool(_open_contexts))
+
+
+def is_patched() -> bool:
+    """Return whether a hot function has been replaced, which only takes effect inside `interpreted`."""
+    for function in _linked_functions:
+        found: Any = sys.modules.get(function.__module__)
+        for name in function.__qualname__.split("."):
+            found = getattr(found, name, None)
+        if getattr(found, "fget", found) is not function:
+            return True
+    return False
 
 
 def require_python_classes(purpose: str) -> None:

@@ -93,9 +93,9 @@ def _shaped(cls: type[T], *, eq: bool, repr: bool, is_weakly_referable: bool) ->
         "__slots__": tuple(slots),
         "__match_args__": _arguments(cls, fields),
         "__field_options__": fields,
-        "__init__": _OnFirstUse(partial(_initializer, cls, fields)),
         "__attrs_attrs__": _OnFirstUse(partial(_attributes, cls, own_fields)),
     }
+    content.setdefault("__init__", _OnFirstUse(partial(_initializer, cls, fields)))
     if eq:
         content |= {"__eq__": _equal, "__hash__": None}
     if repr:

@@ -64,6 +64,12 @@ class Now:
     wall: WallMs
     """For record timestamps and retention."""
 
+    @hot
+    def __init__(self, mono: float, wall: float) -> None:
+        # A user's clock for a client may give floats, which a compiled class cannot store.
+        self.mono = MonoNs(int(mono))
+        self.wall = WallMs(int(wall))
+
     def at(self, mono: MonoNs) -> "Now":
         """Return both times of another moment, supposing that the wall clock has kept pace."""
         return Now(mono, WallMs(self.wall + (mono - self.mono) // 1_000_000))

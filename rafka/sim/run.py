@@ -2,8 +2,10 @@
 
 import gc
 from collections.abc import Callable, Iterable
+from contextlib import nullcontext
 from functools import cache
 
+from rafka import speedups
 from rafka.sim.faults import EVERYWHERE
 from rafka.sim.knobs import Knobs
 from rafka.sim.oracles.history_check import judged
@@ -46,10 +48,11 @@ def run(  # noqa: PLR0913 – the options of a run
     gc.disable()
     try:
         make = kind or _kind_of(profile)
-        simulation = make(seed, profile, only, time_ms, clients, keep_trace, history, wrap)
-        if prepare is not None:
-            prepare(simulation)
-        return judged(simulation.outcome())
+        with speedups.interpreted() if speedups.is_patched() else nullcontext():
+            simulation = make(seed, profile, only, time_ms, clients, keep_trace, history, wrap)
+            if prepare is not None:
+                prepare(simulation)
+            return judged(simulation.outcome())
     finally:
         gc.collect()  # frees the reference cycles of the previous run
         if was_enabled:

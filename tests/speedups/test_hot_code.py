@@ -1,12 +1,15 @@
 """Rafka's hot code keeps the rules that the translator cannot check, and patches of it take effect."""
 
 import re
+import subprocess
+import sys
 from unittest import mock
 
 import pytest
 
 from rafka import speedups
 from rafka.core.record import scan
+from rafka.core.types import Now
 from rafka.sim.zoo.registry import Bug, planted
 from tests.speedups.trees import python, small_tree
 from tools.source_tree import ROOT, module_name
@@ -118,3 +121,22 @@ for _ in range(2):
         del sys.modules[name]
 """
     assert python(ROOT, "-c", code).stdout.split() == ["1", "1"]
+
+
+def test_a_users_clock_may_give_floats():
+    assert Now(1.5e9, 2000.0) == Now(mono=1_500_000_000, wall=2000)
+
+
+def test_the_simulator_sees_a_bug_that_a_script_plants():
+    """The script has its own process, in which the test suite's handling of patches is absent."""
+    script = """
+from rafka import speedups
+from rafka.core.log import writer
+from rafka.sim.profile import profile_of
+from rafka.sim.run import run
+
+assert run(1, profile_of("default"), time_ms=200).is_ok and not speedups.is_patched()
+writer._advance_durable_offset = lambda log: 1 / 0
+assert "ZeroDivisionError" in run(1, profile_of("default"), time_ms=200).violation
+"""
+    subprocess.run([sys.executable, "-c", script], cwd=ROOT, check=True)
