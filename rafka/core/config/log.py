@@ -129,7 +129,7 @@ class LogConfig:
     unpack_bytes_max: int = UNPACK_BYTES
     """The broker's UNPACK_LIMIT. It is fixed at the start, so no client can raise a running broker's bounds."""
     is_reading_cheap: bool = False
-    """Whether reading every record is cheap, because the scan of records is compiled (the broker's VALIDATION_BUILD)."""
+    """Whether reading every record is cheap, because the record scan is compiled (the broker's VALIDATION_BUILD)."""
     is_read_only: bool = False
     is_mirrored: bool = False
     """Whether the leader copies the log from another cluster, with its leader epochs and start. It is then
