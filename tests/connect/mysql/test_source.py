@@ -314,6 +314,17 @@ def test_validation_names_what_is_missing(database):
     database.started(table, user=user)
 
 
+def test_three_connections_are_enough_for_the_first_and_for_a_later_snapshot(database):
+    first, later, user = database.table(rows=2), database.table(rows=3), unique()
+    database.run(
+        f"CREATE USER {user} IDENTIFIED BY '{PASSWORD}' WITH MAX_USER_CONNECTIONS 3;"
+        f" GRANT SELECT, LOCK TABLES, REPLICATION CLIENT, REPLICATION SLAVE ON *.* TO {user}"
+    )
+    harness = database.again(database.started(first, user=user), first, later, user=user)
+    assert pairs(harness.read(5)) == [(1, 0), (2, 0), (1, 0), (2, 0), (3, 0)]
+    assert said(harness, "allow one more connection")
+
+
 def test_changes_that_the_log_itself_undoes_are_left_out(database, monkeypatch):
     """A temporary table keeps MariaDB from removing them. Held events also go to a file here."""
     monkeypatch.setattr("rafka.connect.connectors.mysql.rollbacks.BATCH_BYTES", 200)

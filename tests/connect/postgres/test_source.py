@@ -150,6 +150,17 @@ def test_validation_finds_missing_rights_and_slots_and_warns(database, tmp_path,
         assert warning in result.output
 
 
+def test_a_snapshot_does_without_its_guard_if_the_user_has_no_connection_to_spare(database):
+    table, user = database.table(), unique()
+    database.run(
+        f"CREATE USER {user} REPLICATION CONNECTION LIMIT 1 PASSWORD 'p'; INSERT INTO {table} VALUES (1, 0);"
+        f" GRANT CREATE ON DATABASE postgres TO {user}; ALTER TABLE {table} OWNER TO {user}"
+    )
+    harness = database.source(table, user=user, password="p")
+    assert values(harness.read(1)) == [{"id": 1, "n": 0}]
+    assert any("allow one more connection" in line for line in harness.log)
+
+
 @contextmanager
 def unseen_commit(database, statements, standbys="absent"):
     """During the block a transaction is in the log, and waits for a synchronous standby."""

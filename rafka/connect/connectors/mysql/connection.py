@@ -11,7 +11,7 @@ from rafka.connect.errors import ConnectionBroken, FatalError, RetriableError, U
 from rafka.connect.settings import check_host, check_range
 from rafka.core.config.security.secret import Secret
 
-TEMPORARY_CODES = (1021, 1040, 1053, 1114, 1203, 1205, 1213, 1290, 1317, 2002, 2003)
+TEMPORARY_CODES = (1021, 1040, 1053, 1114, 1203, 1205, 1213, 1226, 1290, 1317, 2002, 2003)
 """The codes of temporary errors: a full disk or table, too many connections, a shutdown, a lock timeout, a
 deadlock, a read-only server, a killed query, and an unreachable server.
 """

@@ -24,13 +24,18 @@ class MysqlLockGuard(LockGuard):
         self, access: MysqlAccess, context: ConnectorContext, thread_id: int, *, is_mariadb: bool
     ) -> None:
         super().__init__(context.log)
-        limit = (
+        self._time_limit = (
             f"max_statement_time = {PROBE_MS / 1000}" if is_mariadb else f"max_execution_time = {PROBE_MS}"
         )
-        self._connection = access.connect(init_command=f"SET {limit}, wait_timeout = 31536000")
+        self._access = access
         self._thread_id = thread_id
         self.table: TableName | None = None
         """The table whose metadata lock the watched connection holds."""
+
+    def _connect(self) -> None:
+        self._connection = self._access.connect(
+            init_command=f"SET {self._time_limit}, wait_timeout = 31536000"
+        )
 
     def _end_if_blocking(self) -> bool:
         if (table := self.table) is None:

@@ -141,9 +141,22 @@ class TableScanner:
         self._connection = settings.connect(init_command=SESSION, use_unicode=False, conv={})
         self._run(f"SET {'max_statement_time' if server.is_mariadb else 'max_execution_time'} = 0")
         self._run("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
-        thread_id = _thread_id(self._connection)
-        self._guard = MysqlLockGuard(settings, context, thread_id, is_mariadb=server.is_mariadb)
-        self._guard.start()
+        self._guard: MysqlLockGuard | None = None
+
+    def _started_guard(self) -> MysqlLockGuard:
+        """Return the guard. It connects last, so that it takes no connection that the source cannot do without."""
+        if self._guard is None:
+            thread_id = _thread_id(self._connection)
+            self._guard = MysqlLockGuard(
+                self._settings, self._context, thread_id, is_mariadb=self._server.is_mariadb
+            )
+            self._guard.start()
+        return self._guard
+
+    def _close_guard(self) -> None:
+        if self._guard is not None:
+            self._guard.close()
+        self._guard = None
 
     def _run(self, statement: str) -> Sequence[Any]:
         cursor = self._connection.cursor()
@@ -164,6 +177,7 @@ class TableScanner:
             status = {name.lower(): content for name, content in self._run(SNAPSHOT_STATUS)}
             file, offset = status[b"binlog_snapshot_file"], status[b"binlog_snapshot_position"]
             return self._server.gtids_before(file.decode(), int(offset))
+        self._close_guard()
         with closing(self._settings.connect()) as locking:
             if tables and not self._context.is_dry_run:
                 self._lock(locking, tables)
@@ -205,7 +219,7 @@ class TableScanner:
             chunk = query.next_chunk(bounds.rows)
             query.discard_rest()
         bounds.note(len(chunk.rows), query.size_bytes)
-        self._guard.table = None
+        self._started_guard().table = None
         self._run("COMMIT")
         return chunk
 
@@ -215,15 +229,16 @@ class TableScanner:
             query = self._start_query(name, progress, ALL_ROWS)
             while (chunk := query.next_chunk(self._settings.chunk_rows)).after is not None:
                 yield chunk
-        self._guard.table = None
+        self._started_guard().table = None
         self._run("ROLLBACK TO begun")  # releases the table's metadata lock
         yield chunk
 
     def _start_query(self, name: TableName, progress: ScanPlace, limit: int) -> "_RowQuery":
+        guard = self._started_guard()
         self._run(
             f"SELECT 1 FROM {quoted(*name)} LIMIT 0"
         )  # takes the metadata lock, which blocks ALTER TABLE
-        self._guard.table = name
+        guard.table = name
         table, label = self._server.describe(name), self._settings.selection.label(*name)
         if table is None:
             raise RetriableError(f"the table {label} has gone during its snapshot")
@@ -239,7 +254,7 @@ class TableScanner:
         return query
 
     def close(self) -> None:
-        self._guard.close()
+        self._close_guard()
         hang_up(self._connection)
 
 

@@ -218,15 +218,15 @@ class MysqlSource(SourceConnector):
     def _read_log_and_chunk(self, batch: SourceBatch, timeout_s: float) -> None:
         """Add the next changes to a batch, and the next chunk of a snapshot if the log has caught up with it."""
         decoder, snapshots = self._decoder, self._snapshots
+        if self._events is None:
+            self._events = RollbackFilter(BinlogStream(self.settings), decoder.unfiltered)
+            self._events.stream.start_after(decoder.done, self._server_id)
         if snapshots.due and snapshots.view is None and snapshots.awaited is None and decoder.is_visible():
             snapshots.open_window(batch)
             if batch.renewed_tables:
                 return
         if snapshots.awaited is not None and decoder.done.covers(snapshots.awaited):
             timeout_s = 0
-        if self._events is None:
-            self._events = RollbackFilter(BinlogStream(self.settings), decoder.unfiltered)
-            self._events.stream.start_after(decoder.done, self._server_id)
         try:
             decoder.take(self._events, batch, timeout_s)
         except FatalError as error:

@@ -28,7 +28,11 @@ class PostgresLockGuard(LockGuard):
     def __init__(self, settings: PostgresSourceSettings, context: ConnectorContext, pid: int) -> None:
         super().__init__(context.log)
         self._pid = pid
-        self._connection = settings.connect(context.pipeline, options=reading_options())
+        self._settings = settings
+        self._pipeline = context.pipeline
+
+    def _connect(self) -> None:
+        self._connection = self._settings.connect(self._pipeline, options=reading_options())
 
     def _end_if_blocking(self) -> bool:
         return self._connection.execute(END_IF_BLOCKING, {"pid": self._pid}).fetchone() is not None

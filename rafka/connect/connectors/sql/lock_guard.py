@@ -24,6 +24,10 @@ class LockGuard(ABC):
         self._thread = threading.Thread(target=self._watch, name="snapshot lock guard", daemon=True)
 
     @abstractmethod
+    def _connect(self) -> None:
+        """Open the guard's own connection."""
+
+    @abstractmethod
     def _end_if_blocking(self) -> bool:
         """End the watched connection if a statement waits for one of its locks, and return whether that was so."""
 
@@ -32,6 +36,14 @@ class LockGuard(ABC):
         """Close the guard's own connection."""
 
     def start(self) -> None:
+        """Begin to watch. If the database has no connection to spare, the snapshot runs without a guard."""
+        try:
+            self._connect()
+        except Exception as error:  # noqa: BLE001 – each database's driver has its own errors
+            self._log(
+                f"the snapshot cannot notice that it blocks other statements: allow one more connection ({error})"
+            )
+            return
         self._thread.start()
 
     def _watch(self) -> None:
@@ -50,4 +62,5 @@ class LockGuard(ABC):
 
     def close(self) -> None:
         self._is_closed.set()
-        self._thread.join()
+        if self._thread.is_alive():
+            self._thread.join()
