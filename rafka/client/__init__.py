@@ -7,6 +7,9 @@ and is run by one of the `drivers`. The names below are imported on first use.
 from typing import TYPE_CHECKING
 
 from rafka.client.exports import lazy_exports
+from rafka.client.old_paths import keep_old_paths
+
+keep_old_paths()
 
 if TYPE_CHECKING:
     from rafka.client.admin import BROKER, GROUP
