@@ -40,7 +40,7 @@ from rafka.operator import manifests, objects
 from rafka.operator.access import ClientAccess, read_access
 from rafka.operator.api import ApiFailure, NamespaceApi, at
 from rafka.operator.cluster import PORTS, ManagedCluster, client_settings
-from rafka.operator.identity import advanced, identity_of
+from rafka.operator.identity import advanced, identity_of, with_defaults_of_creation
 from rafka.operator.managed_names import ManagedNames, read_managed_names
 from rafka.operator.manifests import GENERATION
 from rafka.operator.pod_template import PodTemplate
@@ -102,6 +102,7 @@ class NodesPass:
         config_map = yield from api.read("ConfigMap", manifests.identity_name(cluster))
         identity = identity_of(cluster, config_map, claims, has_nodes=existing_set is not None)
         config_map = yield from objects.ensure(api, manifests.identity(cluster, identity), config_map)
+        cluster = self.cluster = with_defaults_of_creation(cluster, identity)
         # Replicas are spread after the cluster has grown, and are otherwise left where the user has put them.
         spread_over_nodes = min(
             at(cluster.resource, "status", "spreadOverNodes") or cluster.spec.nodes, cluster.spec.nodes
