@@ -17,6 +17,7 @@ from rafka.connect.cluster import ConnectCluster
 from rafka.connect.errors import RetriableError
 from rafka.connect.positions import OffsetLedger, SinkOffset
 from rafka.connect.records import ConnectRecord, SinkBatch, SourceBatch, SourcePositions
+from rafka.formats.compatibility import behaves_like_0_2
 
 
 @attrs.frozen
@@ -106,6 +107,10 @@ class SourceConnector(ConnectorBase, ABC):
     """
     needs_dead_letters: ClassVar[bool] = False
     """Whether the pipeline must have a dead-letter topic, because any stray sender could stop it otherwise."""
+
+    def adds_table_headers(self) -> bool:
+        """Whether rows that are written as plain JSON get a header with their types. It is asked after `open`."""
+        return not behaves_like_0_2()
 
     def marks_rows(self) -> bool:
         """Whether keyed records get a generation header, so that a batch's `swept_tables` can delete them later."""

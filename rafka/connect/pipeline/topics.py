@@ -27,6 +27,7 @@ from rafka.connect.typed.conversions import converted
 from rafka.connect.typed.embedded import read_embedded, write_embedded
 from rafka.connect.typed.link import link_reading, link_writing
 from rafka.connect.typed.view_keys import view_key, with_decimals_of_key
+from rafka.formats.compatibility import behaves_like_0_2
 from rafka.formats.datatypes import DataType
 from rafka.formats.table_header import TABLE_HEADER, header_for_rows, table_header
 from rafka.schemas.wire import ID_HEADERS
@@ -296,6 +297,7 @@ class TopicEncoder:
         self._fallback = fallback
         self._is_link, self._has_types = is_link, has_types
         self._registry = _registry_format(settings.registry)
+        self.adds_table_headers = not behaves_like_0_2()
         self.topic_of = lru_cache(TOPICS_KEPT)(self._checked_topic)
 
     def _checked_topic(self, stream: str) -> str:
@@ -330,6 +332,8 @@ class TopicEncoder:
 
     def _table_header(self, record: ConnectRecord) -> tuple[str, bytes] | None:
         """Return the header that keeps the types of a row which is written as plain JSON."""
+        if not self.adds_table_headers:
+            return None
         is_plain_json = self._settings.format in ("auto", "json") and isinstance(record.value, dict)
         if self._is_link or not is_plain_json or record.value_schema is None or table_header(record.headers):
             return None

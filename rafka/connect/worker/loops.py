@@ -137,6 +137,7 @@ def run_source(run: TaskRun, output: SourceOutput) -> None:
         dead_letters = [dead_letter(record, reason) for record, reason in batch.rejected]
         records: list[EncodedRecord] = []
         marks_rows = source.marks_rows()
+        encode.adds_table_headers = source.adds_table_headers()
         for record in batch.records:
             try:
                 encoded = list(map(encode, task.transformed(record))) if task.transforms else [encode(record)]

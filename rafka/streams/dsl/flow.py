@@ -16,13 +16,14 @@ from typing import Any
 import attrs
 
 from rafka.core.record.reader import Headers
+from rafka.formats.compatibility import behaves_like_0_2
 from rafka.serdes.plain import JSON, TEXT, serde_of
 from rafka.serdes.serde import Serde
 from rafka.streams.errors import TopologyError
 from rafka.streams.operators import tables
 from rafka.streams.operators.folds import Fold
 from rafka.streams.operators.keyed.checks import checked_spelling
-from rafka.streams.operators.keys import natural_bytes, natural_placing, output_placing
+from rafka.streams.operators.keys import natural_bytes, natural_placing, output_placing, with_quoted_members
 from rafka.streams.operators.operation import (
     Catchable,
     Intake,
@@ -264,11 +265,16 @@ class _Sink:
     directly.
     """
     adapt_headers: Callable[[Headers], Headers] | None
+    quotes_members: bool = attrs.Factory(behaves_like_0_2)
+    """Whether a key without a format is written as JSON if it is a member of a StrEnum."""
 
     def build(self, wiring: Wiring) -> list[Push]:
         context, sources = wiring.context, self.value_sources
         write_key = self.key.encoder(self.topic, "key") if self.key else natural_bytes
         placing = write_key if self.key else output_placing
+        if self.quotes_members and not self.key:
+            write_key = with_quoted_members
+            placing = natural_placing
         if self.has_keys_as_read:
             write_key = placing = bytes
         elif self.is_checked:

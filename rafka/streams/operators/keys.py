@@ -51,6 +51,11 @@ def natural_bytes(key: Any) -> bytes:
     return key if type(key) is bytes else _as_json(key)
 
 
+def with_quoted_members(key: Any) -> bytes:
+    """Return `natural_bytes`, but a member of a StrEnum as JSON, which is how release 0.2.0 wrote it."""
+    return _as_json(key) if isinstance(key, Enum) else natural_bytes(key)
+
+
 def natural_placing(key: Any) -> bytes:
     """Return the bytes whose hash gives the partition of a key's state. All windows of a key are in that partition.
 

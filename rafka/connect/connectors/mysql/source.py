@@ -32,7 +32,8 @@ from rafka.connect.connectors.mysql.server import LogAnchor, MysqlServer, MysqlT
 from rafka.connect.connectors.mysql.settings import MysqlSourceSettings
 from rafka.connect.connectors.mysql.snapshots import MysqlSnapshots
 from rafka.connect.connectors.mysql.statements import TableName
-from rafka.connect.connectors.sql.gaps import DEFAULT_TRUNCATE, default_truncate, gap_id
+from rafka.connect.connectors.sql.defaults import capture_defaults
+from rafka.connect.connectors.sql.gaps import gap_id
 from rafka.connect.connectors.sql.selection import TableSelection
 from rafka.connect.errors import ConnectionBroken, FatalError, UnexplainedError
 from rafka.connect.positions import position_in, split_position
@@ -67,6 +68,9 @@ class MysqlSource(SourceConnector):
     _failure: FatalError | None = None
     """An error that the next poll raises, after the records before it have been committed."""
 
+    def adds_table_headers(self) -> bool:
+        return self._defaults.has_table_headers
+
     def marks_rows(self) -> bool:
         return self.settings.deletes_gone_rows
 
@@ -97,8 +101,10 @@ class MysqlSource(SourceConnector):
 
     @_translated_errors()
     def open(self, positions: SourcePositions) -> None:
-        self._default_truncate = default_truncate(positions)
-        self.settings = attrs.evolve(self.settings, truncate=self.settings.truncate or self._default_truncate)
+        self._defaults = capture_defaults(positions)
+        self.settings = attrs.evolve(
+            self.settings, truncate=self.settings.truncate or self._defaults.truncate
+        )
         self._stored = dict(positions)
         self._heartbeat_at = 0.0
         earlier = TableSelection(*positions[SELECTION]) if SELECTION in positions else None
@@ -249,7 +255,7 @@ class MysqlSource(SourceConnector):
             GONE_ROWS: dict(self._snapshots.gone_rows),
             REQUESTS: dict(settings.requested_snapshots),
             SELECTION: [list(settings.tables), list(settings.exclude), settings.database],
-            DEFAULT_TRUNCATE: self._default_truncate,
+            **self._defaults.positions,
         }
         batch.positions = {
             name: position for name, position in positions.items() if position != self._stored.get(name)

@@ -36,7 +36,7 @@ from rafka.connect.connectors.postgres.server import (
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.snapshots import TableSnapshots
 from rafka.connect.connectors.postgres.tables import TableCatalogue
-from rafka.connect.connectors.sql.gaps import DEFAULT_TRUNCATE, default_truncate
+from rafka.connect.connectors.sql.defaults import capture_defaults
 from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.records import SourceBatch, SourcePositions
 from rafka.core.backoff import Backoff
@@ -60,6 +60,9 @@ class PostgresSource(SourceConnector):
     settings: PostgresSourceSettings
     _connections: ExitStack | None = None
     _guard: PostgresLockGuard | None = None
+
+    def adds_table_headers(self) -> bool:
+        return self._defaults.has_table_headers
 
     def marks_rows(self) -> bool:
         return self.settings.deletes_gone_rows
@@ -92,8 +95,10 @@ class PostgresSource(SourceConnector):
 
     @_sorted_errors()
     def open(self, positions: SourcePositions) -> None:
-        self._default_truncate = default_truncate(positions)
-        self.settings = attrs.evolve(self.settings, truncate=self.settings.truncate or self._default_truncate)
+        self._defaults = capture_defaults(positions)
+        self.settings = attrs.evolve(
+            self.settings, truncate=self.settings.truncate or self._defaults.truncate
+        )
         settings, self._stored = self.settings, dict(positions)
         wal = positions.get(WAL, {})
         oids = {label: {"oid": oid} for label, oid in wal.get("tables", {}).items()}
@@ -249,7 +254,7 @@ class PostgresSource(SourceConnector):
             WAL: wal,
             SERVER: self._server,
             CATALOGUE: self._capture.known,
-            DEFAULT_TRUNCATE: self._default_truncate,
+            **self._defaults.positions,
         }
         for stream, position in positions.items():
             if position != self._stored.get(stream):

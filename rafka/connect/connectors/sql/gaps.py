@@ -4,18 +4,15 @@ A gap is a change that the log does not have.
 """
 
 from collections.abc import Sequence
-from typing import Literal, Protocol
+from typing import Protocol
 from zlib import crc32
 
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import FatalError
-from rafka.connect.records import SourcePositions
 
 GONE_ROWS_ADVICE = (
     'set truncate = "delete" to delete the rows that are gone from the topic, or "skip" to keep them'
 )
-DEFAULT_TRUNCATE = "default_truncate"
-"""The name under which a source stores its default for the setting `truncate` among its positions."""
 
 
 class GapSettings(Protocol):
@@ -25,15 +22,6 @@ class GapSettings(Protocol):
     def gaps(self) -> str: ...
     @property
     def accepted_gaps(self) -> Sequence[str]: ...
-
-
-def default_truncate(positions: SourcePositions) -> Literal["delete", "skip"]:
-    """Return the value of the setting `truncate` for a pipeline that does not set it.
-
-    Up to version 0.2.0, the default was "skip", and no default was stored. A pipeline of that age keeps "skip", because
-    its topics may be the only copy of the rows of dropped partitions.
-    """
-    return "delete" if not positions or positions.get(DEFAULT_TRUNCATE) == "delete" else "skip"
 
 
 def gap_id(*facts: object) -> str:
